@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib.util
+import pkgutil
 import re
 import sys
 from pathlib import Path
@@ -9,14 +10,15 @@ from types import ModuleType
 
 import pytest
 
+from conclave import sdk
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
-from conclave.sdk.engine import Engine, Response
+from conclave.sdk import Engine, Response
 from tests.clients import auth_of, client, rejection
 from tests.support.fakes import data_of
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "internals/writing-an-engine.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "internals" / "writing-an-engine.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"^`([\w/]+\.py)`:\n\n```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE))
 
 
@@ -36,7 +38,7 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Modul
         spec.loader.exec_module(module)
         for kind in vars(module).values():
             if isinstance(kind, type) and issubclass(kind, Engine) and kind is not Engine:
-                monkeypatch.setitem(METHODS if path.startswith("methods/") else ENGINES, kind.type, kind)
+                monkeypatch.setitem(METHODS if path.startswith("conclave/methods/") else ENGINES, kind.type, kind)
     return modules
 
 
@@ -51,12 +53,12 @@ def test_the_example_of_a_test_passes(examples: dict[str, ModuleType]) -> None:
 
 
 @pytest.mark.usefixtures("examples")
-def test_the_example_that_waits_answers_with_its_last_step() -> None:
+def test_the_example_that_waits_responds_with_its_last_step() -> None:
     with client() as vault:
         vault.write("sys/mounts/fingerprints", {"type": "fingerprints"})
 
-        response = data_of(vault.write("fingerprints/texts/a", {"text": "x"}))
-        wrapped = vault.write("fingerprints/texts/a", {"text": "x"}, wrap_ttl_seconds=60)
+        response = data_of(vault.write("fingerprints/inputs/a", {"text": "x"}))
+        wrapped = vault.write("fingerprints/inputs/a", {"text": "x"}, wrap_ttl_seconds=60)
 
     assert len(response["fingerprint"]) == 128
     assert isinstance(wrapped, Response)
@@ -72,14 +74,14 @@ class Chat:
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while line := await reader.readline():
-            order, name, *_ = line.decode().split()
-            self.guests = self.guests | {name} if order == "add" else self.guests - {name}
+            command, name, *_ = line.decode().split()
+            self.guests = self.guests | {name} if command == "add" else self.guests - {name}
             writer.write(b"done\n")
         writer.close()
 
 
 @pytest.mark.usefixtures("examples")
-def test_the_example_that_makes_accounts_elsewhere_removes_them_with_their_leases() -> None:
+def test_the_example_that_creates_external_accounts_removes_them_with_their_leases() -> None:
     with client() as vault:
         chat = Chat()
         server = vault.run(asyncio.start_server(chat.serve, "127.0.0.1", 0))
@@ -87,12 +89,12 @@ def test_the_example_that_makes_accounts_elsewhere_removes_them_with_their_lease
         vault.write("sys/mounts/guests", {"type": "guests"})
         vault.write("guests/config", {"host": host, "port": port})
 
-        made = vault.read("guests/creds")
-        assert isinstance(made, Response)
-        assert made.lease is not None
-        assert chat.guests == {data_of(made)["username"]}
-        vault.write("sys/leases/renew", {"lease_id": made.lease.lease_id})
-        vault.write("sys/leases/revoke", {"lease_id": made.lease.lease_id})
+        created = vault.read("guests/creds")
+        assert isinstance(created, Response)
+        assert created.lease is not None
+        assert chat.guests == {data_of(created)["username"]}
+        vault.write("sys/leases/renew", {"lease_id": created.lease.lease_id})
+        vault.write("sys/leases/revoke", {"lease_id": created.lease.lease_id})
 
         assert chat.guests == set()
         vault.delete("sys/mounts/guests")
@@ -104,14 +106,28 @@ def test_the_example_that_makes_accounts_elsewhere_removes_them_with_their_lease
 def test_the_example_of_an_auth_method_gives_tokens_that_can_be_renewed_while_the_badge_is_there() -> None:
     with client() as vault:
         vault.write("sys/auth/badge", {"type": "badge"})
-        vault.write("auth/badge/badges/7", {"owner": "ada", "policies": ["reader"]})
+        vault.write("auth/badge/badges/7", {"owner": "ada", "policies": ["reader"], "ttl": "2h"})
 
         auth = auth_of(vault.write("auth/badge/login", {"number": "7"}, token=""))
 
         assert auth.policies == ["default", "reader"]
-        assert auth_of(vault.write("auth/token/renew-self", token=auth.client_token)).lease_duration == 3600
+        assert auth_of(vault.write("auth/token/renew-self", token=auth.client_token)).lease_duration == 7200
         assert "unknown badge" in rejection(vault.write("auth/badge/login", {"number": "8"}, token=""))
 
 
 def test_every_example_of_python_is_a_file_that_is_tried() -> None:
     assert PAGE.count("```python") == len(FILES) == 5
+
+
+def test_the_table_names_exactly_the_modules_and_packages_of_the_sdk() -> None:
+    table = PAGE.partition("| in `conclave.sdk` |")[2].partition("\n\n")[0]
+
+    named = [name for row in table.splitlines()[2:] for name in re.findall(r"`(\w+)`", row.split("|")[1])]
+
+    assert sorted(named) == sorted(module.name for module in pkgutil.iter_modules(sdk.__path__))
+
+
+def test_every_path_that_the_page_names_exists() -> None:
+    named = set(re.findall(r"`((?:conclave|cluster|tests)/[\w/.]+)`", PAGE)) - set(FILES)
+
+    assert {path for path in named if not (ROOT / path).exists()} == set()

@@ -106,7 +106,7 @@ async def test_a_failing_provider_admits_nobody_and_is_reported_once(
         assert vault.pipeline.metrics.provider_healthy.values == {f"auth/{method}/": 0}
         assert vault.pipeline.metrics.provider_failures.values[f"auth/{method}/"] > 0
     (warning,) = (vars(each) for each in caplog.records if each.message == "a login provider is unhealthy")
-    assert f"127.0.0.1:{port}" in warning["reason"] or "not expected" in warning["reason"]
+    assert f"127.0.0.1:{port}" in warning["reason"] or "unexpected body" in warning["reason"]
     assert PASSWORD not in str(warning)
 
 

@@ -62,11 +62,12 @@ NAMES = {
         name: f"conclave.formats.duration_fields:{name}"
         for name in ("SECONDS_KIND", "SIGNED_SECONDS_KIND", "Seconds", "SignedSeconds")
     },
+    "conclave.core.field_marks": {"needed_features": "conclave._moved:needed_features"},
     "conclave.core.http_calls": {"refused": "rejected"},
     "conclave.core.idle_fields": {
         "idle": "ignored",
         "idle_fields": "conclave._moved:idle_fields",
-        "idle_warnings": "conclave.sdk.fields.ignored:ignored_warnings",
+        "idle_warnings": "conclave._moved:idle_warnings",
     },
     "conclave.core.kubernetes_api": {
         "POD_FOLDER": "POD_DIRECTORY",
@@ -109,8 +110,24 @@ def read_object(text: str, as_type: type) -> object:
 
 def idle_fields(declared: type) -> list[tuple[str, str, str]]:
     """Return attribute, name and reason of each ignored field."""
-    marks = import_module("conclave.sdk.fields.marks")
-    return [(field.name, field.encode_name, reason) for field, reason in marks.marked_fields(declared, marks.IGNORED)]
+    marked = import_module("conclave.sdk.fields.marks").marked_fields(declared, "ignored")
+    return [(field.name, field.encode_name, reason) for field, reason in marked]
+
+
+def idle_warnings(fields: object) -> list[str]:
+    """Return a warning for each ignored field with a value."""
+    marked = idle_fields(type(fields))
+    return [f"'{name}' has no effect: {reason}" for attribute, name, reason in marked if getattr(fields, attribute)]
+
+
+def needed_features(fields: object) -> list[tuple[str, object]]:
+    """Return name and feature of each field that `needs` marks and the request sets."""
+    marked = import_module("conclave.sdk.fields.marks").marked_fields(type(fields), "needs")
+    return [
+        (each.encode_name, needed)
+        for each, needed in marked
+        if (getattr(fields, each.name) or each.default) != each.default
+    ]
 
 
 def _current_name(name: str) -> str:

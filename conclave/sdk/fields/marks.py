@@ -43,15 +43,6 @@ def check_marks(ctx: Context, fields: Struct) -> None:
             ctx.require(mark, f"'{field.encode_name}'")
 
 
-def needed_features(fields: Struct) -> list[tuple[str, Feature]]:
-    """Return name and feature of each field that `needs` marks and the request sets."""
-    return [
-        (field.encode_name, feature)
-        for field, feature in marked_fields(type(fields), NEEDS)
-        if (value := getattr(fields, field.name)) and value != field.default
-    ]
-
-
 @cache
 def marked_fields(declared: type[Struct], *kinds: str) -> tuple[tuple[structs.FieldInfo, Any], ...]:
     """Return each field that has a mark of these kinds, with the mark's value."""

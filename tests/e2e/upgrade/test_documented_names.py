@@ -4,8 +4,10 @@ import ast
 import importlib
 import subprocess
 import sys
+from typing import Annotated
 
 import pytest
+from msgspec import Struct
 
 from conclave import _moved, sdk
 from conclave.engines import REGISTRY
@@ -78,3 +80,15 @@ def test_the_source_uses_no_old_name():
     }
 
     assert imported & set(_moved.MODULES) == set()
+
+
+def test_the_documented_functions_of_marks_still_work():
+    idle, marks = map(importlib.import_module, ["conclave.core.idle_fields", "conclave.core.field_marks"])
+
+    class Fields(Struct):
+        local: Annotated[bool, idle.idle("no reason")] = False
+        size: Annotated[int, marks.needs(sdk.Feature.VAULT_FIELDS)] = 1
+
+    assert (idle.idle_warnings(Fields()), marks.needed_features(Fields())) == ([], [])
+    assert idle.idle_warnings(Fields(local=True)) == ["'local' has no effect: no reason"]
+    assert marks.needed_features(Fields(size=2)) == [("size", sdk.Feature.VAULT_FIELDS)]

@@ -34,17 +34,15 @@ NETWORK_SECONDS_MAX: Final = 8
 REASON_CHARACTERS_MAX: Final = 500
 SECRET_BYTES_MAX: Final = 64 * 1024
 """Limit of a file with a key, a token or a PIN."""
-_STATUS: Final = "(?:answered|responded|returned)(?: with)? "
-"""Precedes the HTTP status in the messages of `transit.py` and of the HTTP client."""
 _KINDS: Final = {
     "the certificate is not trusted": "certificate",
     "no response in time": "within|timed? ?out|deadline",
     "connection refused": "connection refused",
     "the service is unreachable": "connect|resolve|name or service|unreachable",
     "the token rejected the PIN": r"\bpin\b",
-    "permission denied": f"{_STATUS}40[13]|denied|forbidden|unauthori|unauthenti|credential|authenticat",
-    "the key was not found": f"not ?found|no such|no suitable|{_STATUS}404",
-    "the service is unavailable": rf"{_STATUS}5\d\d|unavailable|sealed",
+    "permission denied": r"returned 40[13]|denied|forbidden|unauthori|unauthenti|credential|authenticat",
+    "the key was not found": "not ?found|no such|no suitable|returned 404",
+    "the service is unavailable": r"returned 5\d\d|unavailable|sealed",
 }
 """The kinds of failure, with the words by which the first one that fits is chosen."""
 

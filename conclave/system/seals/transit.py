@@ -44,7 +44,7 @@ class _Response(Struct, frozen=True):
 
 
 class _BadRequest(SealFailed):
-    """The server responded with 400."""
+    """The server returned 400."""
 
 
 class Transit(KeyService):
@@ -108,9 +108,7 @@ class Transit(KeyService):
         response = reply.read(_Response) if reply.body else _Response()
         if not reply.is_success:
             failure = _BadRequest if reply.status == 400 else SealFailed
-            raise failure(
-                f"{self._address} responded with {reply.status}: {'; '.join(response.errors) or reply.reason}"
-            )
+            raise failure(f"{self._address} returned {reply.status}: {'; '.join(response.errors) or reply.reason}")
         return response
 
     def _headers(self) -> dict[str, str]:

@@ -205,7 +205,7 @@ def test_a_rejection_hides_the_password_in_an_address(start: Start) -> None:
     service = start("transit")
     client = client_of(service, address=service.keys["address"].replace("//", f"//user:{SECRET}@"), token="unknown")
 
-    with pytest.raises(SealFailed, match=f"{service.keys['address']} responded with 403"):
+    with pytest.raises(SealFailed, match=f"{service.keys['address']} returned 403"):
         asyncio.run(client.store(KEY))
 
 

@@ -402,7 +402,7 @@ class RemoteKey(Key):
 
     async def _decrypt(self, stored: StoredKey) -> bytes:
         if self.is_down:
-            raise SealFailed("https://kms.internal responded with 403: role/canary may not use key/unseal")
+            raise SealFailed("https://kms.internal returned 403: role/canary may not use key/unseal")
         return await super()._decrypt(stored)
 
 

@@ -25,7 +25,7 @@ def test_accounts_and_leases_agree_whatever_dies(seed: int) -> None:
         "the_account_comes_before_its_lease",
         "a_lease_lives_before_its_account",
         "only_the_own_requests_are_undone",
-        "the_errand_goes_before_the_work",
+        "the_job_goes_before_the_work",
         "a_failure_is_taken_for_the_end",
     ],
 )

@@ -3,8 +3,8 @@
     accepted ──▶ PROXY header? ──▶ TLS? ──▶ a connection like any other
 
 The first bytes are read without removing them from the socket, so that TLS gets the complete handshake. A client that speaks
-plain HTTP to a TLS port gets an explanation in plain HTTP. Each step before HTTP has a limit of `BEGIN_SECONDS_MAX`, and the
-number of connections in this phase is limited.
+plain HTTP to a TLS port gets an explanation in plain HTTP. Each step before HTTP has a limit of
+`HANDSHAKE_SECONDS_MAX`, and the number of connections in this phase is limited.
 
 A new TLS context applies to new connections; open connections keep theirs.
 """
@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.api.connection import Connection
 from conclave.api.listener_context import Address, ListenerContext
@@ -26,9 +27,9 @@ from conclave.api.protocol.proxy_protocol import HEADER_BYTES_MAX, BadProxyHeade
 
 log = logging.getLogger(__name__)
 
-BEGIN_SECONDS_MAX: Final = 10.0
+HANDSHAKE_SECONDS_MAX: Final = 10.0
 """Time limit for each step before HTTP: the PROXY header, the first byte of TLS, the handshake."""
-BEGINNING_MAX: Final = 4096
+HANDSHAKES_MAX: Final = 4096
 """Limit of connections in this phase; further ones are closed."""
 RETRY_SECONDS: Final = 0.5
 """Pause after a failed accept, which most probably means that there are no free file descriptors."""
@@ -37,10 +38,10 @@ LINGER_SECONDS_MAX: Final = 1.0
 
 _HANDSHAKE: Final = b"\x16"
 """The first byte of TLS: a record of type handshake."""
-_SENTENCE: Final = b'{"errors":["Client sent an HTTP request to an HTTPS server."]}\n'
+_PLAIN_HTTP_BODY: Final = b'{"errors":["Client sent an HTTP request to an HTTPS server."]}\n'
 _PLAIN_HTTP: Final = (
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\ncontent-length: %d\r\nconnection: close\r\n\r\n%b"
-    % (len(_SENTENCE), _SENTENCE)
+    % (len(_PLAIN_HTTP_BODY), _PLAIN_HTTP_BODY)
 )
 
 
@@ -55,7 +56,7 @@ class ProxyRules(Struct, frozen=True):
     behavior: str
     authorized: Networks
 
-    def believes(self, address: str) -> bool:
+    def trusts(self, address: str) -> bool:
         """Tell whether to trust a header from this address."""
         return self.behavior == "use_always" or self.authorized.holds(address)
 
@@ -64,23 +65,24 @@ class ProxyRules(Struct, frozen=True):
         return self.behavior == "deny_unauthorized" and not self.authorized.holds(address)
 
 
-class _NamedConnection(Connection):
+class _ProxiedConnection(Connection):
     """A connection whose client address comes from a proxy."""
 
     def __init__(self, context: ListenerContext, client: Address) -> None:
         super().__init__(context)
-        self._named = client
+        self._proxied_client = client
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.set_client(self._named)
+        self.set_client(self._proxied_client)
 
 
 class OfferedConnection(Connection):
     """A plain connection that a worker may take before its first byte is read."""
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start, unless a worker takes it."""
         hand_over = self._context.hand_over
         if hand_over is not None and hand_over(transport.get_extra_info("socket").fileno()):
             transport.close()
@@ -92,7 +94,6 @@ class Acceptor:
     """Accepts the connections of some sockets, and prepares them for HTTP.
 
     Args:
-        context: the listener's shared state.
         sockets: bound, not yet listening.
         tls_context: returns the TLS context for the next connection; None for plain HTTP.
         proxy: the rules for PROXY headers; None if there are none.
@@ -110,7 +111,7 @@ class Acceptor:
         self._tls_context = tls_context
         self._proxy = proxy
         self._accepting: list[asyncio.Task[None]] = []
-        self._beginning: set[asyncio.Task[None]] = set()
+        self._handshakes: set[asyncio.Task[None]] = set()
 
     def start(self, backlog: int) -> None:
         """Start to listen."""
@@ -121,10 +122,10 @@ class Acceptor:
 
     async def stop(self) -> None:
         """Stop accepting, and close connections that have not reached HTTP."""
-        ending = [*self._accepting, *self._beginning]
-        for task in ending:
+        tasks = [*self._accepting, *self._handshakes]
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*ending, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
         for each in self._sockets:
             each.close()
 
@@ -145,17 +146,17 @@ class Acceptor:
     @property
     def is_idle(self) -> bool:
         """Whether no connection is on its way to HTTP."""
-        return not self._beginning
+        return not self._handshakes
 
     def adopt(self, accepted: socket.socket, peer: object) -> None:
         """Prepare an accepted, non-blocking connection with this peer name."""
-        if len(self._beginning) >= BEGINNING_MAX:
+        if len(self._handshakes) >= HANDSHAKES_MAX:
             accepted.close()
             return
         address = (str(peer[0]), int(peer[1])) if isinstance(peer, tuple) else ("", 0)
         task = asyncio.create_task(self._begin(accepted, address), name="begin")
-        self._beginning.add(task)
-        task.add_done_callback(self._beginning.discard)
+        self._handshakes.add(task)
+        task.add_done_callback(self._handshakes.discard)
 
     async def _begin(self, accepted: socket.socket, address: Address) -> None:
         """Prepare one connection for HTTP, or close it."""
@@ -184,16 +185,16 @@ class Acceptor:
             return address
         if self._proxy.rejects(address[0]):
             raise BadProxyHeader("the connection does not come from an authorized proxy")
-        async with asyncio.timeout(BEGIN_SECONDS_MAX):
+        async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
             named = await _take_proxy_header(accepted)
-        return named if named is not None and self._proxy.believes(address[0]) else address
+        return named if named is not None and self._proxy.trusts(address[0]) else address
 
     async def _hand_over(self, accepted: socket.socket, client: Address, tls_context: ssl.SSLContext | None) -> None:
         await asyncio.get_running_loop().connect_accepted_socket(
-            lambda: _NamedConnection(self._context, client),
+            lambda: _ProxiedConnection(self._context, client),
             accepted,
             ssl=tls_context,
-            ssl_handshake_timeout=None if tls_context is None else BEGIN_SECONDS_MAX,
+            ssl_handshake_timeout=None if tls_context is None else HANDSHAKE_SECONDS_MAX,
         )
 
 
@@ -215,7 +216,7 @@ async def _take_proxy_header(accepted: socket.socket) -> Address | None:
 
 async def _speaks_tls(accepted: socket.socket) -> bool:
     """Tell whether a client starts with TLS. Anything that is neither TLS nor HTTP is left for TLS to reject."""
-    async with asyncio.timeout(BEGIN_SECONDS_MAX):
+    async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
         first = await _peek(accepted, 1)
     if not first:
         raise ConnectionResetError("the client closed the connection before TLS")

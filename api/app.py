@@ -1,7 +1,7 @@
-"""The ASGI application for requests that the fast lane cannot answer: streams, pages, and preflight requests of browsers.
+"""The ASGI application behind the bridge: serves streams, pages, and preflight requests of browsers.
 
-The fast lane (`connection.py`) answers all other requests. Both use the same functions to interpret requests and build
-answers (`protocol/translate.py`, `protocol/envelope.py`, `protocol/cors.py`); this module only adapts them to ASGI.
+The direct path (`connection.py`) serves all other requests. Both use the same functions to interpret requests and build
+responses (`protocol/translate.py`, `protocol/envelope.py`, `protocol/cors.py`); this module only adapts them to ASGI.
 
 Streamed bodies (snapshot files) are passed on piece by piece in both directions, and never held as a whole. They have no time
 limit, but a client that reads nothing for `SEND_SECONDS_MAX` is disconnected.
@@ -20,7 +20,7 @@ from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
 from starlette.types import Receive, Scope, Send
 
-from conclave.api.handler import ask, new_request_id
+from conclave.api.handler import new_request_id, outcome_of
 from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.envelope import HttpResponse
@@ -42,18 +42,14 @@ _PROMETHEUS_TYPES: Final = re.compile(r"application/openmetrics-text|text/plain\
 """Only scrapers accept these types; they need no `format` in the query."""
 
 
-class VaultEndpoint:
-    """The ASGI endpoint of all paths.
-
-    Args:
-        context: the handler, and the listener's settings.
-    """
+class Endpoint:
+    """The ASGI endpoint of all paths."""
 
     def __init__(self, context: ListenerContext) -> None:
         self._context = context
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one HTTP request."""
+        """Serve one HTTP request."""
         http_request = HttpRequest(scope, receive)
         try:
             response = await self._respond(http_request)
@@ -64,8 +60,8 @@ class VaultEndpoint:
             await send({"type": "http.response.start", "status": response.status, "headers": list(headers)})
             await send({"type": "http.response.body", "body": b"" if http_request.method == "HEAD" else response.body})
         else:
-            assert response.download is not None, "see `_response`"
-            await self._send_pieces(response.download, response.content_type, http_request, send)
+            assert response.download is not None, "see `_respond`"
+            await self._send_download(response.download, response.content_type, http_request, send)
 
     async def _respond(self, http_request: HttpRequest) -> HttpResponse | Response:
         """Return the response; a response with a download is returned as it is."""
@@ -75,10 +71,10 @@ class VaultEndpoint:
         method, raw_path = http_request.method.encode(), http_request.scope["raw_path"]
         added: envelope.HeaderList = ()
         if self._context.rules.cors is not None and raw_path.startswith(PREFIX):
-            judged = cors.judge(self._context.rules.cors, method, headers)
-            if isinstance(judged, HttpResponse):
-                return judged
-            added = judged
+            verdict = cors.check(self._context.rules.cors, method, headers)
+            if isinstance(verdict, HttpResponse):
+                return verdict
+            added = verdict
         client = http_request.client
         remote = (client.host, client.port) if client is not None else _REMOTE_UNKNOWN
         query, request_headers = http_request.scope["query_string"], request_headers_of(headers)
@@ -93,19 +89,19 @@ class VaultEndpoint:
         return response
 
     async def _stream(self, http_request: HttpRequest, request: Request) -> HttpResponse | Response:
-        """Answer a request with a streamed body or answer."""
+        """Serve a request whose body or response is streamed."""
         if request.operation is Operation.UPDATE:
-            request.upload = _pieces(http_request)
-        outcome = await ask(self._context.handler, request)
+            request.upload = _chunks(http_request)
+        outcome = await outcome_of(self._context.handler, request)
         if isinstance(outcome, Response) and outcome.download is not None:
             return outcome
         return envelope.respond(request, outcome)
 
     async def _metrics(self, http_request: HttpRequest, request: Request) -> HttpResponse:
-        """Return this node's metrics. The vault is only asked whether the client may read them."""
+        """Return this node's metrics. The core only decides whether the client may read them."""
         context = self._context
         is_allowed = context.has_open_metrics and request.operation is Operation.READ
-        outcome = Response() if is_allowed else await ask(context.handler, request)
+        outcome = Response() if is_allowed else await outcome_of(context.handler, request)
         if isinstance(outcome, RequestError):
             return envelope.rejection(outcome)
         wanted = request.query.get("format", "")
@@ -116,7 +112,9 @@ class VaultEndpoint:
             return HttpResponse(400, b"prometheus is not enabled", b"text/plain")
         return HttpResponse(200, await context.metrics_page(is_prometheus=True), prometheus.PROMETHEUS_TYPE.encode())
 
-    async def _send_pieces(self, download: Download, content_type: str, http_request: HttpRequest, send: Send) -> None:
+    async def _send_download(
+        self, download: Download, content_type: str, http_request: HttpRequest, send: Send
+    ) -> None:
         """Send a file. A client recognizes an interrupted one by its missing last, empty chunk."""
         try:
             async with asyncio.timeout(SEND_SECONDS_MAX):
@@ -152,7 +150,7 @@ class VaultEndpoint:
         return (*(header for header in of_interface if header[0] not in taken), *of_listener)
 
 
-async def _pieces(http_request: HttpRequest) -> AsyncIterator[bytes]:
+async def _chunks(http_request: HttpRequest) -> AsyncIterator[bytes]:
     """Yield the pieces of a body as they arrive."""
     try:
         async for piece in http_request.stream():
@@ -163,4 +161,4 @@ async def _pieces(http_request: HttpRequest) -> AsyncIterator[bytes]:
 
 def new_app(context: ListenerContext) -> Starlette:
     """Return the application of one listener."""
-    return Starlette(routes=[Route("/{path:path}", endpoint=VaultEndpoint(context))])
+    return Starlette(routes=[Route("/{path:path}", endpoint=Endpoint(context))])

@@ -1,8 +1,10 @@
-"""The slow lane: passes streams, pages and preflight requests to a Starlette application (`app.py`) through uvicorn.
+"""The ASGI bridge: passes streams, pages and preflight requests to a Starlette application (`app.py`) through uvicorn.
 
 `protocol/head.py` has already read the head. uvicorn's parser gets it in a canonical form, so both always agree about
 the request. Each such request has its own uvicorn protocol; its transport is a restricted view of the connection, which
 can only pause, write and close.
+
+`HttpToolsProtocol` is internal to uvicorn, so `pyproject.toml` has an upper bound for its version.
 """
 
 import asyncio
@@ -10,6 +12,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from typing_extensions import override
 from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
@@ -35,7 +38,7 @@ _DROPPED: Final = frozenset(
 _ODD_IN_TARGET: Final = re.compile(rb"[^!$%&'()*+,./0-9:;=?@A-Z_a-z~-]")
 
 
-class Wire(Protocol):
+class ClientStream(Protocol):
     """The part of a connection that uvicorn may use."""
 
     def write(self, data: bytes) -> None:
@@ -51,34 +54,33 @@ class Wire(Protocol):
         """Whether the connection no longer accepts data."""
 
 
-class _View(asyncio.Transport):
+class _Transport(asyncio.Transport):
     """A connection as seen by uvicorn's protocol."""
 
-    def __init__(self, wire: Wire, client: Address) -> None:
+    def __init__(self, stream: ClientStream, client: Address) -> None:
         super().__init__({"peername": client})
-        self._wire = wire
+        self._stream = stream
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        self._wire.write(bytes(data))
+        self._stream.write(bytes(data))
 
     def close(self) -> None:
-        self._wire.end()
+        self._stream.end()
 
     def is_closing(self) -> bool:
-        return self._wire.is_closing()
+        return self._stream.is_closing()
 
     def pause_reading(self) -> None:
-        self._wire.read(wants_more=False)
+        self._stream.read(wants_more=False)
 
     def resume_reading(self) -> None:
-        self._wire.read(wants_more=True)
+        self._stream.read(wants_more=True)
 
 
 class AsgiBridge(HttpToolsProtocol):
     """One request in the application.
 
     Args:
-        context: of the listener.
         application: uvicorn's settings with the application.
         done: called once its response has been sent.
     """
@@ -90,13 +92,13 @@ class AsgiBridge(HttpToolsProtocol):
         super().__init__(application, state, {})
         self._done = done
 
-    def begin(self, head: Head, wire: Wire, client: Address, *, is_last: bool) -> None:
+    def begin(self, head: Head, stream: ClientStream, client: Address, *, is_last: bool) -> None:
         """Start with the head of a request; its body follows through `feed`."""
-        self.connection_made(_View(wire, client))
+        self.connection_made(_Transport(stream, client))
         self.data_received(canonical(head, is_last=is_last))
 
     @property
-    def has_answered(self) -> bool:
+    def has_response_started(self) -> bool:
         """Whether a part of the response was sent."""
         return bool(self.cycle.response_started)
 
@@ -108,6 +110,7 @@ class AsgiBridge(HttpToolsProtocol):
         if piece:
             self.data_received(piece)
 
+    @override
     def on_response_complete(self) -> None:
         """Notify the connection, which handles the next request itself; uvicorn needs no timer for one."""
         self._done()

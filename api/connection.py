@@ -1,20 +1,20 @@
-"""One HTTP connection: reads requests and writes answers, one after another.
+"""One HTTP connection: reads requests and writes responses, one after another.
 
-    IDLE ── head and body received ───────────▶ ANSWERING ── answered ──▶ IDLE
-    IDLE ── head received ──▶ RECEIVING ── body received ──▶ ANSWERING
+    IDLE ── head and body received ───────────▶ RESPONDING ── response sent ──▶ IDLE
+    IDLE ── head received ──▶ RECEIVING ── body received ──▶ RESPONDING
 
-Pure functions interpret requests and build answers (`protocol/head.py`, `protocol/body.py`, `protocol/translate.py`,
-`protocol/envelope.py`). Requests for the vault are answered here; streams, pages and preflight requests go to the slow
-lane (`asgi_bridge.py`) after their head was read. This module handles the connection itself:
+Pure functions interpret requests and build responses (`protocol/head.py`, `protocol/body.py`, `protocol/translate.py`,
+`protocol/envelope.py`). API requests are served here, on the direct path; streams, pages and preflight requests go to
+the ASGI bridge (`asgi_bridge.py`) after their head was read. This module handles the connection itself:
 
-* Bytes after the current request wait until it is answered; their amount is limited by pausing the reading.
-* `sweep`, called once a second, ends incomplete messages, late answers and idle connections, so requests need no timers. A
-  client must send faster than `BODY_BYTES_PER_SECOND_MIN`.
+* Bytes after the current request wait for its response; their amount is limited by pausing the reading.
+* `sweep`, called once a second, times out incomplete messages, late responses and idle connections, so requests need no
+  timers. A client must send faster than `BODY_BYTES_PER_SECOND_MIN`.
 * The size of incomplete bodies is limited, for each and for all connections together.
 * A client that has closed its sending half still gets its responses.
 * A response after its time limit, or after the client has disconnected, is dropped.
-* Answers leave at the end of the turn (`outgoing.py`), but before any other action on their connection.
-* Once an auth method reads client certificates, older TLS connections end after their next answer, or when they are idle.
+* Responses are sent at the end of the event loop iteration (`outgoing.py`), or before any other action on their connection.
+* Once an auth method reads client certificates, older TLS connections close after their next response, or when they are idle.
 * If a client is rejected while it sends, the server reads on for a while; a reset would discard the rejection.
 """
 
@@ -28,13 +28,13 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.api.app import new_app
-from conclave.api.asgi_bridge import AsgiBridge, Wire, new_config
+from conclave.api.asgi_bridge import AsgiBridge, ClientStream, new_config
 from conclave.api.handler import new_request_id
 from conclave.api.listener_context import Address, ListenerContext, OpenConnection
 from conclave.api.protocol import cors, envelope
-from conclave.api.protocol import head as wire
 from conclave.api.protocol.body import Body, Malformed
 from conclave.api.protocol.envelope import HeaderList, HttpResponse
+from conclave.api.protocol.head import Fault, Head, Headers, read_head
 from conclave.api.protocol.translate import (
     FORM_BYTES_MAX,
     PREFIX,
@@ -58,9 +58,9 @@ BODY_BYTES_PER_SECOND_MIN: Final = 1024
 SMALL_BODY_BYTES: Final = 64 * 1024
 """If a request is rejected by its head, a body up to this size is still read, so that the connection stays usable."""
 LARGE_BODY_BYTES: Final = 1 << 20
-"""Each processing step of a larger body takes milliseconds, so other requests get a turn between the steps."""
+"""Each processing step of a larger body takes milliseconds, so other requests run between the steps."""
 PIPELINED_BYTES_MAX: Final = 256 * 1024
-"""Limit of bytes that may wait for the current answer; then reading pauses."""
+"""Limit of bytes that may wait for the current response; then reading pauses."""
 CONNECTIONS_MAX: Final = 8192
 """Open connections per listener; further ones are rejected."""
 LINGER_SECONDS_MAX: Final = 30
@@ -85,11 +85,11 @@ class State(Enum):
 
     IDLE = "idle"  # or in the middle of a head
     RECEIVING = "receiving"  # collecting a body
-    ANSWERING = "answering"  # in the slow lane, the body may still be arriving
-    LEAVING = "leaving"  # rejected: further input is dropped
+    RESPONDING = "responding"  # on the ASGI bridge, the body may still be arriving
+    LINGERING = "lingering"  # rejected: further input is dropped
 
 
-class Connection(asyncio.Protocol, OpenConnection, Wire):
+class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     """One connection of a listener."""
 
     transport: asyncio.Transport
@@ -102,22 +102,22 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         self._quiet_seconds = 0
         self._remote = ("", 0)
         self._certificates: tuple[bytes, ...] = ()  # the client's, from the TLS handshake
-        self._is_unasked = False  # the listener can ask for certificates, but this handshake has not
+        self._skipped_certificates = False  # the listener can request client certificates, but this handshake has not
 
         self._received = b""  # unread bytes, or an incomplete head
-        self._known: wire.Headers | None = None
+        self._known: Headers | None = None
         self._request_headers = RequestHeaders()  # of `_known`
         self._passed: dict[str, list[str]] = {}  # of `_known`, for the names in `_passed_names`
         self._passed_names: object = None
         self._client = ("", 0)  # of `_known`: the remote address, or the one reported by a proxy
         self._body: Body | None = None  # the incomplete one
-        self._asked: Request | HttpResponse | None = None  # the request of this body
-        self._collected = bytearray()  # the received part of the body, unless it goes to the slow lane
+        self._pending: Request | HttpResponse | None = None  # the request of this body
+        self._collected = bytearray()  # the received part of the body, unless it goes to the ASGI bridge
         self._count: ValueCount | None = None  # counts the body's values; a form has none
         self._held_bytes = 0  # size of the unfinished message
 
         self._request: Request | None = None  # the current request
-        self._slow: AsgiBridge | None = None  # the slow lane, if it answers
+        self._bridge: AsgiBridge | None = None  # if it serves the current request
         self._began_seconds = 0.0
         self._method = b""
         self._is_last = False
@@ -130,6 +130,7 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
 
     # -- called by asyncio --
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start; reject the connection if there are too many."""
         self.transport = cast("asyncio.Transport", transport)
@@ -138,7 +139,7 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
             self.set_client((str(peer[0]), int(peer[1])))
         certificates = getattr(transport.get_extra_info("ssl_object"), "client_certificates", None)
         self._certificates = certificates or ()
-        self._is_unasked = certificates is None and self._context.can_ask_for_certificates
+        self._skipped_certificates = certificates is None and self._context.can_request_certificates
         self._context.connections.add(self)
         if len(self._context.connections) > CONNECTIONS_MAX:
             self._is_last = True
@@ -148,18 +149,18 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         """Set the client's address before its first byte, for connections from a proxy."""
         self._remote = self._client = address
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
-        """Drop the current message and request: the client has disconnected."""
         self._context.connections.discard(self)
         self._drop_body()
         self._drop_request(exc)
 
+    @override
     def data_received(self, data: bytes) -> None:
-        """Handle received bytes."""
         self._quiet_seconds = 0
         if self._body is not None:
             self._take_piece(self._body, data)
-        elif self._state is State.LEAVING:
+        elif self._state is State.LINGERING:
             return
         elif self._received:
             self._received += data
@@ -172,41 +173,43 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         elif len(self._received) > PIPELINED_BYTES_MAX:
             self.read(wants_more=False)
 
+    @override
     def eof_received(self) -> bool:
-        """Keep the connection open for a pending answer, if the transport supports half-closed connections."""
+        """Keep the connection open for a pending response, if the transport supports half-closed connections."""
         self._context.outgoing.flush()  # the return value may close the transport
-        is_response_due = self._state is State.ANSWERING and self._body is None
+        is_response_due = self._state is State.RESPONDING and self._body is None
         self._is_half_closed = is_response_due and self.transport.get_extra_info("sslcontext") is None
         return self._is_half_closed
 
+    @override
     def pause_writing(self) -> None:
         """Pause requests until the client has read its responses."""
         self._can_write = False
-        if self._slow is not None:
-            self._slow.pause_writing()
+        if self._bridge is not None:
+            self._bridge.pause_writing()
 
+    @override
     def resume_writing(self) -> None:
-        """Continue after the client has read its responses."""
         self._can_write = True
-        if self._slow is not None:
-            self._slow.resume_writing()
+        if self._bridge is not None:
+            self._bridge.resume_writing()
         self._advance()
 
     # -- called by the listener --
 
     @override
     def shutdown(self) -> None:
-        if self._state in (State.RECEIVING, State.ANSWERING):
+        if self._state in (State.RECEIVING, State.RESPONDING):
             self._is_last = True
-            if self._slow is not None:
-                self._slow.shutdown()
+            if self._bridge is not None:
+                self._bridge.shutdown()
         else:
             self._close()
 
     @override
     def abort(self) -> None:
-        if self._state in (State.RECEIVING, State.ANSWERING) and not self.transport.is_closing():
-            self._leave_with(envelope.rejection(Unavailable(STOPPED)))
+        if self._state in (State.RECEIVING, State.RESPONDING) and not self.transport.is_closing():
+            self._reject(envelope.rejection(Unavailable(STOPPED)))
         self.transport.abort()
 
     @override
@@ -222,10 +225,10 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         context = self._context
         if self._body is not None:
             self._sweep_body(self._body)
-        elif self._state is State.ANSWERING:
+        elif self._state is State.RESPONDING:
             if self._seconds > context.request_seconds_max and self._request is not None:
-                self._answered(self._request, too_late(context.request_seconds_max))
-        elif self._state is State.LEAVING:
+                self._respond(self._request, too_late(context.request_seconds_max))
+        elif self._state is State.LINGERING:
             if self._quiet_seconds > LINGER_QUIET_SECONDS_MAX or self._seconds > LINGER_SECONDS_MAX:
                 self._close()
         elif not self._can_write:
@@ -234,16 +237,18 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         elif self._received:
             if self._seconds > context.head_seconds_max:
                 self._fail(408, f"the request's headers did not arrive within {context.head_seconds_max} seconds")
-        elif self._seconds > (1 if self._is_unasked and context.rules.wants_certificates else context.idle_seconds_max):
+        elif self._seconds > (
+            1 if self._skipped_certificates and context.rules.wants_certificates else context.idle_seconds_max
+        ):
             self._close()
 
     def _sweep_body(self, body: Body) -> None:
-        """End a body that arrives too slowly; time does not count while reading is paused."""
+        """Reject a body that arrives too slowly; time does not count while reading is paused."""
         if not self._is_reading:
             self._seconds -= 1
             return
         seconds_max = self._context.read_seconds_max
-        if not seconds_max or self._slow is not None:
+        if not seconds_max or self._bridge is not None:
             seconds_max = self._context.head_seconds_max + body.taken_bytes // BODY_BYTES_PER_SECOND_MIN
         if self._seconds > seconds_max:
             self._fail(408, f"the body arrives too slowly: {body.taken_bytes} bytes in {seconds_max} seconds")
@@ -272,8 +277,8 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
     def _take_message(self) -> bool:
         """Handle the first received message; return False if its head is incomplete."""
         received = self._received
-        head = wire.read_head(received, self._known)
-        if not isinstance(head, wire.Head):
+        head = read_head(received, self._known)
+        if not isinstance(head, Head):
             self._take_no_head(head)
             return False
         if self._held_bytes:
@@ -284,31 +289,31 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         self._is_last = head.headers.is_last
         if self._context.update_rules is not None:
             self._context.update_rules()
-        asked = self._judge(head)
-        if asked is None:
+        parsed = self._translate(head)
+        if parsed is None:
             self._received = b""
-            self._begin_slow(head, received[head.length :])
+            self._begin_bridge(head, received[head.length :])
             return True
         end = head.length + head.headers.body_bytes
         if head.length <= end <= len(received):  # CHUNKED is below 0
             self._received = received[end:]
-            self._serve(asked, received[head.length : end])
+            self._serve(parsed, received[head.length : end])
         else:
             self._received = b""
-            self._begin_body(head.headers, asked, received[head.length :])
+            self._begin_body(head.headers, parsed, received[head.length :])
         return True
 
-    def _take_no_head(self, fault: wire.Fault | None) -> None:
+    def _take_no_head(self, fault: Fault | None) -> None:
         if fault is not None:
             self._method = b""
             self._added = ()
-            self._fail(fault.status, fault.text)
+            self._fail(fault.status, fault.message)
         elif self._received.endswith(b"\r\n") and not self._received.strip(b"\r\n"):
             self._received = b""  # some clients send an empty line after a body
         else:
             self._hold(len(self._received))
 
-    def _read_request_headers(self, headers: wire.Headers) -> None:
+    def _read_request_headers(self, headers: Headers) -> None:
         self._known = headers
         self._passed_names = None
         self._request_headers = request_headers_of(headers.values)
@@ -318,17 +323,17 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
             except InvalidRequest as error:
                 self._request_headers = structs.replace(self._request_headers, rejection=error)
 
-    def _judge(self, head: wire.Head) -> Request | HttpResponse | None:
-        """Return the request without its body, or the response if the head is sufficient; None for the slow lane."""
+    def _translate(self, head: Head) -> Request | HttpResponse | None:
+        """Return the request without its body, or the response if the head is sufficient; None for the ASGI bridge."""
         if head.method == b"OPTIONS" or (head.method in _PAGE_METHODS and not head.path.startswith(PREFIX)):
             return None
         rules = self._context.rules
         self._added = ()
         if rules.cors is not None:
-            judged = cors.judge(rules.cors, head.method, head.headers.values)
-            if isinstance(judged, HttpResponse):
-                return judged
-            self._added = judged
+            verdict = cors.check(rules.cors, head.method, head.headers.values)
+            if isinstance(verdict, HttpResponse):
+                return verdict
+            self._added = verdict
         try:
             request = request_of(
                 head.method,
@@ -347,22 +352,22 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         if rules.audited_headers:
             request.headers = {
                 name: AuditedHeader(values, rules.audited_headers[name])
-                for name, values in head.headers.texts(rules.audited_headers).items()
+                for name, values in head.headers.decoded(rules.audited_headers).items()
             }
         if rules.passed_headers is not self._passed_names:
-            self._passed, self._passed_names = head.headers.texts(rules.passed_headers), rules.passed_headers
+            self._passed, self._passed_names = head.headers.decoded(rules.passed_headers), rules.passed_headers
         request.passed_headers = self._passed
         return request
 
     # -- bodies in several pieces --
 
-    def _begin_body(self, headers: wire.Headers, asked: Request | HttpResponse, data: bytes) -> None:
+    def _begin_body(self, headers: Headers, parsed: Request | HttpResponse, data: bytes) -> None:
         """Wait for the rest of a body; not for a large one if the response is already known."""
-        if isinstance(asked, HttpResponse) and (headers.expects_continue or headers.body_bytes > SMALL_BODY_BYTES):
-            self._leave_with(asked)
+        if isinstance(parsed, HttpResponse) and (headers.expects_continue or headers.body_bytes > SMALL_BODY_BYTES):
+            self._reject(parsed)
             return
         body = self._body = Body(headers.body_bytes)
-        self._asked = asked
+        self._pending = parsed
         self._state = State.RECEIVING
         if headers.expects_continue:
             self._context.outgoing.flush()
@@ -377,55 +382,55 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         except Malformed as error:
             self._fail(400, str(error))
             return
-        if self._slow is not None:
-            self._hand_on(piece, body)
+        if self._bridge is not None:
+            self._feed_bridge(piece, body)
         elif self._collect(piece) and body.is_complete:
             self._received = body.rest
             if len(self._collected) > LARGE_BODY_BYTES:
                 self._body = None
-                self._state = State.ANSWERING
+                self._state = State.RESPONDING
                 self._loop.call_soon(self._serve_collected)
             else:
                 self._serve_collected()
 
     def _serve_collected(self) -> None:
-        """Answer a request with a complete body. A large body is copied, checked and served in separate turns of the loop."""
+        """Serve a request whose body is complete. A large one is copied, checked and served in separate loop iterations."""
         if self.is_closing():
             return
-        assert self._asked is not None, "a body belongs to a request"
+        assert self._pending is not None, "a body belongs to a request"
         collected, is_counted = bytes(self._collected), self._count is not None
         self._drop_body()
         if len(collected) > LARGE_BODY_BYTES:
-            self._loop.call_soon(self._serve_large, self._asked, collected, is_counted)
+            self._loop.call_soon(self._serve_large, self._pending, collected, is_counted)
         else:
             self._state = State.IDLE
-            self._serve(self._asked, collected, is_counted=is_counted)
+            self._serve(self._pending, collected, is_counted=is_counted)
 
-    def _serve_large(self, asked: Request | HttpResponse, body: bytes, is_counted: bool) -> None:
+    def _serve_large(self, parsed: Request | HttpResponse, body: bytes, is_counted: bool) -> None:
         if not self.is_closing():
             self._state = State.IDLE
-            self._serve(asked, body, is_counted=is_counted)
+            self._serve(parsed, body, is_counted=is_counted)
             self._advance()
 
     def _collect(self, piece: bytes) -> bool:
         """Keep a piece of a body; return False if a limit was exceeded and the request rejected."""
         if not self._collected:
-            is_json = isinstance(self._asked, Request) and not is_form(self._asked, piece)
+            is_json = isinstance(self._pending, Request) and not is_form(self._pending, piece)
             self._count = ValueCount() if is_json else None
         self._collected += piece
         length = len(self._collected)
         try:
-            if isinstance(self._asked, Request):
-                check_length(self._asked, length, self._context.request_bytes_max)
+            if isinstance(self._pending, Request):
+                check_length(self._pending, length, self._context.request_bytes_max)
             if self._count is not None:
                 self._count.take(piece)
-            elif length > FORM_BYTES_MAX and isinstance(self._asked, Request):
+            elif length > FORM_BYTES_MAX and isinstance(self._pending, Request):
                 raise form_too_large()
         except RequestError as error:
-            self._leave_with(envelope.rejection(error))
+            self._reject(envelope.rejection(error))
             return False
-        if length > SMALL_BODY_BYTES and isinstance(self._asked, HttpResponse):
-            self._leave_with(self._asked)
+        if length > SMALL_BODY_BYTES and isinstance(self._pending, HttpResponse):
+            self._reject(self._pending)
             return False
         return self._hold(length)
 
@@ -435,7 +440,7 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         unfinished.bytes += length - self._held_bytes
         self._held_bytes = length
         if length and unfinished.bytes > unfinished.bytes_max:
-            self._leave_with(envelope.rejection(unfinished.rejection()))
+            self._reject(envelope.rejection(unfinished.rejection()))
             return False
         return True
 
@@ -445,25 +450,25 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         self._collected = bytearray()
         self._body = None
 
-    # -- answers --
+    # -- responses --
 
-    def _serve(self, asked: Request | HttpResponse, body: bytes, *, is_counted: bool = False) -> None:
-        """Answer a complete request."""
-        if isinstance(asked, HttpResponse):
-            self._send(asked)
+    def _serve(self, parsed: Request | HttpResponse, body: bytes, *, is_counted: bool = False) -> None:
+        """Serve a complete request."""
+        if isinstance(parsed, HttpResponse):
+            self._send(parsed)
             return
         try:
-            take_body(asked, body, is_counted=is_counted)
+            take_body(parsed, body, is_counted=is_counted)
         except RequestError as error:
             self._send(envelope.rejection(error))
             return
-        self._state = State.ANSWERING
+        self._state = State.RESPONDING
         self._seconds = 0
-        self._request = asked
+        self._request = parsed
         self._began_seconds = time.perf_counter()
-        self._context.handler.handle(asked, lambda outcome: self._answered(asked, outcome))
+        self._context.handler.handle(parsed, lambda outcome: self._respond(parsed, outcome))
 
-    def _answered(self, request: Request, outcome: Outcome) -> None:
+    def _respond(self, request: Request, outcome: Outcome) -> None:
         if self._request is not request:
             return
         self._context.metrics.handle_request.observe((time.perf_counter() - self._began_seconds) * 1e3)
@@ -477,13 +482,13 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
     def _drop_request(self, exc: Exception | None = None) -> None:
         """Drop the current request, if any."""
         self._request = None
-        if self._slow is not None:
-            slow, self._slow = self._slow, None
-            slow.connection_lost(exc)
+        if self._bridge is not None:
+            bridge, self._bridge = self._bridge, None
+            bridge.connection_lost(exc)
 
     def _send(self, response: HttpResponse) -> None:
         """Send a response, and close the connection if it is the last."""
-        if self._is_unasked and self._context.rules.wants_certificates:
+        if self._skipped_certificates and self._context.rules.wants_certificates:
             self._is_last = True
         body = b"" if self._method == b"HEAD" else response.body
         if len(body) > LARGE_BODY_BYTES:  # saves a copy
@@ -504,27 +509,27 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         return head + _KEEP if self._known is not None and self._known.is_old else head
 
     def _close(self) -> None:
-        """Close after the written answers."""
+        """Close after the written responses."""
         self._context.outgoing.flush()
         self.transport.close()
 
     def _fail(self, status: int, text: str) -> None:
         """Reject a message that is unreadable or too slow."""
-        self._leave_with(HttpResponse(status, envelope.errors_text(text)))
+        self._reject(HttpResponse(status, envelope.errors_text(text)))
 
-    def _leave_with(self, response: HttpResponse) -> None:
-        """Answer a client that may still be sending, and accept no more requests."""
-        if self._slow is not None and self._slow.has_answered:
-            self.transport.abort()  # another answer is half sent
+    def _reject(self, response: HttpResponse) -> None:
+        """Respond to a client that may still be sending, and accept no more requests."""
+        if self._bridge is not None and self._bridge.has_response_started:
+            self.transport.abort()  # another response is half sent
             return
         self._is_last = True
         body = b"" if self._method == b"HEAD" else response.body
         self._context.outgoing.write(self.transport, b"%b\r\n%b" % (self._head_of(response), body), self._loop)
-        self._leave()
+        self._linger()
 
-    def _leave(self) -> None:
+    def _linger(self) -> None:
         """Discard input until the client closes or falls silent, then close."""
-        self._state = State.LEAVING
+        self._state = State.LINGERING
         self._seconds = self._quiet_seconds = 0
         self._received = b""
         self._drop_body()
@@ -535,11 +540,11 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
             with suppress(OSError):  # the client may have reset the connection
                 self.transport.write_eof()
 
-    # -- the slow lane, and its interface --
+    # -- the ASGI bridge --
 
-    def _begin_slow(self, head: wire.Head, data: bytes) -> None:
-        """Let the application answer; if the body is incomplete, the connection ends after the response."""
-        self._state = State.ANSWERING
+    def _begin_bridge(self, head: Head, data: bytes) -> None:
+        """Pass a request to the application; if the body is incomplete, the connection closes after the response."""
+        self._state = State.RESPONDING
         self._seconds = 0
         context = self._context
         if context.application is None:
@@ -551,22 +556,22 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
             self._fail(400, str(error))
             return
         self._is_last = self._is_last or not body.is_complete
-        self._slow = AsgiBridge(context, context.application, self._slow_answered)
+        self._bridge = AsgiBridge(context, context.application, self._bridge_done)
         context.outgoing.flush()
-        self._slow.begin(head, self, self._client, is_last=self._is_last)
-        self._hand_on(piece, body)
+        self._bridge.begin(head, self, self._client, is_last=self._is_last)
+        self._feed_bridge(piece, body)
 
-    def _hand_on(self, piece: bytes, body: Body) -> None:
+    def _feed_bridge(self, piece: bytes, body: Body) -> None:
         """Pass a piece of the body to the application; the bytes after the body wait."""
-        assert self._slow is not None, "only called while the slow lane answers"
+        assert self._bridge is not None, "only called while the bridge serves a request"
         self._body = None if body.is_complete else body
         self._received = body.rest
-        self._slow.feed(piece, body)
+        self._bridge.feed(piece, body)
 
-    def _slow_answered(self) -> None:
-        if self._slow is None:
+    def _bridge_done(self) -> None:
+        if self._bridge is None:
             return
-        self._slow = None
+        self._bridge = None
         self._state = State.IDLE
         self._seconds = 0
         self._advance()
@@ -582,11 +587,11 @@ class Connection(asyncio.Protocol, OpenConnection, Wire):
         if self._body is None:
             self._close()
         else:
-            self._leave()
+            self._linger()
 
     @override
     def is_closing(self) -> bool:
-        return self._state is State.LEAVING or self.transport.is_closing()
+        return self._state is State.LINGERING or self.transport.is_closing()
 
     @override
     def read(self, *, wants_more: bool) -> None:

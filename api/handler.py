@@ -1,4 +1,4 @@
-"""The interface between HTTP and the vault: the handler of requests, and a coroutine that waits for a response."""
+"""The interface between HTTP and the core: the handler of requests, and a coroutine that waits for a response."""
 
 import asyncio
 import os
@@ -10,14 +10,14 @@ from conclave.sdk.engine import Request, Response
 
 
 class Handler(Protocol):
-    """Answers requests: `core.vault.Vault`, or a fake in a test."""
+    """Serves requests: the core of a node, a worker, or a fake in a test."""
 
     def handle(self, request: Request, done: Callable[[Outcome], None], /) -> None:
-        """Answer a request: `done` gets its outcome exactly once, either before this returns or later on the event loop."""
+        """Serve a request: `done` gets its outcome exactly once, either before this returns or later on the event loop."""
 
 
-async def ask(handler: Handler, request: Request) -> Outcome:
-    """Return the outcome of a request. Cancelling the wait does not undo the request."""
+async def outcome_of(handler: Handler, request: Request) -> Outcome:
+    """Return the outcome of a request. Cancelling the wait does not roll the request back."""
     future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
 
     def done(outcome: Outcome) -> None:

@@ -1,8 +1,8 @@
 """The configured listeners: their TLS files, and the lifetime of their connections.
 
 Every listener is a server in this event loop, with its own limits. `prepare` reads files and binds addresses, so that errors
-appear before the node starts; `start` accepts clients. Signals are handled elsewhere. Stopping takes limited time: idle
-connections close at once, those with a pending answer within `DRAIN_SECONDS_MAX`; then the response is 503.
+appear before the node starts; `start` accepts clients. This module handles no signals. Stopping takes limited time: idle
+connections close at once, those with a pending response within `DRAIN_SECONDS_MAX`; then the response is 503.
 
 Plain connections come directly from the event loop; those with TLS or the PROXY protocol come through `acceptor.py`. Reloaded
 TLS files apply to new connections, and only if all of them are valid.
@@ -35,7 +35,7 @@ from conclave.api.listener_context import (
 from conclave.api.protocol.custom_headers import HeaderTable, headers_by_status
 from conclave.api.protocol.proxy_headers import ForwardedFor
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
-from conclave.api.restrictions import Rules, gated
+from conclave.api.restrictions import Rules, restricted
 from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
 from conclave.api.sockets.tls import TlsFiles, TlsSettings, new_context, read_files
 from conclave.core.state.http_settings import HttpRules
@@ -44,7 +44,7 @@ from conclave.telemetry.metrics import Metrics
 log = logging.getLogger(__name__)
 
 DRAIN_SECONDS_MAX: Final = 5.0
-"""How long to wait for pending answers when the server stops."""
+"""How long to wait for pending responses when the server stops."""
 SWEEP_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.01
 
@@ -82,10 +82,10 @@ class Listeners:
     """All listeners of a node.
 
     Args:
-        handler: answers requests.
+        handler: serves requests.
         settings: one for each listener.
         metrics: counts requests.
-        rules: the vault's configuration of HTTP.
+        rules: the cluster's HTTP settings.
     """
 
     def __init__(
@@ -130,7 +130,7 @@ class Listeners:
         self._tasks.append(loop.create_task(self._sweep(), name="listeners"))
 
     async def stop(self) -> None:
-        """Close every socket, after the pending answers."""
+        """Close every socket, after the pending responses."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -309,11 +309,11 @@ class _Listener:
         await self._drain()
 
     async def _drain(self) -> None:
-        """Close every connection, after its pending answer."""
+        """Close every connection, after its pending response."""
         for connection in list(self._context.connections):
             connection.shutdown()
         deadline = asyncio.get_running_loop().time() + DRAIN_SECONDS_MAX
-        while self._context.connections and asyncio.get_running_loop().time() < deadline:  # noqa: ASYNC110  (connections end by themselves)
+        while self._context.connections and asyncio.get_running_loop().time() < deadline:  # noqa: ASYNC110  (connections close by themselves)
             await asyncio.sleep(_POLL_SECONDS)
         self._context.outgoing.flush()
         for connection in list(self._context.connections):
@@ -335,7 +335,7 @@ class _Listener:
 
     def _use_rules(self, settings: ListenerSettings) -> None:
         self._context.response_headers = headers_by_status(settings.response_headers)
-        self._context.handler = gated(self._handler, settings.rules)
+        self._context.handler = restricted(self._handler, settings.rules)
         self._context.has_open_metrics = self.settings.has_open_metrics and not settings.rules.disallows_metrics
 
     async def watch_files(self) -> None:
@@ -367,7 +367,7 @@ class _Listener:
     def _use_tls(self, tls: TlsSettings, files: TlsFiles) -> None:
         if files != self.files or tls != self.settings.tls:
             self._tls_context = new_context(tls, files, lambda: self._context.rules.wants_certificates)
-            self._context.can_ask_for_certificates = not tls.disable_client_certs
+            self._context.can_request_certificates = not tls.disable_client_certs
             self.files = files
 
     def sweep(self) -> None:

@@ -75,11 +75,7 @@ class Workers(Protocol):
 
 
 class Unfinished:
-    """Counts the bytes of all incomplete bodies of a node.
-
-    Args:
-        bytes_max: the limit.
-    """
+    """Counts the bytes of all incomplete bodies of a node."""
 
     __slots__ = ("bytes", "bytes_max")
 
@@ -96,9 +92,9 @@ class ListenerContext:
     """The shared state of one listener's connections.
 
     Args:
-        handler: answers requests.
+        handler: serves requests.
         metrics: counts requests.
-        rules: the vault's configuration of HTTP.
+        rules: the cluster's HTTP settings.
         unfinished: shared by all listeners of a node.
         request_bytes_max: the limit of a body.
         request_seconds_max: the time limit for a response.
@@ -108,7 +104,7 @@ class ListenerContext:
         idle_seconds_max: how long a connection may stay without a request.
         client_of: returns the client's address for the connection's and the values of all `X-Forwarded-For` lines, or raises
             InvalidRequest; called once per distinct header block of a connection.
-        has_prometheus: sys/metrics is also answered in Prometheus' format.
+        has_prometheus: sys/metrics is also served in Prometheus' format.
     """
 
     def __init__(
@@ -141,7 +137,7 @@ class ListenerContext:
         self.response_headers = headers_by_status({})  # the listener replaces it at each reload
         self.has_open_metrics = False  # sys/metrics needs no token
         self.has_prometheus = has_prometheus
-        self.can_ask_for_certificates = False  # set with the TLS context
+        self.can_request_certificates = False  # set with the TLS context
         self.metrics_page: MetricsPage = partial(render_metrics, metrics)
         self.hand_over: Callable[[int], bool] | None = None  # offers the descriptor of a new connection to the workers
         self.update_rules: Callable[[], object] | None = None  # a worker calls it before each request
@@ -153,7 +149,7 @@ class ListenerContext:
         self.rules.senders.append(self.outgoing.flush)
         self.rules.listeners.append(self.in_flight)
         self.metrics.in_flight.follow(lambda: sum(1 for _ in self.rules.in_flight()))
-        self.application: Config | None = None  # created for the first request in the slow lane
+        self.application: Config | None = None  # created for the first request on the ASGI bridge
 
     def in_flight(self) -> list[InFlight]:
         """Return the requests that wait for their responses."""

@@ -1,8 +1,8 @@
-"""Batches answers: those of one turn of the event loop are written together at its end.
+"""Batches responses: those of one event loop iteration are written together at its end.
 
 The first response wakes up a sleeping client, which takes longer than writing the response itself. So the responses of
-one turn are written one right after the other, instead of between two requests: a client with many connections wakes up
-only once. In exchange, a response may wait until the loop has handled the requests that had already arrived. If turns
+one iteration are written one right after the other, instead of between two requests: a client with many connections wakes up
+only once. In exchange, a response may wait until the loop has handled the requests that had already arrived. If iterations
 have only one response each, it is written at once.
 
 The data of one connection stays in order. Code that writes to a transport directly, or closes it, must call `flush` first.
@@ -26,14 +26,14 @@ class Outgoing:
     def __init__(self) -> None:
         self._responses: list[tuple[asyncio.Transport, bytes]] = []
         self._bytes = 0
-        self._count = 0  # answers in this turn
-        self._count_before = 0  # answers in the last turn that had any
+        self._count = 0  # responses in this iteration
+        self._count_before = 0  # responses in the last iteration that had any
 
     def write(self, transport: asyncio.Transport, data: bytes, loop: asyncio.AbstractEventLoop) -> None:
-        """Send bytes on an open connection: at the end of the turn, or at once if they are large or probably alone."""
+        """Send bytes on an open connection: at the end of the iteration, or at once if they are large or probably alone."""
         self._count += 1
         if self._count == 1:
-            loop.call_soon(self._turn_over)
+            loop.call_soon(self._end_iteration)
         self._responses.append((transport, data))
         self._bytes += len(data)
         is_probably_alone = self._count == 1 and self._count_before <= 1
@@ -52,6 +52,6 @@ class Outgoing:
                 log.exception("a response could not be written")
                 transport.abort()
 
-    def _turn_over(self) -> None:
+    def _end_iteration(self) -> None:
         self._count_before, self._count = self._count, 0
         self.flush()

@@ -1,16 +1,17 @@
-"""Restrictions of a single listener, as a handler in front of the vault.
+"""Restrictions of a single listener, as a handler in front of the core.
 
 * `metrics_only`: serves only sys/metrics; `disallow_metrics`: serves everything else
 * `disable_unauthed_…_endpoints`: requires a token for ceremonies, on nodes where another listener does not
 * `redact_…`: names the fields that `system/routes/redaction.py` hides
 
-A listener without restrictions has no gate; its requests go directly to the vault.
+The requests of a listener without restrictions go directly to the core.
 """
 
 from collections.abc import Callable
 from typing import Final
 
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.api.handler import Handler
 from conclave.core.request.outcomes import Outcome
@@ -32,15 +33,15 @@ class Rules(Struct, frozen=True):
     redacted: tuple[str, ...] = ()  # see `Request.redacted`
 
 
-class Restrictions:
+class Restrictions(Handler):
     """A handler that rejects restricted requests, and passes the others on."""
 
     def __init__(self, handler: Handler, rules: Rules) -> None:
         self._handler = handler
         self._rules = rules
 
+    @override
     def handle(self, request: Request, done: Callable[[Outcome], None], /) -> None:
-        """Answer a request, or pass it on."""
         rejection = self._rejection(request.path)
         if rejection is not None:
             done(rejection)
@@ -62,6 +63,6 @@ class Restrictions:
         return None
 
 
-def gated(handler: Handler, rules: Rules) -> Handler:
+def restricted(handler: Handler, rules: Rules) -> Handler:
     """Return the handler of a listener's requests; without restrictions, the handler itself."""
     return handler if rules == Rules() else Restrictions(handler, rules)

@@ -1,7 +1,8 @@
 """Cross-origin requests: which web pages may read this server's responses in a browser. Pure.
 
 A browser sends the page's origin with each request, and a preflight request (`OPTIONS`) before it sends a token. Other
-clients send no `Origin` and are not affected. Source: the Fetch standard, "CORS protocol"; answers measured on a real server.
+clients send no `Origin` and are not affected. Source: the Fetch standard, "CORS protocol"; responses measured on a real
+server.
 """
 
 from collections.abc import Mapping
@@ -17,10 +18,10 @@ PREFLIGHT_SECONDS: Final = 300
 """How long a browser caches the response to a preflight request."""
 
 
-def judge(
+def check(
     rules: CorsRules, method: bytes, headers: Mapping[bytes, bytes]
 ) -> HttpResponse | tuple[tuple[bytes, bytes], ...]:
-    """Return the response to a preflight or rejected request, or the headers to add to the vault's response.
+    """Return the response to a preflight or rejected request, or the headers to add to the core's response.
 
     Args:
         rules: the allowed origins.

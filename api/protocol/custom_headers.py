@@ -1,4 +1,4 @@
-"""The operator's additional response headers: for all answers, for a class of statuses, or for one status. Pure.
+"""The operator's additional response headers: for all responses, for a class of statuses, or for one status. Pure.
 
 The most specific value wins: a 404 uses "404", then "4xx", then "default". These headers replace the server's own ones of the
 same name. Source: Vault's documentation of the listener, `custom_response_headers`.

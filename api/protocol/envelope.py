@@ -32,7 +32,7 @@ STATUS: Final[dict[type[errors.RequestError], int]] = {
     errors.Unavailable: 503,
     errors.Redirected: 307,
 }
-"""What each kind of rejection is in HTTP; the only place that knows."""
+"""The HTTP status of each type of request error."""
 
 HeaderList = Sequence[tuple[bytes, bytes]]
 
@@ -46,22 +46,22 @@ CONSTANT_HEADERS: Final = (
 BODILESS: Final = frozenset({204, 304})
 """Statuses whose responses have no body, and no Content-Length either."""
 
-_WITHOUT_TEXT: Final = frozenset(
+_WITHOUT_MESSAGE: Final = frozenset(
     {"sys/health", "sys/init", "sys/leader", "sys/seal", "sys/seal-status", "sys/step-down", "sys/unseal"}
 )
-"""Paths that Vault serves in front of its router: an operation that they do not have is rejected without a text."""
+"""Paths that Vault serves in front of its router: an operation that they do not have is rejected without a message."""
 
 _auth_encoder = msgspec.json.Encoder(order="deterministic")  # metadata sorted, the block's own fields as declared
 _plain_encoder = msgspec.json.Encoder()
 
 
 class HttpResponse(Struct, frozen=True):
-    """An HTTP response without what belongs to the connection.
+    """An HTTP response without the headers of the connection.
 
     Args:
         status: 200 to 599.
-        body: what a GET gets; a HEAD gets its length only.
-        content_type: empty if there is nothing to say.
+        body: for a HEAD, only its length is sent.
+        content_type: empty for none.
         headers: besides the constant ones; names in lower case.
         is_streamed: the body follows piece by piece, so its length is not known.
     """
@@ -76,7 +76,7 @@ class HttpResponse(Struct, frozen=True):
 def respond(request: Request, outcome: Outcome) -> HttpResponse:
     """Return the response to a request."""
     if isinstance(outcome, errors.RequestError):
-        if request.path in _WITHOUT_TEXT and isinstance(outcome, errors.UnsupportedOperation):
+        if request.path in _WITHOUT_MESSAGE and isinstance(outcome, errors.UnsupportedOperation):
             return rejection(errors.UnsupportedOperation())
         return rejection(outcome)
     headers = _encoded(outcome.headers) if outcome.headers else ()
@@ -84,7 +84,7 @@ def respond(request: Request, outcome: Outcome) -> HttpResponse:
         return HttpResponse(outcome.status or 200, outcome.raw, outcome.content_type.encode("latin-1"), headers)
     if outcome.is_bare:
         return HttpResponse(outcome.status or 200, _bare(outcome.data), headers=headers)
-    if _says_nothing(outcome):
+    if _is_empty(outcome):
         return HttpResponse(outcome.status or 204, headers=headers)
     return HttpResponse(outcome.status or 200, _envelope(request, outcome), headers=headers)
 
@@ -121,12 +121,7 @@ def errors_text(text: str) -> bytes:
 
 
 def headers_of(response: HttpResponse, configured: HeaderList = ()) -> Iterator[tuple[bytes, bytes]]:
-    """Yield a response's headers in the order in which they are sent.
-
-    Args:
-        response: the response.
-        configured: the operator's own, which replace ours of the same name.
-    """
+    """Yield a response's headers in the order in which they are sent; `configured` ones replace ours of the same name."""
     for header in _own_headers(response):
         if not any(header[0] == name for name, _ in configured):
             yield header
@@ -159,10 +154,7 @@ _STATUS_LINES: Final = {status: status_line(status) for status in range(200, 600
 def head_bytes(response: HttpResponse, connection_headers: bytes, configured: HeaderList = ()) -> bytes:
     """Return status line and headers, without the empty line at their end.
 
-    Args:
-        response: the response.
-        connection_headers: what comes first (Date), as lines that end in CRLF.
-        configured: as for `headers_of`.
+    `connection_headers` (Date) come first, as lines that end in CRLF. `configured` is as for `headers_of`.
     """
     if response.content_type is JSON and not response.headers and not configured and response.status != 204:
         return b"%b%b%bcontent-length: %d\r\n" % (
@@ -175,7 +167,7 @@ def head_bytes(response: HttpResponse, connection_headers: bytes, configured: He
     return _STATUS_LINES[response.status] + connection_headers + lines
 
 
-def _says_nothing(outcome: Response) -> bool:
+def _is_empty(outcome: Response) -> bool:
     return (
         outcome.data is None
         and outcome.auth is None
@@ -211,7 +203,7 @@ def _envelope(request: Request, outcome: Response) -> bytes:
         b"null" if outcome.auth is None else _auth_encoder.encode(outcome.auth),
         _mount_type(request, outcome).encode(),
     )
-    return escape_html(text)  # no copy, where nothing is to be escaped
+    return escape_html(text)  # no copy, if nothing needs escaping
 
 
 def _mount_type(request: Request, outcome: Response) -> str:
@@ -220,7 +212,7 @@ def _mount_type(request: Request, outcome: Response) -> str:
 
 
 def _doubled(data: bytes) -> bytes:
-    """Return an object's members as they stand before the envelope's own."""
+    """Return an object's members to be placed before the envelope's own."""
     members = data[1:-1]
     return members + b"," if members else b""
 

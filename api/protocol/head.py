@@ -5,7 +5,7 @@ proxy might interpret differently is rejected: two lengths, a length beside chun
 lone LF, a missing, second or malformed `Host`, a space before a colon, a folded line.
 
 * Every method is read in the same way; `translate.py` decides which ones are valid.
-* A server may ignore `Upgrade`: the request is answered as it is.
+* A server may ignore `Upgrade`: the request is served as it is.
 * Of a repeated header, the first value counts, as in Go; repeated lists (`Connection`) are joined.
 
 Clients repeat the same header block on a connection, so each block is first compared with the previous one as bytes. Sources:
@@ -57,7 +57,7 @@ class Headers(Struct, frozen=True):
     block: bytes  # from the version in the request line to the empty line, both included
     values: dict[bytes, bytes]  # names in lower case
     body_bytes: int  # or CHUNKED
-    is_last: bool  # the connection ends after the response
+    is_last: bool  # the connection closes after the response
     is_old: bool  # HTTP/1.0: has no chunks, and keeps a connection open only on request
     expects_continue: bool  # the client sends the body only after a 100 response
 
@@ -70,7 +70,7 @@ class Headers(Struct, frozen=True):
         """Return every value of a header, in order; its name in lower case."""
         return [value for each, value in self.fields() if each == name] if name in self.values else []
 
-    def texts(self, names: Collection[str]) -> dict[str, list[str]]:
+    def decoded(self, names: Collection[str]) -> dict[str, list[str]]:
         """Return the values of those headers that are present, by their names in lower case."""
         if ALL_HEADERS in names:
             names = [name.decode("latin-1") for name in self.values if name != b"x-vault-token"]
@@ -95,7 +95,7 @@ class Fault(Struct, frozen=True):
     """The reason why received bytes are not a valid request; the rest of the connection is unreadable, too."""
 
     status: int
-    text: str
+    message: str
 
 
 def read_head(received: bytes, known: Headers | None = None) -> Head | Fault | None:
@@ -189,7 +189,7 @@ def _read_headers(received: bytes, start: int) -> Headers | Fault | None:
 
 
 def _frame(block: bytes, values: dict[bytes, bytes]) -> Headers | Fault:
-    """Determine the end of the message, and whether the connection ends with it."""
+    """Determine the end of the message, and whether the connection closes after it."""
     is_old = block.startswith(b" HTTP/1.0")
     host = values.get(b"host")
     if host is None and not is_old:

@@ -1,4 +1,4 @@
-"""Translates an HTTP request into a `Request` for the vault, by method, path, headers and body. Pure.
+"""Translates an HTTP request into a `Request` for the core, by method, path, headers and body. Pure.
 
 Rejections are raised as request errors; `api/protocol/envelope.py` knows their status codes.
 
@@ -59,9 +59,9 @@ METRICS_PATH: Final = "sys/metrics"
 STREAMED_PATHS: Final = frozenset({"sys/monitor", "sys/storage/raft/snapshot", "sys/storage/raft/snapshot-force"})
 """Paths whose bodies are sent and received piece by piece, without a limit on the whole."""
 SPECIAL_PATHS: Final = STREAMED_PATHS | {METRICS_PATH}
-"""Paths with special answers: streamed, or without an envelope."""
+"""Paths with special responses: streamed, or without an envelope."""
 HELP_PREFIX: Final = "sys/internal/help/"
-"""The vault's path for `GET <path>?help=1`."""
+"""The API path for `GET <path>?help=1`."""
 
 _OPERATIONS: Final = {
     b"GET": Operation.READ,
@@ -114,7 +114,7 @@ def request_of(
     request_id: str,
     remote: tuple[str, int],
 ) -> Request:
-    """Return the request for the vault, without its body (`take_body`).
+    """Return the request for the core, without its body (`take_body`).
 
     Args:
         method: as sent; methods are case-sensitive.
@@ -193,7 +193,7 @@ def media_type(request: Request) -> str:
 
 
 def is_special(request: Request) -> bool:
-    """Tell whether the application must answer a request: it is streamed, or its response has no envelope."""
+    """Tell whether the application must serve a request: it is streamed, or its response has no envelope."""
     return request.path in SPECIAL_PATHS and not request.operation.is_listing
 
 
@@ -201,7 +201,7 @@ def is_special(request: Request) -> bool:
 
 
 def path_of(raw: bytes, query: bytes = b"") -> str:
-    """Return the vault's path for a raw URL path.
+    """Return the API path for a raw URL path.
 
     Raises:
         NotFound: the path is not below /v1/.
@@ -285,14 +285,14 @@ def _operation(method: bytes, path: str, query: dict[str, str]) -> Operation:
             raise InvalidRequest("cannot handle internal-only request operation")
         raise UnsupportedOperation
     if operation is Operation.READ and query:
-        lists, scans = _take_truth("list", query), _take_truth("scan", query)
+        lists, scans = _take_flag("list", query), _take_flag("scan", query)
         if lists and scans:
             raise InvalidRequest("only one of list and scan can be true")
         return Operation.LIST if lists else Operation.SCAN if scans else operation
     return operation
 
 
-def _take_truth(name: str, query: dict[str, str]) -> bool:
+def _take_flag(name: str, query: dict[str, str]) -> bool:
     """Return whether a field of the query is true; if so, remove it."""
     text = query.get(name, "false")
     if text in _TRUE:
@@ -395,7 +395,7 @@ def form_too_large() -> TooLarge:
 
 
 def _form(body: bytes) -> bytes:
-    """Convert a form into a JSON object: one text per field, with commas between repeated values."""
+    """Convert a form into a JSON object: one string per field, with commas between repeated values."""
     if len(body) > FORM_BYTES_MAX:
         raise form_too_large()
     if _BAD_ESCAPE.search(body) or b";" in body:

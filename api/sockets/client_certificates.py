@@ -1,7 +1,7 @@
-"""TLS that asks each client for a certificate, and leaves the decision about it to the auth methods.
+"""TLS that requests a certificate from each client, and leaves the decision about it to the auth methods.
 
-Python's `ssl` ends the handshake if it does not trust a client's certificate. A listener cannot know the trusted ones: they
-are in the sealed storage, and clients with other certificates must still be served. So pyOpenSSL runs these connections,
+Python's `ssl` aborts the handshake if it does not trust a client's certificate. A listener cannot know the trusted ones: they
+are in the encrypted storage, and clients with other certificates must still be served. So pyOpenSSL runs these connections,
 behind the part of `ssl`'s interface that event loops use. The handshake always proves that the client has the private key.
 This costs some microseconds for each request, so `ssl` runs the connections while no auth method reads certificates.
 
@@ -26,7 +26,7 @@ _PLAINTEXT_BYTES_MAX: Final = 16 * 1024
 _OUTPUT_BYTES: Final = 32 * 1024
 
 
-class AskingContext(ssl.SSLContext):
+class RequestingContext(ssl.SSLContext):
     """A server's context. Configure it as usual, then call `prepare`."""
 
     _context: SSL.Context
@@ -34,7 +34,7 @@ class AskingContext(ssl.SSLContext):
     _is_wanted: Callable[[], bool]
 
     def prepare(self, certificates: str, key: str, authorities: str, is_wanted: Callable[[], bool]) -> None:
-        """Apply the present settings to future connections.
+        """Apply the current settings to future connections.
 
         Args:
             certificates: the server's chain, as PEM.
@@ -58,7 +58,7 @@ class AskingContext(ssl.SSLContext):
             with as_file(certificates) as chain_file, as_file(key) as key_file:
                 context.use_certificate_chain_file(chain_file)
                 context.use_privatekey_file(key_file)
-            _ask(context, authorities, is_required=self.verify_mode is ssl.CERT_REQUIRED)
+            _request_certificate(context, authorities, is_required=self.verify_mode is ssl.CERT_REQUIRED)
         except SSL.Error as error:
             raise ValueError(f"OpenSSL rejects the TLS settings: {error}") from error
         self._context, self._chains, self._is_wanted = context, OrderedDict(), is_wanted
@@ -70,7 +70,7 @@ class AskingContext(ssl.SSLContext):
         return cast("ssl.SSLObject", Session(SSL.Connection(self._context), incoming, outgoing, self._chains))
 
 
-def _ask(context: SSL.Context, authorities: str, *, is_required: bool) -> None:
+def _request_certificate(context: SSL.Context, authorities: str, *, is_required: bool) -> None:
     mode = SSL.VERIFY_PEER | (SSL.VERIFY_FAIL_IF_NO_PEER_CERT if is_required else 0)
     if authorities:
         with as_file(authorities) as file:

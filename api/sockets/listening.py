@@ -42,19 +42,19 @@ def tcp_sockets(host: str, port: int) -> list[socket.socket]:
         family, *_, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
         return [_bound(family, address)]
     sockets: list[socket.socket] = []
-    rejection: OSError | None = None
+    failure: OSError | None = None
     for family, everything in ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::")):  # noqa: S104  (as configured)
         try:
             sockets.append(_bound(family, (everything, sockets[0].getsockname()[1] if sockets else port)))
         except OSError as error:
-            rejection = error
+            failure = error
             if error.errno not in _NO_SUCH_FAMILY:
                 break
-    if not sockets or (rejection is not None and rejection.errno not in _NO_SUCH_FAMILY):
+    if not sockets or (failure is not None and failure.errno not in _NO_SUCH_FAMILY):
         for each in sockets:
             each.close()
-        assert rejection is not None, "without an error, there must be a socket"
-        raise rejection
+        assert failure is not None, "without an error, there must be a socket"
+        raise failure
     return sockets
 
 
@@ -75,7 +75,7 @@ def _bound(family: int, address: tuple[object, ...]) -> socket.socket:
 def unix_socket(settings: UnixSocket) -> socket.socket:
     """Return a socket in the file system, with its owner and permissions set before clients can connect.
 
-    Replaces a socket left by an ended server, but neither one in use nor any other file.
+    Replaces a socket left by a stopped server, but neither one in use nor any other file.
 
     Raises:
         OSError: the socket cannot be created.
@@ -84,18 +84,18 @@ def unix_socket(settings: UnixSocket) -> socket.socket:
     user, group = _user(settings.user), _group(settings.group)
     path = Path(settings.path)
     _remove_stale(path)
-    made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        made.bind(settings.path)
+        listening.bind(settings.path)
         if user >= 0 or group >= 0:
             os.chown(path, user, group)
         if settings.mode:
             path.chmod(int(settings.mode, 8))
     except OSError:
-        made.close()
+        listening.close()
         raise
-    made.setblocking(False)
-    return made
+    listening.setblocking(False)
+    return listening
 
 
 def _remove_stale(path: Path) -> None:
@@ -132,7 +132,7 @@ def _group(text: str) -> int:
 
 
 def remove_socket(path: str) -> None:
-    """Remove a socket from the file system at the end of its server."""
+    """Remove a socket from the file system when its server stops."""
     file = Path(path)
     try:
         if stat.S_ISSOCK(file.stat().st_mode):

@@ -97,12 +97,12 @@ def new_context(
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         _configure(context, settings, files)
         return context
-    from conclave.api.sockets.client_certificates import AskingContext  # noqa: PLC0415  # Other nodes need not load pyOpenSSL.
+    from conclave.api.sockets.client_certificates import RequestingContext  # noqa: PLC0415  # Other nodes need not load pyOpenSSL.
 
-    asking = AskingContext(ssl.PROTOCOL_TLS_SERVER)
-    _configure(asking, settings, files)
-    asking.prepare(files.certificates, files.key, files.client_authorities, wants_certificates)
-    return asking
+    requesting = RequestingContext(ssl.PROTOCOL_TLS_SERVER)
+    _configure(requesting, settings, files)
+    requesting.prepare(files.certificates, files.key, files.client_authorities, wants_certificates)
+    return requesting
 
 
 def _configure(context: ssl.SSLContext, settings: TlsSettings, files: TlsFiles) -> None:

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from conclave.api.handler import Handler, ask
+from conclave.api.handler import Handler, outcome_of
 from conclave.config.schema import InmemStorage, Listener, ServerConfig
 from conclave.config.values import PORT_MAX
 from conclave.crypto.primitives import new_uuid
@@ -148,7 +148,7 @@ async def _send(vault: Handler, path: str, body: dict[str, Any], token: str = ""
         body=msgspec.json.encode(body),
         remote_address="127.0.0.1",
     )
-    outcome = await ask(vault, request)
+    outcome = await outcome_of(vault, request)
     if not isinstance(outcome, Response):
         raise DevFailed(f"{path}: {'; '.join(outcome.messages) or type(outcome).__name__}")
     return outcome.data

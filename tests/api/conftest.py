@@ -1,4 +1,4 @@
-"""A listener on a free loopback port, with a handler that answers from a table, and clients that speak raw bytes."""
+"""A listener on a free loopback port, with a handler that responds from a table, and clients that speak raw bytes."""
 
 import asyncio
 import contextlib

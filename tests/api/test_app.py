@@ -1,4 +1,4 @@
-"""Pages: what answers below /ui/ have besides the usual headers."""
+"""The additional headers of pages below /ui/."""
 
 from collections.abc import Callable
 from typing import Any

@@ -1,4 +1,4 @@
-"""The envelope names the type of the mount that answered, as Vault's does."""
+"""The envelope names the type of the mount that served the request, as Vault's does."""
 
 from typing import Any
 

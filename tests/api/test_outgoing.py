@@ -1,4 +1,4 @@
-"""Answers that leave together, in order, and before anything else happens to their connection."""
+"""Responses are sent together, in order, and before anything else happens to their connection."""
 
 import asyncio
 from collections.abc import Callable

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from conclave.api.protocol.custom_headers import headers_by_status
-from conclave.api.restrictions import Rules, gated
+from conclave.api.restrictions import Rules, restricted
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import NotFound, PermissionDenied
@@ -21,7 +21,7 @@ class Vault:
 def outcome(rules: Rules, path: str) -> Outcome:
     outcomes: list[Outcome] = []
     request = Request(id="", operation=Operation.READ, path=path, token="", remote_address="")
-    gated(Vault(), rules).handle(request, outcomes.append)
+    restricted(Vault(), rules).handle(request, outcomes.append)
     return outcomes[0]
 
 
@@ -52,7 +52,7 @@ def test_everything_else_reaches_the_vault(rules: Rules, path: str) -> None:
 def test_a_listener_without_rules_has_nothing_in_front_of_the_vault() -> None:
     vault = Vault()
 
-    assert gated(vault, Rules()) is vault
+    assert restricted(vault, Rules()) is vault
 
 
 def test_the_most_specific_header_of_a_status_is_sent() -> None:

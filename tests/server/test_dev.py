@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from conclave.api.handler import ask
+from conclave.api.handler import outcome_of
 from conclave.config.schema import Listener, listener_name
 from conclave.sdk.engine import Operation, Response
 from conclave.server.dev import DevFailed, DevVault, dev_config, notice, prepare, prepared, store
@@ -24,7 +24,7 @@ async def test_a_new_node_ends_up_unsealed_with_the_wanted_root_token_and_a_kv_e
     fake = FakeVault()
 
     made = await prepare(fake.vault, DevOptions(root_token_id="root"))
-    written = await ask(
+    written = await outcome_of(
         fake.vault,
         request_for(Operation.UPDATE, "secret/data/app", {"data": {"a": 1}}, token="root"),
     )
@@ -39,7 +39,7 @@ async def test_the_first_root_token_does_not_outlive_the_wanted_one() -> None:
     fake = FakeVault()
     await prepare(fake.vault, DevOptions(root_token_id="root"))
 
-    listed = await ask(fake.vault, request_for(Operation.LIST, "auth/token/accessors", token="root"))
+    listed = await outcome_of(fake.vault, request_for(Operation.LIST, "auth/token/accessors", token="root"))
 
     assert isinstance(listed, Response)
     assert len(msgspec.to_builtins(listed.data)["keys"]) == 1

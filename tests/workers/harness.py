@@ -7,7 +7,7 @@ from functools import partial
 
 import msgspec
 
-from conclave.api.handler import ask
+from conclave.api.handler import outcome_of
 from conclave.api.listener_context import render_metrics
 from conclave.core.local_node import Event
 from conclave.core.request.pipeline import Pipeline
@@ -115,7 +115,7 @@ class Worker(Client):
         self._show_lease()
         self.wire.sent = []
         request = request_for(operation, path, fields, **({"token": self.fake.root} | more))
-        return self._loop.create_task(asyncio.wait_for(ask(self.serving, request), 10))
+        return self._loop.create_task(asyncio.wait_for(outcome_of(self.serving, request), 10))
 
     def call(self, function):
         """Call a function on the event loop."""

@@ -20,7 +20,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from conclave.api.handler import Handler, ask, new_request_id
+from conclave.api.handler import Handler, new_request_id, outcome_of
 from conclave.api.protocol import envelope, translate
 from conclave.config.schema import Initialize, RaftStorage, ServerConfig
 from conclave.sdk.engine import Request
@@ -171,7 +171,7 @@ async def _run(blocks: Sequence[Initialize], sources: Sources, vault: Handler, t
 async def _send(vault: Handler, fields: Mapping[str, Any], root_token: str) -> tuple[Any, str]:
     """Return the body of the response, and the reason of a rejection. A read that finds nothing is no failure."""
     request = _request(fields, root_token)
-    outcome = await ask(vault, request)
+    outcome = await outcome_of(vault, request)
     response = envelope.respond(request, outcome)
     if isinstance(outcome, RequestError):
         is_absent = response.status == HTTPStatus.NOT_FOUND and not outcome.messages

@@ -1,4 +1,4 @@
-"""What web pages of other origins may ask, as a browser sees it."""
+"""CORS, as a browser sees it."""
 
 from collections.abc import Callable
 from typing import Any

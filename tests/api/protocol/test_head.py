@@ -220,7 +220,7 @@ def test_every_value_of_a_repeated_header_can_be_had() -> None:
     assert isinstance(head, Head)
     assert head.headers.values[b"x-a"] == b"1"
     assert head.headers.all(b"x-a") == [b"1", b"2"]
-    assert head.headers.texts(["x-a", "x-b"]) == {"x-a": ["1", "2"]}
+    assert head.headers.decoded(["x-a", "x-b"]) == {"x-a": ["1", "2"]}
 
 
 @pytest.mark.parametrize("before", [b"0", b"5", b"05", b"123"])

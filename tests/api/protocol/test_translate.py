@@ -1,4 +1,4 @@
-"""Request parsing: what each part of an HTTP request asks for."""
+"""Request parsing: the meaning of each part of an HTTP request."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""api/client_certificates, with Python's `ssl` as the client, in memory."""
+"""Client certificates, with Python's `ssl` as the client, in memory."""
 
 import ssl
 from contextlib import suppress

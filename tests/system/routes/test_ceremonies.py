@@ -2,8 +2,8 @@
 
 import pytest
 
-from conclave.api.handler import ask
-from conclave.api.restrictions import Rules, gated
+from conclave.api.handler import outcome_of
+from conclave.api.restrictions import Rules, restricted
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.lifecycle import REKEY_PATHS, ROOT_GENERATION_PATHS, UnsafeOptions
@@ -64,9 +64,11 @@ async def test_the_configuration_opens_one_ceremony_and_nothing_else(
 async def test_a_closed_listener_checks_the_token_although_another_one_is_open(path: str) -> None:
     async with started_vault() as fake:
         fake.lifecycle.unsafe_options = OPEN
-        gate = gated(fake.vault, Rules(closed_prefixes=("sys/rekey", "sys/generate-root")))
+        gate = restricted(fake.vault, Rules(closed_prefixes=("sys/rekey", "sys/generate-root")))
 
-        outcomes = [await ask(gate, request_for(Operation.READ, path, token=each)) for each in ("", "x", fake.root)]
+        outcomes = [
+            await outcome_of(gate, request_for(Operation.READ, path, token=each)) for each in ("", "x", fake.root)
+        ]
 
         assert [isinstance(outcome, PermissionDenied) for outcome in outcomes] == [True, True, False]
 

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from conclave.api.handler import ask
-from conclave.api.restrictions import gated
+from conclave.api.handler import outcome_of
+from conclave.api.restrictions import restricted
 from conclave.config.schema import InmemStorage, Listener, ServerConfig
 from conclave.sdk.engine import Operation, Response
 from conclave.server.sockets import listener_settings
@@ -59,10 +59,13 @@ async def test_the_responses_have_the_fields_of_vault() -> None:
 async def test_a_listener_hides_fields_from_clients_without_a_valid_token(key: str, changed: list[set[str]]) -> None:
     config = ServerConfig(InmemStorage(), (structs.replace(Listener(), **{key: True}),))
     async with started_vault() as fake:
-        gate = gated(fake.vault, listener_settings(config)[0].rules)
+        gate = restricted(fake.vault, listener_settings(config)[0].rules)
 
         async def responses(token: str) -> list[dict[str, Any]]:
-            return [data_of(await ask(gate, request_for(Operation.READ, f"sys/{path}", token=token))) for path in PATHS]
+            return [
+                data_of(await outcome_of(gate, request_for(Operation.READ, f"sys/{path}", token=token)))
+                for path in PATHS
+            ]
 
         whole, hidden = await responses(fake.root), await responses("")
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Coroutine
 from enum import Enum, auto
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from conclave.cluster.replica import Membership, Peers, Replica
 from conclave.core.request.pacing import Pacer
@@ -13,6 +13,8 @@ from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
 from conclave.sdk.errors import RequestError
 from conclave.storage.state.transaction import Transaction
+
+VAULT_IS_SEALED: Final = "Vault is sealed"
 
 
 class Event(Enum):

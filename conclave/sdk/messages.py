@@ -62,7 +62,7 @@ class Request(Struct, omit_defaults=True):
     namespace: str = ""  # "team/app/": that of the header; for handlers, the one that `path` is in
     is_counted: bool = False  # this node's rate limits have admitted it
     is_from_proxy: bool = False  # sent by Vault Proxy, according to its User-Agent
-    needs_token: bool = False  # its listener requires a token even for `Pipeline.open_paths`
+    needs_token: bool = False  # its listener requires a token even for `Planner.open_paths`
     redacted: tuple[str, ...] = ()  # fields of status responses that its listener hides from clients without a token
 
     def parameters(self) -> dict[str, Any]:

@@ -204,7 +204,7 @@ class Lifecycle:
     @unsafe_options.setter
     def unsafe_options(self, unsafe_options: UnsafeOptions) -> None:
         self._unsafe_options = unsafe_options
-        self.vault.pipeline.open_paths = unsafe_options.open_paths
+        self.vault.pipeline.planner.open_paths = unsafe_options.open_paths
 
     # -- the state of this node --
 

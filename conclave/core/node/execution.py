@@ -18,20 +18,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar
 
+from typing_extensions import override
+
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader, Overloaded
-from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
-from conclave.core.context.request_context import LeaderServices, RequestContext
+from conclave.core.context.request_context import LeaderServices, RequestContext, Runtime, core_context
 from conclave.core.leases.secret_leases import activate_lease
 from conclave.core.local_node import LocalNode
-from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME, Reply
+from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME, Executor, Reply
 from conclave.core.node.response_cache import ResponseCache
+from conclave.core.node.runner import Runner
 from conclave.core.request import outcomes, wrapping
 from conclave.core.request.outcomes import Outcome
-from conclave.core.request.request_audit import RequestAudit, hash_first
-from conclave.core.request.slow_log import SlowLog
-from conclave.core.seal.keys import Keys
+from conclave.core.request.request_audit import RequestAudit
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.sdk.engine import CALL_SECONDS_MAX, Later, MountContext, Operation, Request, Response, Step
@@ -53,20 +53,15 @@ ROLLBACK_SECONDS_MAX: Final = 3.0
 """How long an error response waits for the rollback in external systems, which then continues by itself."""
 
 
-class Execution:
-    """Executes requests on the leader. Every method runs on the event loop."""
+class Execution(Executor, Runtime):
+    """Executes requests on the leader, and the steps of their coroutines."""
 
-    def __init__(self, node: LocalNode, jobs: JobRunner, audit_broker: AuditBroker, slow_log: SlowLog) -> None:
+    def __init__(self, node: LocalNode, runner: Runner, jobs: JobRunner, threads: Threads) -> None:
         self._node = node
+        self._runner = runner
         self._jobs = jobs
-        self._audit_broker = audit_broker
-        self._slow_log = slow_log
+        self._threads = threads
         self._response_cache = ResponseCache(node.store.monotonic_seconds)
-        self._threads = Threads()
-
-    def stop(self) -> None:
-        """Stop the threads; unfinished results are discarded."""
-        self._threads.stop()
 
     def forget(self) -> None:
         """Drop the responses in memory, when the node is sealed."""
@@ -74,110 +69,62 @@ class Execution:
 
     # -- requests --
 
+    @override
     def execute(self, request: Request, request_id: bytes, done: Settled) -> None:
-        """Execute a request that may write.
+        self._runner.run(partial(self._execute, request_id), request, done, Reply.NOT_HAPPENED)
 
-        Args:
-            request: from a client of this node, or forwarded.
-            request_id: 16 bytes if it was forwarded, else empty.
-            done: gets the outcome once it is certain, or the reason for its absence.
-        """
-        node = self._node
-        if request_id and self._audit_broker.has_to_hash(request):  # forwarded by another node
-            serve = partial(self.execute, request, request_id)
-            node.spawn(hash_first(self._audit_broker, self.in_thread, request, serve, done, Reply.NOT_HAPPENED))
+    def _execute(self, request_id: bytes, request: Request, done: Settled) -> None:
+        node, pipeline = self._node, self._node.pipeline
+        if not node.is_active:
+            done(Reply.NOT_HAPPENED)
             return
-        self._guard(request, lambda: self._execute(request, request_id, done), done)
-
-    def wrap(self, request: Request, response: Response, request_id: bytes, done: Settled) -> None:
-        """Wrap another node's response about itself, which that node has already recorded.
-
-        Args:
-            request: the original request.
-            response: the response.
-            request_id: as for `execute`.
-            done: gets the location of the wrapped response.
-        """
-        self._guard(request, lambda: self._wrap(request, response, request_id, done), done)
-
-    def _guard(self, request: Request, work: Callable[[], None], done: Settled) -> None:
-        began = self._slow_log.now()
+        keys, transaction = node.serving_keys(), node.store.writing()
+        plan, request, view = pipeline.planner.route(request, node.view(keys, transaction))
+        attempt = Attempt(request_id, node.leading_term, is_confidential=bool(view.namespace.seal_ids))
+        audit = RequestAudit(self._runner.broker)
+        done = partial(self._record, request, audit, done)
+        result: Outcome | Later
         try:
-            work()
-        except RequestError as error:
-            done(error)
+            result = pipeline.serve(plan, request, view, audit, attempt)
+        except Exception as error:  # noqa: BLE001  # Any failure drops the changes, but counts as a use of the token.
+            result, transaction = self._runner.error_of(error), node.store.writing()
+            pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))
+        if isinstance(result, (Response, RequestError)):
+            done = done if transaction.has_changes else self._kept(request, request_id, done)
+            self._conclude(transaction, attempt, result, done)
+        else:
+            later = self._execute_later(result, attempt, transaction, self._kept(request, request_id, done))
+            node.spawn(self._runner.slow_log.watch(later, request))
+
+    @override
+    def wrap(self, request: Request, response: Response, request_id: bytes, done: Settled) -> None:
+        self._runner.run(partial(self._wrap, response, request_id), request, done, Reply.NOT_HAPPENED)
+
+    def _wrap(self, response: Response, request_id: bytes, request: Request, done: Settled) -> None:
+        node, transaction = self._node, self._node.store.writing()
+        if not node.is_active:
+            done(Reply.NOT_HAPPENED)
+            return
+        wrapped = Response(wrap_info=wrapping.wrap(node.view(node.serving_keys(), transaction), response, request))
+        self._conclude(transaction, Attempt(request_id, node.leading_term), wrapped, done)
+
+    def _conclude(self, transaction: Transaction, attempt: Attempt, outcome: Outcome, done: Settled) -> None:
+        """Propose a transaction, and pass on its outcome once that is certain."""
+        try:
+            self._commit(transaction, partial(self._settled, outcome, attempt, done), attempt, outcome)
         except NotLeader:
             done(Reply.NOT_HAPPENED)
-        except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
-            done(self._node.failure(error))
-        if request.forwarded_by:  # else the vault measures the whole turn
-            self._slow_log.ended(request, began)
-
-    def _wrap(self, request: Request, response: Response, request_id: bytes, done: Settled) -> None:
-        node, transaction = self._node, self._node.store.writing()
-        view = node.view(self._leading_keys(), transaction)
-        wrapped = Response(wrap_info=wrapping.wrap(view, response, request))
-        attempt = Attempt(request_id, node.leading_term)
-        self._commit(transaction, self._when_settled(wrapped, attempt, done), attempt, wrapped)
-
-    def _execute(self, request: Request, request_id: bytes, done: Settled) -> None:
-        node = self._node
-        keys = self._leading_keys()
-        transaction = node.store.writing()
-        plan, request, view = node.pipeline.route(request, node.view(keys, transaction))
-        audit = RequestAudit(self._audit_broker, node.pipeline, plan, request, view)
-        done = self._recorded(request, audit, done)
-        attempt = Attempt(request_id, node.leading_term)
-        if view.namespace.seal_ids:
-            attempt.is_confidential = True
-        outcome: Outcome
-        try:
-            result = node.pipeline.perform(plan, request, view, audit.admit(), attempt)
-            if not isinstance(result, Response):
-                later = self._execute_later(result, attempt, transaction, self._kept(request, request_id, done))
-                node.spawn(self._slow_log.watch(later, request))
-                return
-            outcome = result
-        except RequestError as error:
-            outcome = error
-        except Exception as error:  # noqa: BLE001  # as in execute(), but with the token's use counted and the response recorded
-            outcome = self._node.failure(error)
-        if not isinstance(outcome, Response):  # its changes are dropped, but it still counts as a use of its token
-            transaction = node.store.writing()
-            node.pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))
-        if not transaction.has_changes:
-            done = self._kept(request, request_id, done)
-        try:
-            self._commit(transaction, self._when_settled(outcome, attempt, done), attempt, outcome)
         except RequestError as error:
             done(error)
 
-    def _leading_keys(self) -> Keys:
-        if not self._node.is_active:
-            raise NotLeader
-        return self._node.serving_keys()
-
-    def _recorded(self, request: Request, audit: RequestAudit, done: Settled) -> Settled:
-        """Pass on an outcome only after it is in the audit log; a request that did not happen has no record."""
-        slow_log = self._slow_log
-
-        def recorded(outcome: Outcome | Reply) -> None:
-            if not isinstance(outcome, Reply) and audit.has_to_hash(outcome):
-                self._node.spawn(self._record_later(outcome, audit, done))
-                return
-            began = slow_log.now()
-            done(outcome if isinstance(outcome, Reply) else audit.answered(outcome))
-            slow_log.ended(request, began)
-
-        return recorded
-
-    async def _record_later(self, outcome: Outcome, audit: RequestAudit, done: Settled) -> None:
-        try:
-            recorded = await audit.answered_later(outcome, self.in_thread)
-        except asyncio.CancelledError:
-            done(Reply.UNKNOWN)
-            raise
-        done(recorded)
+    def _record(self, request: Request, audit: RequestAudit, done: Settled, outcome: Outcome | Reply) -> None:
+        """Pass on an outcome after it is in the audit log. A request that did not happen has no response record."""
+        if isinstance(outcome, Reply):
+            done(outcome)
+            return
+        began = self._runner.slow_log.now()
+        self._runner.record(audit, done, outcome, Reply.UNKNOWN)
+        self._runner.slow_log.ended(request, began)
 
     def _kept(self, request: Request, request_id: bytes, done: Settled) -> Settled:
         """Keep an outcome without an entry if the request was forwarded and must not be repeated."""
@@ -224,18 +171,15 @@ class Execution:
     def _sealed(self, request_id: bytes, outcome: Outcome) -> bytes:
         return self._node.serving_keys().encrypt_outcome(request_id, outcomes.encode(outcome))
 
-    def _when_settled(self, outcome: Outcome, attempt: Attempt, done: Settled) -> Callable[[ProposalResult], None]:
-        def settled(result: ProposalResult) -> None:
-            if result is ProposalResult.LOST:
-                done(Reply.NOT_HAPPENED)
-            elif result is ProposalResult.UNKNOWN:
-                done(Reply.UNKNOWN)
-            elif result is ProposalResult.COMMITTED or self._node.replica.has_read_lease():
-                done(outcome)
-            else:
-                self._node.spawn(self._confirm(outcome, attempt, done))
-
-        return settled
+    def _settled(self, outcome: Outcome, attempt: Attempt, done: Settled, result: ProposalResult) -> None:
+        if result is ProposalResult.LOST:
+            done(Reply.NOT_HAPPENED)
+        elif result is ProposalResult.UNKNOWN:
+            done(Reply.UNKNOWN)
+        elif result is ProposalResult.COMMITTED or self._node.replica.has_read_lease():
+            done(outcome)
+        else:
+            self._node.spawn(self._confirm(outcome, attempt, done))
 
     async def _confirm(self, outcome: Outcome, attempt: Attempt, done: Settled) -> None:
         """Send the response of a transaction without changes only after a quorum has confirmed this node's leadership."""
@@ -263,6 +207,11 @@ class Execution:
 
     def _check_leads(self, attempt: Attempt) -> None:
         if self._node.leading_term != attempt.term:
+            raise NotLeader
+
+    def _check_active(self, attempt: Attempt) -> None:
+        self._check_leads(attempt)
+        if not self._node.is_active:
             raise NotLeader
 
     # -- coroutines --
@@ -295,7 +244,7 @@ class Execution:
             return Unavailable(LOST_IN_THE_MIDST) if attempt.has_committed else Reply.NOT_HAPPENED
         except ClusterError as error:
             return Unavailable(str(error))
-        except Exception as error:  # noqa: BLE001  # as in execute()
+        except Exception as error:  # noqa: BLE001  # the edge of a request
             return self._node.failure(error)
         finally:
             work.close()
@@ -312,27 +261,28 @@ class Execution:
         return error
 
     @property
+    @override
     def leader_services(self) -> LeaderServices:
-        """The node's resources and threads for engines."""
         return self._jobs
 
     @property
+    @override
     def leader_address(self) -> str:
-        """The leader's API address; raises `Unavailable` if it is unknown."""
         leader = self._node.replica.leader
         if leader is None or not leader.api_address:
             raise Unavailable("the leader's API address is not known yet; try again")
         return leader.api_address.rstrip("/")
 
     @property
+    @override
     def cluster_version(self) -> int:
-        """The lowest protocol version among the members."""
         return self._node.membership.cluster_version()
 
+    @override
     async def in_thread(self, work: Callable[[], T], requester: Requester = NODE) -> T:
-        """Run a computation in a thread."""
         return await self._threads.run(work, requester)
 
+    @override
     async def atomically(self, context: RequestContext, step: Step, *, is_last: bool = False) -> Response:
         """Run a step in a transaction of its own, and return its response after the commit.
 
@@ -344,9 +294,9 @@ class Execution:
         assert attempt is not None, "a coroutine that changes state is declared with writes=True"
         assert not attempt.is_concluded, "no step may follow the last one"
         try:
-            self._check_leads(attempt)
+            self._check_active(attempt)
             node, transaction = self._node, self._node.store.writing()
-            view = node.view(self._leading_keys(), transaction)
+            view = node.view(node.serving_keys(), transaction)
             if is_last and attempt.lease_ids:
                 step = _handing_out(step, attempt)
             response = node.pipeline.perform_step(step, context, view, is_last=is_last)
@@ -384,19 +334,19 @@ class Execution:
     # -- interface for forwarding (Executor) --
 
     @property
+    @override
     def applied_index(self) -> int:
-        """The index up to which this node has applied the log."""
         return self._node.store.applied[0]
 
+    @override
     def outcome(self, request_id: bytes, after_index: int) -> bytes | Reply:
-        """Return the outcome of a forwarded request; see `forwarding.Executor`."""
         node = self._node
         overlay = node.store.overlay
         if not node.is_active or node.keys is None:
             return Reply.UNKNOWN
-        response_cache = self._response_cache.get(request_id)
-        if response_cache is not None:
-            return response_cache
+        cached = self._response_cache.get(request_id)
+        if cached is not None:
+            return cached
         found = overlay.outcome(request_id)
         if found is not None:
             return node.keys.decrypt_outcome(request_id, found[1]) or Reply.UNKNOWN
@@ -410,8 +360,7 @@ def _handing_out(step: Step, attempt: Attempt) -> Step:
     def last(context: MountContext) -> Response:
         response = step(context)
         if response.lease is not None and response.lease.lease_id in attempt.lease_ids:
-            assert isinstance(context, RequestContext), "a step of a request"
-            activate_lease(context.view, response.lease)
+            activate_lease(core_context(context).view, response.lease)
             attempt.handed_out = response.lease.lease_id
         return response
 

@@ -103,12 +103,15 @@ class Executor(Protocol):
     """The leader's interface for this module."""
 
     def execute(self, request: Request, request_id: bytes, done: Callable[[Outcome | Reply], None]) -> None:
-        """Run a forwarded request; `done` gets its outcome, or the reason for its absence."""
+        """Execute a request that may write; `done` gets its outcome once that is certain, or the reason for its absence.
+
+        `request_id` has 16 bytes if the request was forwarded, and is empty otherwise.
+        """
 
     def wrap(
         self, request: Request, response: Response, request_id: bytes, done: Callable[[Outcome | Reply], None]
     ) -> None:
-        """Wrap another node's response about itself."""
+        """Wrap another node's response about itself, which that node records in its audit log."""
 
     def outcome(self, request_id: bytes, after_index: int) -> bytes | Reply:
         """Return the encoded outcome of a committed forwarded request, or the reason for its absence.

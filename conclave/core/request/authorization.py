@@ -1,4 +1,4 @@
-"""Admission: the check of a request's token, and of the permission that its policies give.
+"""Authorization: the check of a request's token, and of the permission that its policies give.
 
 A token is found in its own namespace. Its policies are relative to that namespace, and grant nothing above or beside it.
 """
@@ -40,7 +40,7 @@ class NeedsLeader(Exception):
 
 
 class Authorizer:
-    """Admits the requests of one node.
+    """Authorizes the requests of one node.
 
     Args:
         caches: of tokens and compiled policies.
@@ -51,7 +51,7 @@ class Authorizer:
         self._caches = caches
         self._runtime = runtime
 
-    def admit(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
+    def authorize(self, plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
         """Check the token, and count its use if the transaction writes; return its record, or None if no token is needed.
 
         Raises:
@@ -64,7 +64,7 @@ class Authorizer:
         record = self._identify(request, view)
         if record.num_uses > 0 and not view.transaction.is_writable:
             raise NeedsLeader
-        self._authorize(plan, request, view, record)
+        self._check_policies(plan, request, view, record)
         is_left = plan.only_creates and not view.transaction.is_writable
         if is_left and not self._exists(plan, request, view, record):
             raise NeedsLeader
@@ -74,28 +74,28 @@ class Authorizer:
             record = use_token(view, record)
         return record
 
-    def readmit(
-        self, plan: Plan, request: Request, view: StateView, admitted: TokenRecord | None
+    def reauthorize(
+        self, plan: Plan, request: Request, view: StateView, authorized: TokenRecord | None
     ) -> TokenRecord | None:
         """Check a token again in a later step of the same request, without counting another use.
 
-        `admitted` is the result of `admit`.
+        `authorized` is the result of `authorize`.
 
         Raises:
             PermissionDenied: it has ended in the meantime, or its policies no longer permit the request.
         """
         if not plan.is_authenticated:
             return None
-        if admitted is None or admitted.num_uses >= 0:
+        if authorized is None or authorized.num_uses >= 0:
             record = self._identify(request, view)
         else:
             # This is its last use. Its record may already be deleted, but its parents must still be valid.
-            record = admitted
-            unspent = structs.replace(admitted, num_uses=0)
+            record = authorized
+            unspent = structs.replace(authorized, num_uses=0)
             if not is_valid(view.above(record.namespace_id).area(AREA_TOKENS), unspent, view.now_ns):
                 raise invalid_token()
             self._check_bearer(request, view, record)
-        self._authorize(plan, request, view, record)
+        self._check_policies(plan, request, view, record)
         return record
 
     def count_use(self, plan: Plan, request: Request, view: StateView) -> None:
@@ -136,7 +136,7 @@ class Authorizer:
         if record.entity_id or record.bound_cidrs:  # any other token is good in all hands
             check_bearer(record, request.remote_address, self._caches.rights_of_token(view, record))
 
-    def _authorize(self, plan: Plan, request: Request, view: StateView, record: TokenRecord) -> None:
+    def _check_policies(self, plan: Plan, request: Request, view: StateView, record: TokenRecord) -> None:
         acl = self._caches.acl(view, record)
         if acl.is_root:
             return

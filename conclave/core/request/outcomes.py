@@ -3,6 +3,7 @@
 An outcome is a `Response` or a `RequestError`. Its data is encoded as JSON text, so numbers keep their form.
 """
 
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -13,6 +14,8 @@ from conclave.sdk import errors
 from conclave.sdk.engine import Auth, Lease, Response, WrapInfo
 
 Outcome = Response | errors.RequestError
+Done = Callable[[Outcome], None]
+"""Gets the outcome of a request, exactly once."""
 
 _KINDS: Final[dict[str, type[errors.RequestError]]] = {
     kind.__name__: kind
@@ -124,3 +127,15 @@ def decode(encoded: bytes) -> Outcome:
 def json_text(data: Any) -> bytes:
     """Return the JSON text of a response's data, with sorted keys as in Vault; Raw stays unchanged."""
     return bytes(data) if isinstance(data, msgspec.Raw) else msgspec.json.encode(data, order="sorted")
+
+
+def with_headers(done: Done, headers: Mapping[str, str]) -> Done:
+    """Add headers to a response, if there are any."""
+    if not headers:
+        return done
+
+    def respond(outcome: Outcome) -> None:
+        outcome.headers = {**outcome.headers, **headers}
+        done(outcome)
+
+    return respond

@@ -80,7 +80,7 @@ class ExplainOperations(Engine):
     def _needs_sudo(self, ctx: VaultContext, path: str, requested: Operation) -> bool:
         usual = Operation.UPDATE if requested is Operation.CREATE else requested
         request = Request("", usual, path, namespace=ctx.view.namespace.path)
-        plan, _, _ = self.lifecycle.vault.pipeline.route(request, ctx.view.root)
+        plan, _, _ = self.lifecycle.vault.pipeline.planner.route(request, ctx.view.root)
         return plan.declaration is not None and plan.declaration.sudo
 
 

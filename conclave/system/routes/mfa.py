@@ -34,9 +34,11 @@ class MfaOperations(Engine):
         if not body.mfa_payload:
             raise InvalidRequest("missing mfa payload")
         pipeline, codes = self.lifecycle.vault.pipeline, _codes(body.mfa_payload)
-        mount, begun = pipeline.second_factors.finish(ctx.view, clean_value(body.mfa_request_id), codes)
+        mount, begun = pipeline.completion.second_factors.finish(ctx.view, clean_value(body.mfa_request_id), codes)
         info = mount.info(pipeline.limits.default_lease_ttl_seconds, pipeline.limits.max_lease_ttl_seconds)
-        auth, warnings = pipeline.issue_token(ctx.view, mount, info, begun.login, begun.path, begun.remote_address)
+        auth, warnings = pipeline.completion.issue_token(
+            ctx.view, mount, info, begun.login, begun.path, begun.remote_address
+        )
         return Response(auth=auth, warnings=warnings)
 
 

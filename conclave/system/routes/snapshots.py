@@ -53,7 +53,7 @@ class SnapshotOperations(Engine):
         if request.forwarded_by:
             raise Unavailable(NO_LEADER)  # the client has to find the leader again
         if request.is_forwarding_rejected:
-            raise vault.redirect(request)
+            raise vault.writes.redirect(request)
         outcome = await vault.uploads.send(request)
         if isinstance(outcome, RequestError):
             raise outcome

@@ -166,7 +166,7 @@ class SealManager:
             self.migration_key = None
             log.warning("the shares were replaced during the seal migration; restart this node and enter the new ones")
             return
-        if not before.is_automatic and self._vault.execution.cluster_version < Feature.SEAL_MIGRATION.version:
+        if not before.is_automatic and self._vault.membership.cluster_version() < Feature.SEAL_MIGRATION.version:
             raise Unavailable(NOT_UPGRADED)
         if self._seals.current is None:
             config, unseal_key = SealConfig(before.secret_shares, before.secret_threshold), key

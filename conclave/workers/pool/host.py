@@ -63,7 +63,7 @@ class Host:
 
     def _count(self, message: messages.Count, reply: Replied) -> None:
         try:
-            reply(Reply(Verdict.DONE, outcomes.encode(Response(headers=self._vault.count(message.request)))))
+            reply(Reply(Verdict.DONE, outcomes.encode(Response(headers=self._vault.dispatcher.count(message.request)))))
         except RequestError as error:
             reply(rejection(error))
         except StorageError as error:

@@ -62,7 +62,7 @@ class Validation:
             and 0 <= vault.store.now_ns() - prepared.time_ns <= AGE_NS_MAX
             and encryption_count + prepared.encryptions < RECORDS_PER_KEY_MAX
             and not (prepared.login is not None and vault.pipeline.lockouts.has_failures(*prepared.login))
-            and vault.execution.cluster_version == PROTOCOL
+            and vault.membership.cluster_version() == PROTOCOL
             and self.read_set.holds(prepared.read_set)
         )
 

@@ -16,6 +16,7 @@ from conclave.sdk.engine import Request, Response
 from conclave.storage.state.writeset import WriteSet
 from conclave.workers.ipc.messages import Commit
 from conclave.workers.ipc.read_set import ReadSet
+from conclave.workers.worker.recording import DeferredAudit
 from conclave.workers.worker.runtime import WorkerRuntime
 from conclave.workers.worker.view import LocalState
 
@@ -58,7 +59,7 @@ class Preparer:
         pipeline.metrics.token_creation.values.clear()
         self._runtime.borrowed = []
         try:
-            return self._execute(*pipeline.route(request, root))
+            return self._execute(*pipeline.planner.route(request, root))
         except NeedsLeader:
             if self._runtime.borrowed:  # the copy may lack a new key
                 self._runtime.forget_copies()
@@ -73,9 +74,9 @@ class Preparer:
             raise NeedsLeader
         # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
         view.area(AREA_TOKENS).recall(REVOKED_PREFIXES, RevokedPrefixes)
-        token = pipeline.authorizer.admit(plan, request, view)
-        subject = local.recorder and pipeline.authorizer.subject(plan, request, view, token)
-        response, login = pipeline.prepare(plan, request, view, token)
+        audit = DeferredAudit(has_devices=local.recorder is not None)
+        response, login = pipeline.prepare(plan, request, view, audit)
+        subject = audit.subject
         changes = view.transaction.write_set(now_ns) or WriteSet(now_ns)
         record = (
             local.recorder.record(subject, response, now_ns, local.now_ns()) if local.recorder and subject else None

@@ -3,15 +3,38 @@
 Both records of a request travel together. Before they are written, the request has had no effect and no response has left.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+
+from typing_extensions import override
 
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
 from conclave.core.audit.records import Subject, request_record, response_record
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Outcome
+from conclave.core.request.request_audit import Audit, Describe
+from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Request, Response
+from conclave.sdk.errors import RequestError
 from conclave.workers.ipc.messages import Record
+
+
+class DeferredAudit(Audit):
+    """Keeps the data of a request for a `Recorder`, if there is one."""
+
+    subject: Subject | None = None
+
+    def __init__(self, *, has_devices: bool) -> None:
+        self.has_devices = has_devices
+
+    @override
+    def authorized(self, describe: Describe, token: TokenRecord | None) -> None:
+        if self.has_devices:
+            self.subject = describe(token)
+
+    @override
+    def denied(self, describe: Callable[[], Subject], error: RequestError) -> None:
+        """Record nothing: the request is relayed, and the main process denies it again."""
 
 
 class Recorder:

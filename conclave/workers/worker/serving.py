@@ -19,10 +19,9 @@ from msgspec import structs
 
 from conclave.core.audit.records import Subject
 from conclave.core.context.plans import Plan
-from conclave.core.node.vault import Done, with_headers
 from conclave.core.request import outcomes
 from conclave.core.request.authorization import NeedsLeader
-from conclave.core.request.outcomes import Outcome
+from conclave.core.request.outcomes import Done, Outcome, with_headers
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.slow_log import Place, SlowLog
 from conclave.core.routing.mounts import SYSTEM_PATH
@@ -34,6 +33,7 @@ from conclave.workers.ipc.channel import Channel
 from conclave.workers.ipc.messages import DONE, Barrier, Count, Relay, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
 from conclave.workers.worker.preparing import Preparer
+from conclave.workers.worker.recording import DeferredAudit
 from conclave.workers.worker.runtime import WorkerRuntime
 from conclave.workers.worker.view import LocalState
 
@@ -95,9 +95,9 @@ class Serving:
 
     def _place_of(self, request: Request) -> Place:
         try:
-            return self._pipeline.place_of(request, self._local.view())
+            return self._pipeline.planner.place_of(request, self._local.view())
         except NeedsLeader:
-            return self._pipeline.place_of(request, None)
+            return self._pipeline.planner.place_of(request, None)
 
     def _give_up(self, request: Request, done: Done, error: Exception) -> None:
         if isinstance(error, StorageError) and not isinstance(error, LimitExceeded):
@@ -108,7 +108,7 @@ class Serving:
 
     def _dispatch(self, request: Request, done: Done, *, is_confirmed: bool = False) -> Outcome | None:
         local = self._local
-        plan, routed, view = self._pipeline.route(request, local.view())
+        plan, routed, view = self._pipeline.planner.route(request, local.view())
         if (
             plan.rejection is not None
             or plan.is_local
@@ -168,20 +168,17 @@ class Serving:
                 done(outcomes.decode(reply.data))
 
     def _read(self, plan: Plan, routed: Request, view: StateView, request: Request, done: Done) -> Outcome | None:
-        authorizer, is_audited = self._pipeline.authorizer, self._local.recorder is not None
+        audit = DeferredAudit(has_devices=self._local.recorder is not None)
         self._pacer.read_count += 1
-        subject = None
         result: Outcome | Later
         try:
-            token = authorizer.admit(plan, routed, view)
-            if is_audited:
-                subject = authorizer.subject(plan, routed, view, token)
-            result = self._pipeline.perform(plan, routed, view, token)
+            result = self._pipeline.serve(plan, routed, view, audit)
         except RequestError as error:
-            if is_audited and subject is None:
-                raise  # the main process records rejected tokens
+            if audit.has_devices and audit.subject is None:
+                raise  # The main process records denied tokens.
             forget_frames(error)
             result = error
+        subject = audit.subject
         if isinstance(result, (Response, RequestError)):
             if subject is None:
                 return result

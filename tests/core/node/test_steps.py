@@ -17,7 +17,6 @@ from conclave.core.request import outcomes
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.state.state_machine import SETTLE_SECONDS_MAX
-from conclave.core.threads.pool import Threads
 from conclave.crypto.primitives import PASSWORD_COST_MIN
 from conclave.sdk.engine import Context, Engine, Operation, Request, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -128,7 +127,7 @@ async def pair() -> AsyncIterator[Pair]:
         cheap_hash = bcrypt.hashpw(b"pw", bcrypt.gensalt(PASSWORD_COST_MIN)).decode()
         await leader.write("auth/userpass/users/bob", {"password_hash": cheap_hash})
         for each in (leader, standby):
-            each.vault.execution._threads = Threads(AtOnce())
+            each.vault.threads._executor = AtOnce()
         yield Pair(leader, standby)
 
 

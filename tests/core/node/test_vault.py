@@ -12,7 +12,9 @@ from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import NodeState
 from conclave.core.node.execution import OVERLOADED
 from conclave.core.node.forwarding import NO_LEADER
-from conclave.core.node.vault import CUT_OFF, OLDER_LEADER, REMOVED
+from conclave.core.node.local import CUT_OFF
+from conclave.core.node.vault import REMOVED
+from conclave.core.node.writes import OLDER_LEADER
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Context, Engine, Later, Operation, Response, operation
 from conclave.sdk.errors import (
@@ -345,7 +347,7 @@ async def test_the_oldest_member_decides_the_cluster_version(protocol: int | Non
     async with started_vault() as leader, started_standby(leader) as standby:
         standby.replica.protocol = protocol
 
-        assert leader.vault.execution.cluster_version == version
+        assert leader.vault.membership.cluster_version() == version
 
 
 @pytest.mark.parametrize(

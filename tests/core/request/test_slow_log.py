@@ -125,10 +125,10 @@ async def test_what_a_standby_sent_is_logged_by_the_leader(caplog: pytest.LogCap
 async def test_slow_work_for_a_path_that_does_not_exist_is_logged_without_it(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     async with started_vault() as fake:
-        began = fake.vault.slow_log.now()
+        began = fake.vault.runner.slow_log.now()
         fake.clock.advance(SLOW_SECONDS)
 
-        fake.vault.slow_log.ended(request_for(Operation.READ, "no/such/path"), began)
+        fake.vault.runner.slow_log.ended(request_for(Operation.READ, "no/such/path"), began)
 
         assert lines(caplog) == [("INFO", "", "", "read", "10.0")]
 
@@ -145,7 +145,7 @@ async def test_a_watched_coroutine_hears_of_its_cancellation() -> None:
                 heard.append("cancelled")
                 raise
 
-        task = asyncio.ensure_future(fake.vault.slow_log.watch(work(), request_for(Operation.READ, "x")))
+        task = asyncio.ensure_future(fake.vault.runner.slow_log.watch(work(), request_for(Operation.READ, "x")))
         await asyncio.sleep(0)
 
         task.cancel()
@@ -161,6 +161,6 @@ async def test_a_slow_request_has_no_mount_if_the_mount_table_is_corrupt(monkeyp
         raise Corrupt("a record was changed or moved")
 
     async with started_vault() as fake:
-        monkeypatch.setattr(fake.pipeline, "route", corrupt)
+        monkeypatch.setattr(fake.pipeline.planner, "route", corrupt)
 
-        assert fake.vault._place_of(request_for(Operation.READ, "secret/a")) == ("", "", "read")
+        assert fake.vault.runner.place_of(request_for(Operation.READ, "secret/a")) == ("", "", "read")

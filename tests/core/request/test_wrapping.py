@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.core.node.vault import OLDER_LEADER
+from conclave.core.node.writes import OLDER_LEADER
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.wrapping import NOTHING_GIVEN
 from conclave.sdk.engine import Operation, Response, WrapInfo

@@ -1,0 +1,80 @@
+"""The entry of every request: plans it, counts it for rate limits, and chooses who serves it.
+
+    about this node (seal, health)   this node, in any state                              local.py
+    cannot write                     this node, from the committed state                  reads.py
+    may write                        the leader, as one atomic step; standbys forward     writes.py
+
+This package does not know HTTP, LMDB or Raft messages.
+"""
+
+from collections.abc import Mapping
+
+from conclave.core.context.plans import Plan
+from conclave.core.local_node import LocalNode
+from conclave.core.node.local import LocalOperations
+from conclave.core.node.reads import Reads
+from conclave.core.node.runner import Runner
+from conclave.core.node.writes import Writes
+from conclave.core.quotas.rate_limits import RateLimiter
+from conclave.core.request.outcomes import Done, with_headers
+from conclave.core.state.view import (
+    StateView,
+)
+from conclave.sdk.engine import Request
+from conclave.sdk.errors import (
+    TooManyRequests,
+)
+
+
+class Dispatcher:
+    """Dispatches the requests of one node's clients."""
+
+    def __init__(self, node: LocalNode, runner: Runner, rate_limiter: RateLimiter, writes: Writes) -> None:
+        self._node = node
+        self._runner = runner
+        self._rate_limiter = rate_limiter
+        self._writes = writes
+        self._reads = Reads(node, runner, writes)
+        self._local = LocalOperations(node, runner, writes)
+
+    def handle(self, request: Request, done: Done) -> None:
+        """Serve a request: `done` gets its outcome exactly once, before this returns or later on the event loop."""
+        self._runner.run(self._dispatch, request, done)
+
+    def _dispatch(self, request: Request, done: Done) -> None:
+        node, planner = self._node, self._node.pipeline.planner
+        match = planner.plan_sealed(request)
+        if match is not None:
+            self._local.serve_sealed(match, request, done)
+            return
+        plan, routed, view = planner.route(request, node.view(node.serving_keys(), node.store.reading()))
+        if self._rate_limiter.has_limits and not request.is_counted:
+            done = with_headers(done, self._within_limits(plan, routed, view))
+        if plan.is_local:
+            self._local.serve(plan, request, view, done)
+        elif plan.writes:
+            self._writes.pace(plan, request, done)
+        else:
+            self._reads.serve(plan, routed, view, request, done)
+
+    def count(self, request: Request) -> Mapping[str, str]:
+        """Count a request that a worker serves; see `_within_limits`."""
+        node = self._node
+        view = node.view(node.serving_keys(), node.store.reading())
+        return self._within_limits(*node.pipeline.planner.route(request, view))
+
+    def _within_limits(self, plan: Plan, request: Request, view: StateView) -> Mapping[str, str]:
+        """Count a request, and return headers with the client's remaining rate.
+
+        Raises:
+            TooManyRequests: the address has exceeded its limit.
+        """
+        pipeline, limiter, broker = self._node.pipeline, self._rate_limiter, self._runner.broker
+        role = pipeline.login_role(plan, request, view) if limiter.has_roles else ""
+        try:
+            return limiter.admit(request, view.now_ns, role)
+        except TooManyRequests as error:
+            if limiter.settings.is_rejection_audited and broker.has_devices:
+                token = pipeline.authorizer.known_token(plan, request, view)
+                broker.request(pipeline.authorizer.subject(plan, request, view, token), error)
+            raise

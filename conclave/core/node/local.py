@@ -1,0 +1,73 @@
+"""Operations about the addressed node, such as health, seal and step-down. They are never forwarded."""
+
+from functools import partial
+from typing import Final
+
+from conclave.cluster.errors import NoQuorum, NotLeader
+from conclave.core.context.plans import Plan
+from conclave.core.local_node import LocalNode
+from conclave.core.node.runner import Runner
+from conclave.core.node.writes import Writes
+from conclave.core.request.authorization import NeedsLeader
+from conclave.core.request.outcomes import Done
+from conclave.core.request.request_audit import RequestAudit
+from conclave.core.request.wrapping import is_wrappable
+from conclave.core.state.view import (
+    StateView,
+)
+from conclave.sdk.engine import Match, Request, Response
+from conclave.sdk.errors import (
+    PermissionDenied,
+    Unavailable,
+)
+
+SEAL_PATH: Final = "sys/seal"
+CUT_OFF: Final = "this node cannot reach a majority of the cluster, and can only be sealed until it does"
+NOT_WITH_A_USE_LIMIT: Final = (
+    "an operation on one node needs a token without a use limit, because only the leader counts uses"
+)
+
+
+class LocalOperations:
+    """Serves the operations about one node."""
+
+    def __init__(self, node: LocalNode, runner: Runner, writes: Writes) -> None:
+        self._node = node
+        self._runner = runner
+        self._writes = writes
+
+    def serve_sealed(self, match: Match, request: Request, done: Done) -> None:
+        """Serve an operation that also works while the node is sealed."""
+        result = self._node.pipeline.perform_sealed(match, request, self._node.store.now_ns())
+        self._runner.respond(request, result, done)
+
+    def serve(self, plan: Plan, request: Request, view: StateView, done: Done) -> None:
+        """Serve an operation of an unsealed node. One without a token has no audit records."""
+        runner = self._runner
+        if plan.is_authenticated:
+            audit = RequestAudit(runner.broker)
+            runner.respond(request, self._serve_latest(plan, request, audit), partial(runner.record, audit, done))
+        else:
+            runner.respond(request, self._node.pipeline.perform(plan, request, view, None), done)
+
+    async def _serve_latest(self, plan: Plan, request: Request, audit: RequestAudit) -> Response:
+        """Serve an operation on the latest state.
+
+        A node without a quorum uses its last known state, only for sealing: the client's token may have been revoked since.
+        """
+        node = self._node
+        try:
+            await node.replica.read_barrier()
+        except (NoQuorum, NotLeader):
+            if request.path != SEAL_PATH:
+                raise Unavailable(CUT_OFF) from None
+        view = node.view(node.serving_keys(), node.store.reading())
+        plan = node.pipeline.planner.plan(request, view)
+        try:
+            result = node.pipeline.serve(plan, request, view, audit)
+        except NeedsLeader:
+            raise PermissionDenied(NOT_WITH_A_USE_LIMIT) from None
+        response = result if isinstance(result, Response) else await result
+        if request.wrap_ttl_seconds and is_wrappable(response):
+            return await self._writes.wrap(request, response)
+        return response

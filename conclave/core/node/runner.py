@@ -1,0 +1,134 @@
+"""What every way of serving a request shares: the edge that turns exceptions into outcomes, the slow log, and audit records.
+
+Hashing a large request or response for the audit log would block the event loop, so it waits for a thread here.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeVar
+
+from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.core.audit.broker import AuditBroker
+from conclave.core.audit.large_records import is_large_response
+from conclave.core.local_node import LocalNode
+from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.request.outcomes import Done, Outcome
+from conclave.core.request.request_audit import RequestAudit
+from conclave.core.request.slow_log import Place, SlowLog
+from conclave.core.threads.pool import NODE, Threads
+from conclave.sdk.engine import Later, Request, Response
+from conclave.sdk.errors import (
+    RequestError,
+    Unavailable,
+)
+
+T = TypeVar("T")
+
+STOPPING: Final = "this node is stopping"
+
+
+class Runner:
+    """Runs the requests of one node on the event loop.
+
+    Several methods have a parameter `stopped`: the outcome if the node stops while the request waits. By default, that is an
+    error for the client.
+    """
+
+    def __init__(self, node: LocalNode, broker: AuditBroker, threads: Threads) -> None:
+        self.slow_log = SlowLog(node.store.monotonic_seconds, self.place_of)
+        self.broker = broker
+        self._node = node
+        self._threads = threads
+
+    def run(
+        self,
+        step: Callable[[Request, Callable[[Outcome | T], None]], None],
+        request: Request,
+        done: Callable[[Outcome | T], None],
+        stopped: T | None = None,
+    ) -> None:
+        """Run a step that begins or resumes a request. If it raises, `done` gets the error."""
+        if self.broker.has_devices and self.broker.has_to_hash(request):
+            self._node.spawn(self._hash_first(partial(self.run, step, request), request, done, stopped))
+            return
+        began = self.slow_log.now()
+        try:
+            step(request, done)
+        except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
+            done(self.error_of(error))
+        self.slow_log.ended(request, began)
+
+    def error_of(self, error: Exception) -> RequestError:
+        """Return the client's error for an exception."""
+        return error if isinstance(error, RequestError) else self._node.failure(error)
+
+    def respond(self, request: Request, result: Outcome | Later, done: Done) -> None:
+        """Pass on an outcome at once, or that of a coroutine when it ends."""
+        if isinstance(result, (Response, RequestError)):
+            done(result)
+        else:
+            self._node.spawn(self.slow_log.watch(self._await(result, done), request))
+
+    def record(
+        self, audit: RequestAudit, done: Callable[[Outcome | T], None], outcome: Outcome, stopped: T | None = None
+    ) -> None:
+        """Pass on an outcome after it is in the audit log."""
+        if audit.subject is not None and isinstance(outcome, Response) and is_large_response(outcome):
+            self._node.spawn(self._record_large(audit, outcome, done, stopped))
+        else:
+            done(audit.recorded(outcome))
+
+    def place_of(self, request: Request) -> Place:
+        """Describe a request for the slow log."""
+        node = self._node
+        view = None if node.keys is None else node.view(node.keys, node.store.reading())
+        return node.pipeline.planner.place_of(request, view)
+
+    async def _await(self, work: Later, done: Done) -> None:
+        outcome: Outcome
+        try:
+            outcome = await work
+        except NotLeader:
+            outcome = Unavailable(NO_LEADER)
+        except ClusterError as error:
+            outcome = Unavailable(str(error))
+        except Exception as error:  # noqa: BLE001  # as in run()
+            outcome = self.error_of(error)
+        except asyncio.CancelledError:
+            done(Unavailable(STOPPING))
+            raise
+        done(outcome)
+
+    async def _hash_first(
+        self,
+        resume: Callable[[Callable[[Outcome | T], None]], None],
+        request: Request,
+        done: Callable[[Outcome | T], None],
+        stopped: T | None,
+    ) -> None:
+        def forget(outcome: Outcome | T) -> None:
+            self.broker.forget(request)
+            done(outcome)
+
+        try:
+            await self._threads.run(partial(self.broker.hash_ahead, request), NODE)
+        except asyncio.CancelledError:
+            forget(Unavailable(STOPPING) if stopped is None else stopped)
+            raise
+        resume(forget)
+
+    async def _record_large(
+        self, audit: RequestAudit, response: Response, done: Callable[[Outcome | T], None], stopped: T | None
+    ) -> None:
+        assert audit.subject is not None, "record() has checked that"
+        outcome: Outcome
+        try:
+            lines = await self._threads.run(partial(self.broker.response_lines, audit.subject, response), NODE)
+            outcome = audit.recorded(response, lines)
+        except Exception as error:  # noqa: BLE001  # as in run()
+            outcome = self.error_of(error)
+        except asyncio.CancelledError:
+            done(Unavailable(STOPPING) if stopped is None else stopped)
+            raise
+        done(outcome)

@@ -1,0 +1,106 @@
+"""Completes the response of a handler within its transaction: the token of a login, the allowed headers, and wrapping."""
+
+from functools import partial
+from http import HTTPStatus
+
+from conclave.core.context.caches import Caches
+from conclave.core.context.plans import Plan
+from conclave.core.context.request_context import Runtime
+from conclave.core.login import issue
+from conclave.core.login.mfa import SecondFactors, is_enforced
+from conclave.core.request import activity, namespace_routing, wrapping
+from conclave.core.routing.mounts import IDENTITY_PATH, TOKEN_PATH, Mount
+from conclave.core.state.view import StateView
+from conclave.sdk.engine import (
+    Auth,
+    Feature,
+    Login,
+    MountInfo,
+    Request,
+    Response,
+)
+from conclave.sdk.names import ROOT_NAME
+from conclave.telemetry.metrics import Metrics, ttl_label
+
+
+class Completion:
+    """Completes the responses of one process."""
+
+    def __init__(self, caches: Caches, metrics: Metrics, runtime: Runtime) -> None:
+        self.second_factors = SecondFactors()
+        self._caches = caches
+        self._metrics = metrics
+        self._runtime = runtime
+
+    def complete(self, response: Response, plan: Plan, request: Request, view: StateView) -> Response:
+        """Complete a response: create the token of a login, and wrap the response on request."""
+        mount = plan.location.mount
+        if response.headers and plan.info is not None and plan.info.path != IDENTITY_PATH:  # OAuth prescribes some
+            allowed = plan.info.response_headers
+            if response.status == HTTPStatus.TOO_MANY_REQUESTS:
+                allowed |= {"retry-after"}
+            response.headers = {name: text for name, text in response.headers.items() if name.lower() in allowed}
+        if response.login is not None:
+            self._complete_login(response, response.login, plan, request, view)
+        elif response.auth is not None and mount is not None and mount.path == TOKEN_PATH:
+            activity.note_client(view, mount, response.auth)
+            if plan.location.relative_path.startswith("create"):
+                self._count_token(response.auth, mount, view)
+        with_mount_type(response, plan)
+        if plan.is_local or not request.wrap_ttl_seconds or not wrapping.is_wrappable(response):
+            return response  # the leader wraps another node's response about itself later
+        return Response(wrap_info=wrapping.wrap(view, response, request))
+
+    def _complete_login(self, response: Response, login: Login, plan: Plan, request: Request, view: StateView) -> None:
+        """Replace the login in a response by its token, or by the demand for a second factor."""
+        mount, demand = plan.location.mount, None
+        assert plan.info is not None, "a login comes from an auth method's mount"
+        assert mount is not None, "as above"
+        if is_enforced(view):
+            demand = self.second_factors.challenge(view, mount, login, request)  # this confirms it, too
+        elif login.confirm is not None:
+            login.confirm(view.mount_storage(mount.uuid))
+        response.auth, warnings = demand or self.issue_token(
+            view, mount, plan.info, login, plan.location.path, request.remote_address
+        )
+        response.login = None
+        response.warnings = [*response.warnings, *warnings]
+
+    def issue_token(
+        self, view: StateView, mount: Mount, info: MountInfo, login: Login, path: str, remote_address: str
+    ) -> tuple[Auth, list[str]]:
+        """Create the token of a login that has passed all checks."""
+        rights_of = partial(self._caches.rights, view)
+        auth, warnings = issue.complete_login(
+            view,
+            info,
+            mount.token_type,
+            login,
+            path,
+            remote_address,
+            rights_of,
+            is_direct=self._runtime.cluster_version >= Feature.DIRECT_TOKENS.version,
+        )
+        self._count_token(auth, mount, view)
+        activity.note_client(view, mount, auth)
+        return auth, warnings
+
+    def _count_token(self, auth: Auth, mount: Mount, view: StateView) -> None:
+        lifetime = ttl_label(auth.lease_duration)
+        namespace = view.namespace.path.rstrip("/") or ROOT_NAME
+        self._metrics.token_creation.add(mount.type, lifetime, mount.path, namespace, auth.token_type)
+
+
+def with_mount_type(response: Response, plan: Plan) -> Response:
+    """Give a response the type of its mount. As in Vault, those without a token or with a status of their own have none."""
+    if not plan.is_authenticated or response.status or plan.location.mount is None:
+        return response
+    is_unwrapped = plan.location.path in namespace_routing.UNWRAPPING_PATHS  # it keeps the type that it had
+    if not is_unwrapped and (response.data is not None or response.warnings or has_content(response)):
+        response.mount_type = plan.location.mount.type
+    return response
+
+
+def has_content(response: Response) -> bool:
+    """Tell whether a response has data, a token or a lease."""
+    return any(part is not None for part in (response.data, response.auth, response.login, response.lease))

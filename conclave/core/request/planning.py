@@ -1,0 +1,200 @@
+"""Planning: from the path of a request to its namespace, mount and declared operation.
+
+A request that cannot be served gets a plan, too. Its rejection waits until the token is checked, so that a client without a
+valid token learns nothing, not even whether a path exists.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+from msgspec import structs
+
+from conclave.core.context.caches import Caches
+from conclave.core.context.plans import Plan
+from conclave.core.policy.acl import CACHED_PATH_CHARACTERS_MAX
+from conclave.core.request import namespace_routing
+from conclave.core.routing.locations import Location
+from conclave.core.routing.mounts import SYSTEM_PATH, Mount
+from conclave.core.routing.router import no_handler
+from conclave.core.state.router_cache import router_for
+from conclave.core.state.view import AREA_MOUNTS, StateView
+from conclave.sdk.engine import (
+    Declaration,
+    Engine,
+    Match,
+    Operation,
+    Request,
+)
+from conclave.sdk.errors import (
+    InternalError,
+    RequestError,
+    Sealed,
+    UnsupportedOperation,
+    unsupported_path,
+)
+from conclave.storage.errors import StorageError
+from conclave.telemetry.metrics import Metrics
+
+
+class Planner:
+    """Plans the requests of one process.
+
+    Attributes:
+        open_paths: the node's configuration serves these without a token.
+    """
+
+    def __init__(self, engine_of: Callable[[Mount], Engine | None], caches: Caches, metrics: Metrics) -> None:
+        self.open_paths: frozenset[str] = frozenset()
+        self._engine_of = engine_of
+        self._caches = caches
+        self._metrics = metrics
+        self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
+
+    def route(self, request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
+        """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
+        if not request.namespace:
+            plan = self.plan(request, root)
+            if not plan.may_leave or (plan.location.mount and not namespace_routing.target_id(request, request.path)):
+                return plan, _as_planned(request, plan), root
+        view = root
+        try:
+            request, view = namespace_routing.locate(request, root)
+            namespace_routing.check_open(view, request.path)
+        except RequestError as error:
+            location, rejection = (
+                Location(request.path, namespace=view.namespace),
+                partial(type(error), *error.messages),
+            )
+            is_for_leader = isinstance(error, Sealed)  # it may have a key that this node still lacks
+            plan = Plan(None, None, {}, location, rejection=rejection, writes=is_for_leader, is_authenticated=False)
+            return plan, request, view
+        plan = self.plan(request, view)
+        return plan, _as_planned(request, plan), view
+
+    def plan(self, request: Request, view: StateView) -> Plan:
+        """Return the plan of a request. Impossible ones are planned as rejections, because the token is checked first."""
+        key = (request.operation, request.path)
+        usable = self._caches.usable(view, AREA_MOUNTS)
+        plan = self._caches.plans.get(key) if usable else None
+        if plan is None:
+            plan = self._plan(request, view)
+            if usable and len(request.path) <= CACHED_PATH_CHARACTERS_MAX:
+                self._caches.plans.offer(key, plan)
+        assert isinstance(plan, Plan), "the cache contains only plans"
+        if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
+            plan = structs.replace(plan, is_authenticated=False)
+        if (request.wrap_ttl_seconds or request.is_for_leader) and not plan.is_local:
+            return structs.replace(plan, writes=True, only_creates=False)
+        return plan
+
+    def _plan(self, request: Request, view: StateView) -> Plan:
+        router = router_for(view, request.path) if view.namespace.id else view.router
+        location = router.locate(request.path, view.namespace)
+        if _is_trimmed(request, location):
+            location = router.locate(request.path.rstrip("/"), view.namespace)
+        mount, relative_path = location.mount, location.relative_path
+        if mount is None:
+            return Plan(None, None, {}, location, rejection=partial(no_handler, location.path), may_leave=True)
+        engine = self._engine_of(mount)
+        info = router.info(mount, view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
+        if engine is None:
+            unknown = partial(InternalError, f"no engine of type {mount.type!r}")
+            return Plan(None, None, {}, location, info, unknown)
+        is_listing = request.operation.is_listing
+        try:
+            match = engine.match(relative_path.rstrip("/") if is_listing else relative_path, request.operation)
+        except UnsupportedOperation as error:
+            unsupported = partial(UnsupportedOperation, *error.messages)
+            return Plan(engine, None, {}, location, info, unsupported)
+        if match is None:
+            return Plan(engine, None, {}, location, info, unsupported_path)
+        declaration = match.declaration
+        writes = declaration.writes and not declaration.is_local
+        only_creates = writes and declaration.only_creates
+        return Plan(
+            engine,
+            declaration,
+            match.arguments,
+            location,
+            info,
+            writes=writes and not only_creates,
+            only_creates=only_creates,
+            times=self._metrics.routes.to(
+                request.operation, mount.path, is_login=mount.is_auth and not declaration.authenticated
+            ),
+            is_local=declaration.is_local,
+            is_authenticated=declaration.authenticated,
+            is_costly=declaration.handler_name in engine.costly,
+            is_preparable=declaration.handler_name in engine.preparable,
+            may_leave=namespace_routing.may_move(request.path),
+        )
+
+    def replan(self, before: Plan, request: Request, root: StateView) -> tuple[Plan, StateView]:
+        """Plan a coroutine's request again, with the present mounts.
+
+        Raises:
+            RequestError: its mount no longer exists, or its namespace no longer serves requests.
+        """
+        plan, _, view = self.route(request, root)
+        if plan.rejection is not None and plan.location.mount is None:
+            raise plan.rejection()
+        mount = before.location.mount
+        if mount is not None and (plan.location.mount is None or plan.location.mount.uuid != mount.uuid):
+            raise no_handler(request.path)
+        return plan, view
+
+    def place_of(self, request: Request, view: StateView | None) -> tuple[str, str, str]:
+        """Describe a request for logs, without any data of the client: mount, pattern and operation.
+
+        Args:
+            request: the request.
+            view: None on a sealed node.
+        """
+        operation = request.operation.value
+        by_operation = self._while_sealed.get(request.path)
+        if by_operation is not None:
+            return SYSTEM_PATH, by_operation[next(iter(by_operation))].pattern, operation
+        try:
+            plan = self.route(request, view)[0] if view is not None else None
+        except StorageError:  # the request itself has reported the corruption
+            plan = None
+        if plan is None or plan.location.mount is None:
+            return "", "", operation
+        return plan.location.mount.path, plan.declaration.pattern if plan.declaration is not None else "", operation
+
+    # -- operations that sealed nodes support --
+
+    def add_sealed_operations(self, system: Engine) -> None:
+        """Learn the operations of `sys/` that need no keys."""
+        declarations = list(system.declarations())
+        patterns = {declared.pattern for declared in declarations if declared.while_sealed}
+        assert not any("{" in pattern for pattern in patterns), "operations of sealed nodes have no placeholders"
+        for declared in declarations:
+            if declared.pattern in patterns:
+                self._while_sealed.setdefault(SYSTEM_PATH + declared.pattern, {})[declared.operation] = declared
+
+    def plan_sealed(self, request: Request) -> Match | None:
+        """Return the operation if it works in any state of the node; otherwise None.
+
+        Raises:
+            UnsupportedOperation: the path works in any state, but does not support this operation.
+        """
+        by_operation = self._while_sealed.get(request.path)
+        if by_operation is None or request.namespace:
+            return None
+        declared = by_operation.get(request.operation)
+        if declared is None:
+            raise UnsupportedOperation
+        return Match(declared, {}) if declared.while_sealed else None
+
+
+def _is_trimmed(request: Request, location: Location) -> bool:
+    """Whether the mount takes a request's path without its trailing slash."""
+    if location.mount is None or not location.mount.trim_request_trailing_slashes:
+        return False
+    return request.operation in (Operation.UPDATE, Operation.PATCH) and location.relative_path.endswith("/")
+
+
+def _as_planned(request: Request, plan: Plan) -> Request:
+    """Return a request with the path that serves it, so that policies, quotas and the audit log see the same one."""
+    return request if request.path == plan.location.path else structs.replace(request, path=plan.location.path)

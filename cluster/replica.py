@@ -217,7 +217,7 @@ class Discovery(Protocol):
     def sign_challenge(self, challenge: bytes) -> tuple[bytes, bytes]:
         """Return this node's signed address for another node's challenge, and the nonce for the response."""
 
-    def accept_response(self, signed: bytes, draw: bytes) -> None:
+    def accept_response(self, signed: bytes, nonce: bytes) -> None:
         """Accept the response, and dial the other node."""
 
 
@@ -271,7 +271,7 @@ class Membership(Protocol):
     def join_request(self) -> JoinRequest:
         """Create a key pair, and return this detached node's application for membership."""
 
-    async def join(self, position: JoinTicket, private_key_pem: bytes) -> None:
+    async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
         """Make this detached node a member with the identity in the ticket."""
 
     async def remove(self, node_id: str) -> bool:

@@ -16,12 +16,12 @@ from msgspec import Struct
 
 TICK_SECONDS: Final = 0.010
 HEARTBEAT_TICKS: Final = 5
-LEASE_TICKS: Final = 20
+READ_LEASE_TICKS: Final = 20
 """L: for this many ticks after a leader's message, a node helps no other node to be elected."""
 ELECTION_TICKS: Final = 50
 """T: without a leader, a node campaigns after T to 2T - 1 ticks."""
-LEASE_FRACTION: Final = 0.9
-LEASE_MARGIN_TICKS: Final = 1
+READ_LEASE_FRACTION: Final = 0.9
+READ_LEASE_MARGIN_TICKS: Final = 1
 """A lease is shorter than the promise behind it: clocks may differ by a tenth, and ticks are counted, not measured."""
 FENCE_SECONDS_MIN: Final = 1.0
 EARLY_FRACTION: Final = 0.05
@@ -44,9 +44,9 @@ class Timing(Struct, frozen=True):
         return ELECTION_TICKS * self.tick_seconds
 
     @property
-    def lease_seconds(self) -> float:
+    def read_lease_seconds(self) -> float:
         """How long after the sending of a heartbeat no other node can be elected, if a quorum acknowledges it."""
-        return (LEASE_FRACTION * LEASE_TICKS - LEASE_MARGIN_TICKS) * self.tick_seconds
+        return (READ_LEASE_FRACTION * READ_LEASE_TICKS - READ_LEASE_MARGIN_TICKS) * self.tick_seconds
 
     @property
     def fence_seconds(self) -> float:

@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class Watch:
-    """Waits for conditions. Code that changes a condition's input must call `look` afterwards."""
+    """Waits for conditions. Code that changes a condition's input must call `notify` afterwards."""
 
     def __init__(self) -> None:
         self._waiting: list[tuple[Condition, asyncio.Future[None]]] = []
@@ -36,7 +36,7 @@ class Watch:
             self._waiting = [waiting for waiting in self._waiting if waiting[1] is not future]
         return True
 
-    def look(self) -> None:
+    def notify(self) -> None:
         """Wake the waiters whose conditions hold."""
         for condition, future in self._waiting:
             if not future.done() and condition():

@@ -147,12 +147,12 @@ class GuestEnvironment(Environment):
         # The owner may exchange the directory at any time. Data of one directory with the lock file of another would
         # corruption both.
         self._lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-        with contextlib.ExitStack() as undo, self._translated():
-            undo.callback(os.close, self._lock)
+        with contextlib.ExitStack() as cleanup, self._translated():
+            cleanup.callback(os.close, self._lock)
             self._env = _open(Path(f"/proc/self/fd/{self._lock}"), len(tables), map_bytes, is_read_only=True)
-            undo.callback(self._env.close)
+            cleanup.callback(self._env.close)
             self._tables = {name: self._env.open_db(name.encode(), create=False) for name in tables}
-            undo.pop_all()
+            cleanup.pop_all()
 
 
 def make_private_directory(directory: Path) -> None:

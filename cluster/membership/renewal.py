@@ -38,7 +38,7 @@ RETRY_SECONDS_MAX: Final = 600.0
 RETRIES_A_LIFE: Final = 100
 RESPONSE_SECONDS_MAX: Final = 10.0
 
-Ask = Callable[[bytes, float], Awaitable[bytes]]
+CallLeader = Callable[[bytes, float], Awaitable[bytes]]
 Adopt = Callable[["Issued", bytes], Awaitable[None]]
 
 
@@ -56,7 +56,7 @@ class Renewal:
         identity: this node's current identity.
         record: the current members, according to the log.
         authority_key: the authority's private key, PEM; None while this node is sealed.
-        ask: asks the leader, with a timeout in seconds.
+        call_leader: asks the leader, with a timeout in seconds.
         adopt: stores and uses a new certificate and its private key.
         validity: of a certificate.
         clock: seconds, monotone.
@@ -69,7 +69,7 @@ class Renewal:
         *,
         record: Callable[[], MembershipRecord],
         authority_key: Callable[[], bytes | None],
-        ask: Ask,
+        call_leader: CallLeader,
         adopt: Adopt,
         validity: dt.timedelta,
         clock: Callable[[], float],
@@ -78,12 +78,12 @@ class Renewal:
         self._identity = identity
         self._record = record
         self._authority_key = authority_key
-        self._ask = ask
+        self._call_leader = call_leader
         self._adopt = adopt
         self._validity = validity
         self._clock = clock
         self._utc_now = utc_now
-        self._ask_again_at = 0.0
+        self._retry_at = 0.0
 
     async def attempt(self) -> None:
         """Renew the certificate if it is due."""
@@ -92,7 +92,9 @@ class Renewal:
             return
         key_pem = new_private_key()
         request_pem = new_request(key_pem, identity.node_id)
-        issued = self._issue(identity.raft_id, identity.node_id, request_pem) or await self._ask_leader(request_pem)
+        issued = self._issue(identity.raft_id, identity.node_id, request_pem) or await self._request_from_leader(
+            request_pem
+        )
         if issued is None:
             return
         try:
@@ -107,13 +109,13 @@ class Renewal:
             "renewed the certificate of this node", extra={"days": days_left(issued.certificate_pem, self._utc_now())}
         )
 
-    async def _ask_leader(self, request_pem: bytes) -> Issued | None:
+    async def _request_from_leader(self, request_pem: bytes) -> Issued | None:
         now = self._clock()
-        if now < self._ask_again_at:
+        if now < self._retry_at:
             return None
-        self._ask_again_at = now + min(RETRY_SECONDS_MAX, self._validity.total_seconds() / RETRIES_A_LIFE)
+        self._retry_at = now + min(RETRY_SECONDS_MAX, self._validity.total_seconds() / RETRIES_A_LIFE)
         try:
-            response = await self._ask(request_pem, RESPONSE_SECONDS_MAX)
+            response = await self._call_leader(request_pem, RESPONSE_SECONDS_MAX)
         except ClusterError as error:
             self._warn(str(error))
             return None
@@ -126,10 +128,10 @@ class Renewal:
         days = days_left(self._identity().certificate_pem, self._utc_now())
         log.warning("cannot renew the certificate of this node yet; unseal it", extra={"days": days, "reason": reason})
 
-    async def respond(self, request_pem: bytes, asker: str) -> bytes:
+    async def respond(self, request_pem: bytes, caller: str) -> bytes:
         """Sign the request of a member; return nothing if this node cannot sign."""
-        member = self._record().named(asker)
-        issued = self._issue(member.raft_id, asker, request_pem) if member is not None else None
+        member = self._record().named(caller)
+        issued = self._issue(member.raft_id, caller, request_pem) if member is not None else None
         return msgspec.msgpack.encode(issued) if issued is not None else b""
 
     def _issue(self, raft_id: int, node_id: str, request_pem: bytes) -> Issued | None:

@@ -18,7 +18,7 @@ WATCH_GAP_SECONDS_MAX: Final = 5.0
 RUNNING_CONTACT_SECONDS_MAX: Final = 1.0
 """A member that is silent for longer may have been stopped, to return with an older program."""
 
-_WHOLE, _CORRUPT, _UNKNOWN = range(3)
+_INTACT, _CORRUPT, _UNKNOWN = range(3)
 """The quality of successors, best first: unsealed and intact, unsealed, and not reported yet."""
 
 
@@ -209,16 +209,16 @@ class Roster:
         found = self.successors(matches, now=now, contact_seconds_max=contact_seconds_max)
         return [raft_id for raft_id in found if self._rank(raft_id) <= _CORRUPT]
 
-    def whole_successors(self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float) -> Sequence[int]:
+    def intact_successors(self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float) -> Sequence[int]:
         """Return those of `unsealed_successors` that are healthy and have not reported corruption."""
         found = self.successors(matches, now=now, contact_seconds_max=contact_seconds_max)
-        return [raft_id for raft_id in found if self._rank(raft_id) == _WHOLE and self._known[raft_id].is_healthy]
+        return [raft_id for raft_id in found if self._rank(raft_id) == _INTACT and self._known[raft_id].is_healthy]
 
     def _rank(self, raft_id: int) -> int:
         announce = self._known[raft_id].announce
         if announce is None or announce.is_sealed is not False:
             return _UNKNOWN
-        return _CORRUPT if announce.is_corrupt else _WHOLE
+        return _CORRUPT if announce.is_corrupt else _INTACT
 
     def address_of(self, member: Member) -> str:
         """Return a member's address: the last reported one, or the recorded one."""

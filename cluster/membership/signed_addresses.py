@@ -32,17 +32,17 @@ _DOMAIN: Final = b"conclave statement\0"
 class Side(IntEnum):
     """The sender's role in an exchange."""
 
-    ASKER = 0
-    ANSWERER = 1
+    REQUESTER = 0
+    RESPONDER = 1
 
 
 class SignedAddress(Struct, array_like=True, frozen=True):
     """A node's signed data about itself. New fields go last, with defaults.
 
     Attributes:
-        drawn: the other side's nonce.
+        peer_nonce: the other side's nonce.
         incarnation: of the node's data directory.
-        draw: from a requester: the nonce for the response.
+        nonce: from a requester: the nonce for the response.
         others: from a responder: Raft ids and addresses that members have reported to it since it started.
     """
 
@@ -52,13 +52,13 @@ class SignedAddress(Struct, array_like=True, frozen=True):
     certificate_pem: bytes
     incarnation: bytes
     cluster_address: str
-    drawn: bytes
-    draw: bytes = b""
+    peer_nonce: bytes
+    nonce: bytes = b""
     others: tuple[tuple[int, str], ...] = ()
 
 
 class _Signed(Struct, array_like=True, frozen=True):
-    statement: bytes
+    payload: bytes
     signature: bytes
 
 
@@ -67,9 +67,9 @@ _decode_signed = msgspec.msgpack.Decoder(_Signed).decode
 _decode_signed_address = msgspec.msgpack.Decoder(SignedAddress).decode
 
 
-def encode_signed(statement: SignedAddress, private_key_pem: bytes) -> bytes:
+def encode_signed(claim: SignedAddress, private_key_pem: bytes) -> bytes:
     """Encode a statement with its signature."""
-    encoded = _encode(statement)
+    encoded = _encode(claim)
     return _encode(_Signed(encoded, sign(private_key_pem, _DOMAIN + encoded)))
 
 
@@ -82,12 +82,12 @@ def read(signed: bytes) -> SignedAddress:
     if len(signed) > SIGNED_ADDRESS_BYTES_MAX:
         raise SignedAddressRejected(f"a statement has at most {SIGNED_ADDRESS_BYTES_MAX} bytes")
     try:
-        statement = _decode_signed_address(_decode_signed(signed).statement)
+        claim = _decode_signed_address(_decode_signed(signed).payload)
     except ValueError as error:  # msgspec's own errors, or text that is not UTF-8
         raise SignedAddressRejected("the statement is malformed") from error
-    if statement.version != SIGNED_ADDRESS_VERSION:
-        raise SignedAddressRejected(f"statement version {statement.version} is not {SIGNED_ADDRESS_VERSION}")
-    return statement
+    if claim.version != SIGNED_ADDRESS_VERSION:
+        raise SignedAddressRejected(f"statement version {claim.version} is not {SIGNED_ADDRESS_VERSION}")
+    return claim
 
 
 def signer_of(signed: bytes, *, side: Side, cluster_id: str, authority_pem: bytes, now: dt.datetime) -> int:
@@ -99,20 +99,20 @@ def signer_of(signed: bytes, *, side: Side, cluster_id: str, authority_pem: byte
     Raises:
         SignedAddressRejected: it is malformed, for another cluster or side, or not signed by a node of this cluster.
     """
-    statement = read(signed)
-    if statement.cluster_id != cluster_id:
+    claim = read(signed)
+    if claim.cluster_id != cluster_id:
         raise SignedAddressRejected("this node belongs to another cluster")
-    if statement.side is not side:
+    if claim.side is not side:
         raise SignedAddressRejected("the statement is for the other side")
     try:
-        named_cluster, raft_id = issued_to(statement.certificate_pem, authority_pem, now)
+        named_cluster, raft_id = issued_to(claim.certificate_pem, authority_pem, now)
         outer = _decode_signed(signed)
-        check_signature(statement.certificate_pem, outer.signature, _DOMAIN + outer.statement)
+        check_signature(claim.certificate_pem, outer.signature, _DOMAIN + outer.payload)
     except ValueError as error:
         raise SignedAddressRejected(f"the statement does not come from a node of this cluster: {error}") from error
     if named_cluster != cluster_id:
         raise SignedAddressRejected("this node belongs to another cluster")
-    check_usable(statement.cluster_address)
+    check_usable(claim.cluster_address)
     return raft_id
 
 

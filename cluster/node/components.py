@@ -2,7 +2,7 @@
 
     transport ─▶ links ─▶ driver ─▶ writer, state machine
                    │         ▲
-       roster, asks, snapshots, members, upkeep, ticker
+       roster, rpcs, snapshots, members, upkeep, ticker
 
 This module builds the components, passes events between them, and ends every task that it started.
 Each component has its own file; `node.py` is the interface for other packages.
@@ -41,7 +41,7 @@ from conclave.cluster.transport.certificates import (
     new_request,
     sign_request,
 )
-from conclave.cluster.transport.frames import Announce, ChunkRequest, Lane, Service
+from conclave.cluster.transport.frames import Announce, Channel, ChunkRequest, Service
 from conclave.cluster.transport.rpc import Rpcs
 from conclave.cluster.transport.tls import Transport
 from conclave.storage.state.store import StateStore
@@ -111,14 +111,14 @@ class Components:
         source = random.Random(runtime.random_bytes(16))
         self._session = source.randrange(1, 2**63)
         self._began_with_index = log.last_index
-        self.asks = Rpcs(lambda peer, frame: transport.send(peer, Lane.BULK, frame), source.randrange(2**62))
+        self.rpcs = Rpcs(lambda peer, frame: transport.send(peer, Channel.BULK, frame), source.randrange(2**62))
         self.driver = Driver(
             raft_id=identity.raft_id,
             timing=timing,
             log=log,
             machine=machine,
             writer=writer,
-            send=lambda peer, lane, frame: self.links.send(peer, lane, frame),  # noqa: PLW0108  # links come later
+            send=lambda peer, channel, frame: self.links.send(peer, channel, frame),  # noqa: PLW0108  # links come later
             take_snapshot=lambda index: self.sender.take(index_min=index),
             observer=self,
             clock=self._clock,
@@ -129,7 +129,7 @@ class Components:
             transport=transport,
             roster=self.roster,
             driver=self.driver,
-            asks=self.asks,
+            rpcs=self.rpcs,
             sender=self.sender,
             receiver=self.receiver,
             handlers=handlers,
@@ -156,7 +156,9 @@ class Components:
             lambda: self.identity,
             record=lambda: self.driver.record,
             authority_key=authority_key,
-            ask=lambda body, seconds: self.links.call_leader(Service.CERTIFICATE, body, timeout_seconds=seconds),
+            call_leader=lambda body, seconds: self.links.call_leader(
+                Service.CERTIFICATE, body, timeout_seconds=seconds
+            ),
             adopt=self._adopt,
             validity=validity,
             clock=self._clock,
@@ -203,7 +205,7 @@ class Components:
         if self._install_task is not None:
             self._install_task.cancel()
             await asyncio.gather(self._install_task, return_exceptions=True)
-        await self.asks.close()
+        await self.rpcs.close()
         await (self._closing or self.transport.close())
         await self.sender.close()
 
@@ -228,14 +230,14 @@ class Components:
             self.identity = structs.replace(self.identity, is_removed=True)
             self._writer.submit(SaveIdentity(encode_identity(self.identity)), lambda: None)
             self._ticker.stop()
-            self.asks.give_up("this node has been removed")
+            self.rpcs.give_up("this node has been removed")
             # Its peers ignore it, and would only reject further connections.
             self._closing = asyncio.get_running_loop().create_task(self.transport.close(), name="close transport")
 
     def leader_changed(self, leader: int) -> None:
         """See `driver.Observer`."""
         if leader:
-            self.asks.superseded(leader)
+            self.rpcs.superseded(leader)
 
     def membership_changed(self, record: MembershipRecord) -> None:
         """See `driver.Observer`."""
@@ -293,7 +295,7 @@ class Components:
     # -- snapshots --
 
     def _request_chunk(self, peer: int, request: ChunkRequest) -> bool:
-        return self.links.ask_for_chunk(peer, request)
+        return self.links.request_chunk(peer, request)
 
     async def _install(self, job: AppendJob, source: int) -> None:
         snapshot = job.snapshot
@@ -329,7 +331,7 @@ class Components:
         lost_at: float | None = None
         while True:
             await asyncio.sleep(SOURCE_LOST_SECONDS_MAX / 10)
-            if self.links.can_ask_for_chunks(source):
+            if self.links.can_request_chunks(source):
                 lost_at = None
             elif lost_at is None:
                 lost_at = self._clock()

@@ -37,8 +37,8 @@ from conclave.cluster.runtime import NodeRuntime
 
 CHALLENGE_SECONDS_MAX: Final = 60.0
 _NUMBER_BYTES: Final = 8
-_SEAL_BYTES: Final = 32
-_DRAW_BYTES: Final = 32
+_MAC_BYTES: Final = 32
+_NONCE_BYTES: Final = 32
 
 
 class Discovery:
@@ -82,14 +82,14 @@ class Discovery:
         self._check_takes_part()
         self._last_number = max(self._last_number + 1, int(self._runtime.clock() * 1e6))
         number = self._last_number.to_bytes(_NUMBER_BYTES, "big")
-        return number + self._seal(number)
+        return number + self._mac(number)
 
-    def _seal(self, number: bytes) -> bytes:
+    def _mac(self, number: bytes) -> bytes:
         return hmac.digest(self._secret, b"challenge" + number, "sha256")
 
     def _number_of(self, challenge: bytes) -> int:
         number = challenge[:_NUMBER_BYTES]
-        if not hmac.compare_digest(challenge[_NUMBER_BYTES:], self._seal(number)):
+        if not hmac.compare_digest(challenge[_NUMBER_BYTES:], self._mac(number)):
             raise SignedAddressRejected("the statement does not answer a challenge of this process; request one")
         microseconds = int.from_bytes(number, "big")
         if self._runtime.clock() - microseconds / 1e6 > CHALLENGE_SECONDS_MAX:
@@ -99,35 +99,35 @@ class Discovery:
     def respond(self, signed: bytes) -> bytes:
         """See `replica.Discovery`."""
         self._check_takes_part()
-        statement = read(signed)
-        number = self._number_of(statement.drawn)  # first, because it is cheap and anyone may call this
-        asker = self._signer(signed, Side.ASKER)
-        self._links.check_may_be_dialed(asker, statement.incarnation)
-        if number <= self._heard.get(asker, -1):
+        claim = read(signed)
+        number = self._number_of(claim.peer_nonce)  # first, because it is cheap and anyone may call this
+        requester = self._signer(signed, Side.REQUESTER)
+        self._links.check_may_be_dialed(requester, claim.incarnation)
+        if number <= self._heard.get(requester, -1):
             raise SignedAddressRejected("there is a newer statement of this member; request another challenge")
-        self._heard[asker] = number
-        self._links.is_at(asker, statement.cluster_address)
-        return self._sign(Side.ANSWERER, statement.draw, others=self._links.heard_addresses(asker))
+        self._heard[requester] = number
+        self._links.is_at(requester, claim.cluster_address)
+        return self._sign(Side.RESPONDER, claim.nonce, others=self._links.heard_addresses(requester))
 
     # -- the requester --
 
     def sign_challenge(self, challenge: bytes) -> tuple[bytes, bytes]:
         """See `replica.Discovery`."""
         self._check_takes_part()
-        if len(challenge) != _NUMBER_BYTES + _SEAL_BYTES:
+        if len(challenge) != _NUMBER_BYTES + _MAC_BYTES:
             raise SignedAddressRejected("the response is not a challenge")  # nothing else is ever signed
-        draw = self._runtime.random_bytes(_DRAW_BYTES)
-        return self._sign(Side.ASKER, challenge, draw=draw), draw
+        nonce = self._runtime.random_bytes(_NONCE_BYTES)
+        return self._sign(Side.REQUESTER, challenge, nonce=nonce), nonce
 
-    def accept_response(self, signed: bytes, draw: bytes) -> None:
+    def accept_response(self, signed: bytes, nonce: bytes) -> None:
         """See `replica.Discovery`."""
-        statement = read(signed)
-        answerer = self._signer(signed, Side.ANSWERER)
-        if not hmac.compare_digest(statement.drawn, draw):
+        claim = read(signed)
+        responder = self._signer(signed, Side.RESPONDER)
+        if not hmac.compare_digest(claim.peer_nonce, nonce):
             raise SignedAddressRejected("the response belongs to another request")
-        self._links.check_may_be_dialed(answerer, statement.incarnation)
-        self._links.is_at(answerer, statement.cluster_address)
-        for other, address in statement.others:
+        self._links.check_may_be_dialed(responder, claim.incarnation)
+        self._links.is_at(responder, claim.cluster_address)
+        for other, address in claim.others:
             check_usable(address)
             self._links.may_be_at(other, address)
 
@@ -147,17 +147,19 @@ class Discovery:
             now=self._runtime.utc_now(),
         )
 
-    def _sign(self, side: Side, drawn: bytes, *, draw: bytes = b"", others: tuple[tuple[int, str], ...] = ()) -> bytes:
+    def _sign(
+        self, side: Side, peer_nonce: bytes, *, nonce: bytes = b"", others: tuple[tuple[int, str], ...] = ()
+    ) -> bytes:
         identity = self._identity()
-        statement = SignedAddress(
+        claim = SignedAddress(
             SIGNED_ADDRESS_VERSION,
             side,
             identity.cluster_id,
             identity.certificate_pem,
             identity.incarnation,
             self._address(),
-            drawn,
-            draw,
+            peer_nonce,
+            nonce,
             others,
         )
-        return encode_signed(statement, identity.private_key_pem)
+        return encode_signed(claim, identity.private_key_pem)

@@ -28,12 +28,12 @@ from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from conclave.cluster.transport.frames import (
     Announce,
+    Channel,
     ChunkReply,
     ChunkRequest,
     Forward,
     ForwardReply,
     Frame,
-    Lane,
     Messages,
     Rejection,
     Service,
@@ -60,7 +60,7 @@ class Links:
         transport: the connections to the peers; its owner starts and closes it.
         roster: the members.
         driver: receives Raft messages.
-        asks: receives answers, and serves requests.
+        rpcs: receives answers, and serves requests.
         sender, receiver: of snapshots.
         handlers: the handler of each service.
         announcement: returns this node's announcement.
@@ -74,7 +74,7 @@ class Links:
         transport: Transport,
         roster: Roster,
         driver: Driver,
-        asks: Rpcs,
+        rpcs: Rpcs,
         sender: SnapshotSender,
         receiver: SnapshotReceiver,
         handlers: Mapping[Service, Handler],
@@ -85,7 +85,7 @@ class Links:
         self._transport = transport
         self._roster = roster
         self._driver = driver
-        self._rpcs = asks
+        self._rpcs = rpcs
         self._sender = sender
         self._receiver = receiver
         self._handlers = handlers
@@ -118,29 +118,29 @@ class Links:
                 peers[member.raft_id] = PeerAddress(host, port, member.incarnation)
         self._transport.set_peers(peers)
 
-    def send(self, peer: int, lane: Lane, frame: Frame) -> bool:
+    def send(self, peer: int, channel: Channel, frame: Frame) -> bool:
         """Send a frame; return False if it was dropped."""
-        if self._transport.send(peer, lane, frame):
+        if self._transport.send(peer, channel, frame):
             return True
-        back = self._back.get(peer) if lane is Lane.CONTROL else None
+        back = self._back.get(peer) if channel is Channel.CONTROL else None
         if back is not None and back(frame):
             return True
         self._back.pop(peer, None)
         return False
 
-    def ask_for_chunk(self, peer: int, question: ChunkRequest) -> bool:
+    def request_chunk(self, peer: int, request: ChunkRequest) -> bool:
         """Request a chunk from the peer that offered a snapshot; return False if the request was dropped."""
-        if self._transport.send(peer, Lane.BULK, question):
+        if self._transport.send(peer, Channel.BULK, request):
             return True
         back = self._back_to_offer.get(peer)
-        if back is not None and back(question):
+        if back is not None and back(request):
             return True
         self._back_to_offer.pop(peer, None)
         return False
 
-    def can_ask_for_chunks(self, peer: int) -> bool:
+    def can_request_chunks(self, peer: int) -> bool:
         """Tell whether this node has a connection for such requests."""
-        return self._transport.is_connected(peer, Lane.BULK) or peer in self._back_to_offer
+        return self._transport.is_connected(peer, Channel.BULK) or peer in self._back_to_offer
 
     def announce(self) -> None:
         """Send this node's announcement to every peer."""
@@ -148,7 +148,7 @@ class Links:
         self._roster.announced(self._raft_id, frame)
         for member in self._roster.record.members:
             if member.raft_id != self._raft_id:
-                self._transport.send(member.raft_id, Lane.CONTROL, frame)
+                self._transport.send(member.raft_id, Channel.CONTROL, frame)
 
     # -- peers found through the API (`discovery.py`) --
 
@@ -156,7 +156,7 @@ class Links:
         """Tell whether there is a voter that this node cannot dial, or has dialed without success."""
         record = self._roster.record
         voters = {*record.conf_state.voters, *record.conf_state.voters_outgoing} - {self._raft_id}
-        return not all(self._transport.is_connected(voter, Lane.CONTROL) for voter in voters)
+        return not all(self._transport.is_connected(voter, Channel.CONTROL) for voter in voters)
 
     def check_may_be_dialed(self, peer: int, incarnation: bytes) -> None:
         """Check that a found node is a peer of this node.
@@ -182,10 +182,10 @@ class Links:
         self._roster.may_be_at(peer, address)
         self._dial_members()
 
-    def heard_addresses(self, asker: int) -> tuple[tuple[int, str], ...]:
+    def heard_addresses(self, requester: int) -> tuple[tuple[int, str], ...]:
         """Return the addresses that members have reported to this node, except this node's and the requester's."""
         heard = self._roster.heard_addresses()
-        return tuple((raft_id, heard[raft_id]) for raft_id in sorted(heard.keys() - {self._raft_id, asker}))
+        return tuple((raft_id, heard[raft_id]) for raft_id in sorted(heard.keys() - {self._raft_id, requester}))
 
     # -- transport.Receiver --
 
@@ -208,21 +208,21 @@ class Links:
         is_member = self._roster.heard(peer, self._clock())
         if isinstance(frame, Messages):
             self._driver.receive(peer, frame.messages)
-            if not self._transport.is_connected(peer, Lane.CONTROL):
+            if not self._transport.is_connected(peer, Channel.CONTROL):
                 self._back[peer] = reply
             if any(message.kind is MessageKind.SNAPSHOT for message in frame.messages):
                 self._back_to_offer = {peer: reply}
         elif isinstance(frame, ChunkReply):
             self._receiver.reply_received(peer, frame)  # the receiver knows which peer it has asked, member or not
         elif is_member:
-            self._sort(peer, frame, reply)
+            self._dispatch(peer, frame, reply)
 
-    def _sort(self, peer: int, frame: Frame, reply: Reply) -> None:
+    def _dispatch(self, peer: int, frame: Frame, reply: Reply) -> None:
         match frame:
             case Forward():
-                self._rpcs.serve(frame, reply, self._answerer(peer, frame))
+                self._rpcs.serve(frame, reply, self._handler_for(peer, frame))
             case ForwardReply():
-                self._rpcs.answered(peer, frame)
+                self._rpcs.response_received(peer, frame)
             case Announce():
                 self._announced(peer, frame)
             case ChunkRequest():
@@ -242,14 +242,14 @@ class Links:
         elif self._roster.address_of(member) != before:
             self._dial_members()
 
-    def peer_connected(self, peer: int, lane: Lane) -> None:
+    def peer_connected(self, peer: int, channel: Channel) -> None:
         """See `transport.Receiver`."""
-        if lane is Lane.CONTROL:
-            self._transport.send(peer, lane, self._announcement())
+        if channel is Channel.CONTROL:
+            self._transport.send(peer, channel, self._announcement())
 
-    def peer_disconnected(self, peer: int, lane: Lane) -> None:
+    def peer_disconnected(self, peer: int, channel: Channel) -> None:
         """See `transport.Receiver`."""
-        if lane is Lane.BULK:
+        if channel is Channel.BULK:
             self._rpcs.broken(peer)
         self._driver.peer_lost(peer)
 
@@ -272,7 +272,7 @@ class Links:
         leader = self._driver.leader
         if leader in {0, self._raft_id}:
             raise NotLeader("no other node is known to lead")
-        return await self._rpcs.ask(leader, self._driver.term, service, body, timeout_seconds=timeout_seconds)
+        return await self._rpcs.call(leader, self._driver.term, service, body, timeout_seconds=timeout_seconds)
 
     async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
         """Call a member; raises as `replica.Peers.call_member`."""
@@ -280,11 +280,11 @@ class Links:
         peer = self._roster.peer(member.raft_id, 0, self._clock()) if member is not None else None
         if peer is None or peer.raft_id == self._raft_id or not peer.protocol:
             raise NotLeader("the node is not another member that answers requests")
-        return await self._rpcs.ask(
+        return await self._rpcs.call(
             peer.raft_id, self._driver.term, Service.MEMBER, body, timeout_seconds=timeout_seconds
         )
 
-    def _answerer(self, peer: int, frame: Forward) -> Callable[[bytes], Awaitable[bytes]] | None:
+    def _handler_for(self, peer: int, frame: Forward) -> Callable[[bytes], Awaitable[bytes]] | None:
         """Return the handler of a request; None if it is for the leader of a term that this node does not lead."""
         driver = self._driver
         handler = self._handlers.get(frame.service)
@@ -297,9 +297,9 @@ class Links:
         return lambda body: handler(body, member.node_id)
 
     def _chunk_requested(self, peer: int, frame: ChunkRequest, reply: Reply) -> None:
-        def answered(chunk: ChunkReply) -> None:
+        def respond(chunk: ChunkReply) -> None:
             if not chunk.chunk:
                 self._driver.snapshot_failed(peer)  # another snapshot will be offered to it
             reply(chunk)
 
-        self._sender.requested(peer, frame, answered)
+        self._sender.requested(peer, frame, respond)

@@ -30,7 +30,7 @@ ROUND_SECONDS: Final = 0.1
 SLOW_ROUND_SECONDS: Final = 1.0
 LED_SECONDS_MIN: Final = 15.0
 """A corrupt leader keeps leading for at least this long, so that an operation that made it leader can finish."""
-RELIEF_PAUSE_SECONDS: Final = 60.0
+HAND_OVER_PAUSE_SECONDS: Final = 60.0
 """Pause between two attempts of a corrupt leader to hand over, because no write is accepted meanwhile."""
 CUT_ENTRIES: Final = 512
 """Entries compacted by one job of the writer, so that appends need not wait long."""
@@ -73,15 +73,15 @@ class Housekeeping:
         self._in_snapshot_since: dict[int, float] = {}
         self._is_cutting = False
         self._led_since: float | None = None
-        self._relief_at = 0.0  # no attempt before this time
+        self._hand_over_at = 0.0  # no attempt before this time
 
     def start(self) -> None:
         """Start."""
         loop = asyncio.get_running_loop()
         self._tasks = [
-            loop.create_task(self._repeat(ROUND_SECONDS, self._look_after_leadership), name="leadership upkeep"),
-            loop.create_task(self._repeat(ROUND_SECONDS, self._look_after_members), name="membership upkeep"),
-            loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._look_after_log), name="log upkeep"),
+            loop.create_task(self._repeat(ROUND_SECONDS, self._check_leadership), name="leadership upkeep"),
+            loop.create_task(self._repeat(ROUND_SECONDS, self._check_members), name="membership upkeep"),
+            loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._check_log), name="log upkeep"),
             loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._renewal.attempt), name="certificate upkeep"),
         ]
 
@@ -103,7 +103,7 @@ class Housekeeping:
 
     # -- leadership --
 
-    async def _look_after_leadership(self) -> None:
+    async def _check_leadership(self) -> None:
         now = self._clock()
         matches = self._driver.matches()
         self._roster.announced(self._roster.raft_id, self._announcement())
@@ -116,7 +116,7 @@ class Housekeeping:
         if self._led_since is None:
             self._led_since = now
         for peer in changed:
-            _tell_health(peer)
+            _log_health(peer)
         self._offer_snapshots_again(now)
         if not self._driver.is_handing_over:
             self._consider_handing_over(now, now - self._led_since, matches)
@@ -126,13 +126,13 @@ class Housekeeping:
         own = self._announcement()
         if own.is_sealed:
             find = self._roster.unsealed_successors
-        elif own.is_corrupt and led_seconds >= LED_SECONDS_MIN and now >= self._relief_at:
-            find = self._roster.whole_successors
+        elif own.is_corrupt and led_seconds >= LED_SECONDS_MIN and now >= self._hand_over_at:
+            find = self._roster.intact_successors
         else:
             return
         found = find(matches, now=now, contact_seconds_max=SUCCESSOR_CONTACT_SECONDS_MAX)
         if found:
-            self._relief_at = now + RELIEF_PAUSE_SECONDS
+            self._hand_over_at = now + HAND_OVER_PAUSE_SECONDS
             self._driver.transfer(found[0])
 
     def _offer_snapshots_again(self, now: float) -> None:
@@ -143,7 +143,7 @@ class Housekeeping:
                 self._driver.snapshot_failed(peer)
                 self._in_snapshot_since[peer] = now
 
-    async def _look_after_members(self) -> None:
+    async def _check_members(self) -> None:
         if self._driver.node_state is NodeState.LEADER:
             await self._members.promote_chosen(self._clock())
             await self._members.remove_dead(self._clock())
@@ -152,16 +152,16 @@ class Housekeeping:
 
     # -- the log --
 
-    async def _look_after_log(self) -> None:
+    async def _check_log(self) -> None:
         self._links.announce()
-        self._sender.expire(has_taker=bool(self._driver.peers_in_snapshot()))
+        self._sender.expire(has_receiver=bool(self._driver.peers_in_snapshot()))
         if self._is_cutting:
             return
         facts = LogFacts(
             first=self._log.first_index,
             last=self._log.last_index,
             durable=self._machine.durable_index,
-            trail=self._driver.retained_first,
+            retained=self._driver.retained_first,
             cap=self._driver.cap_first,
             matches=tuple(self._driver.active_matches()),
             pinned=self._sender.pinned_index,
@@ -184,7 +184,7 @@ class Housekeeping:
         self._writer.submit(Compact(piece), done)
 
 
-def _tell_health(peer: Peer) -> None:
+def _log_health(peer: Peer) -> None:
     if peer.is_healthy:
         log.info("a member is healthy", extra={"node_id": peer.node_id})
     else:

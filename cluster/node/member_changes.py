@@ -79,7 +79,7 @@ class Members:
         self._clock = runtime.clock
         self._runtime = runtime
         self._changed_at: float | None = None
-        self._turn = asyncio.Lock()  # each change is decided on the result of the previous one
+        self._lock = asyncio.Lock()  # each change is decided on the result of the previous one
 
     async def admit(
         self,
@@ -97,12 +97,12 @@ class Members:
         Raises:
             NoQuorum: not confirmed in time; it may still happen, and can be requested again.
         """
-        async with self._turn:
+        async with self._lock:
             self._check_leads()
             identity = self._identity()
             if not is_authority_key(identity.authority_pem, authority_key_pem):
                 raise JoinRejected("the key of this cluster's authority is not available; see this node's log")
-            admission, member = decide_join(
+            action, member = decide_join(
                 self._driver.record,
                 node_id=node_id,
                 cluster_address=cluster_address,
@@ -121,7 +121,7 @@ class Members:
                 now=self._runtime.utc_now(),
                 validity=self._validity,
             )
-            if admission is JoinAction.ADD:
+            if action is JoinAction.ADD:
                 new = Member(raft_id, node_id, cluster_address, "", incarnation, is_voter)
                 await self._change(ConfChangeKind.ADD_LEARNER, new)
                 log.info("added a node", extra={"node_id": node_id, "raft_id": raft_id})
@@ -137,9 +137,9 @@ class Members:
         """
         if self._is_for_next_leader(node_id):
             self._check_is_dispensable(node_id, "be removed")
-            await self._have_done(Service.MEMBERSHIP, node_id)
+            await self._delegate(Service.MEMBERSHIP, node_id)
             return True
-        async with self._turn:
+        async with self._lock:
             self._check_leads()
             member = self._driver.record.named(node_id)
             if member is None:
@@ -159,7 +159,7 @@ class Members:
         Raises:
             NoQuorum: not confirmed in time; it may still happen.
         """
-        async with self._turn:
+        async with self._lock:
             self._check_leads()
             record = self._driver.record
             member = record.named(node_id)
@@ -185,9 +185,9 @@ class Members:
         """
         if self._is_for_next_leader(node_id):
             self._check_is_dispensable(node_id, "lose its vote")
-            await self._have_done(Service.DEMOTION, node_id)
+            await self._delegate(Service.DEMOTION, node_id)
             return True
-        async with self._turn:
+        async with self._lock:
             self._check_leads()
             record = self._driver.record
             member = record.named(node_id)
@@ -227,7 +227,7 @@ class Members:
 
     async def promote_chosen(self, now: float) -> None:
         """Make the learner a voter that autopilot has chosen, if there is one."""
-        async with self._turn:
+        async with self._lock:
             self._check_leads()
             observations = self._roster.observations(now)
             raft_id = choose_promotion(self._roster.rules, observations, commit=self._driver.commit_index)
@@ -241,7 +241,7 @@ class Members:
         quiet_seconds = self._roster.rules.server_stabilization_time_seconds
         if self._changed_at is not None and now - self._changed_at < quiet_seconds:
             return
-        async with self._turn:
+        async with self._lock:
             self._check_leads()
             observations = self._roster.observations(now)
             raft_id = choose_removal(self._roster.rules, observations, commit=self._driver.commit_index)
@@ -252,7 +252,7 @@ class Members:
 
     async def correct_addresses(self) -> None:
         """Record the addresses of a member that says it has others than the log knows."""
-        async with self._turn:
+        async with self._lock:
             self._check_leads()
             member = self._roster.changed_member()
             if member is not None:
@@ -264,7 +264,7 @@ class Members:
 
     async def record_upgrade(self) -> None:
         """Raise the version of the membership record, once every member runs a later protocol."""
-        async with self._turn:
+        async with self._lock:
             self._check_leads()
             own = self._driver.record.member(self._identity().raft_id)
             version = self._roster.unrecorded_version(self._clock())
@@ -308,16 +308,16 @@ class Members:
         self._check_leads()
         return True
 
-    async def _have_done(self, service: Service, node_id: str) -> None:
+    async def _delegate(self, service: Service, node_id: str) -> None:
         """Hand over leadership, and have the next leader change this node's membership."""
         await self.step_down()
         try:
             async with asyncio.timeout(MEMBERSHIP_SECONDS_MAX):
-                await self._ask_next_leader(service, node_id)
+                await self._call_next_leader(service, node_id)
         except TimeoutError:
             raise NoQuorum("the next leader has not confirmed the change in time; it may still happen") from None
 
-    async def _ask_next_leader(self, service: Service, node_id: str) -> None:
+    async def _call_next_leader(self, service: Service, node_id: str) -> None:
         # The next leader answers only after it has applied everything. Its response may arrive after this node has
         # applied the change itself. Repeating the request is safe.
         while self._driver.node_state is not NodeState.REMOVED:
@@ -326,16 +326,16 @@ class Members:
                 return
             await asyncio.sleep(MEMBERSHIP_RETRY_SECONDS)
 
-    async def serve_removal(self, body: bytes, asker: str) -> bytes:
+    async def serve_removal(self, body: bytes, caller: str) -> bytes:
         """Remove a node at its own request, after it has handed over leadership."""
-        if body.decode() == asker:
-            await self.remove(asker)
+        if body.decode() == caller:
+            await self.remove(caller)
         return b""
 
-    async def serve_demotion(self, body: bytes, asker: str) -> bytes:
+    async def serve_demotion(self, body: bytes, caller: str) -> bytes:
         """Take a node's vote away at its own request, after it has handed over leadership."""
-        if body.decode() == asker:
-            await self.demote(asker)
+        if body.decode() == caller:
+            await self.demote(caller)
         return b""
 
     def _check_leads(self) -> None:
@@ -351,13 +351,13 @@ class Members:
         if not await watch.until(lambda: driver.may_change, timeout_seconds=CHANGE_SECONDS_MAX):
             raise NoQuorum("another membership change does not finish")
         self._changed_at = self._clock()
-        ticket = driver.propose_change(change_for(kind, member, version=version))
+        position = driver.propose_change(change_for(kind, member, version=version))
         is_settled = await watch.until(
-            lambda: driver.has_changed(ticket) or not driver.is_leader, timeout_seconds=CHANGE_SECONDS_MAX
+            lambda: driver.has_changed(position) or not driver.is_leader, timeout_seconds=CHANGE_SECONDS_MAX
         )
         if not is_settled:
             raise NoQuorum("the membership change was not confirmed in time; it may still happen")
-        if not driver.has_changed(ticket):
+        if not driver.has_changed(position):
             raise NotLeader("leadership was lost; ask the next leader whether the membership has changed")
 
 

@@ -320,7 +320,7 @@ class Node:
 
     async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
         """See `replica.Peers`."""
-        return await self._taking_part().links.call_leader(Service.APPLICATION, body, timeout_seconds=timeout_seconds)
+        return await self._joined().links.call_leader(Service.APPLICATION, body, timeout_seconds=timeout_seconds)
 
     def serve(self, handler: Handler) -> None:
         """See `replica.Peers`."""
@@ -328,7 +328,7 @@ class Node:
 
     async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
         """See `replica.Peers`."""
-        return await self._taking_part().links.call_member(node_id, body, timeout_seconds=timeout_seconds)
+        return await self._joined().links.call_member(node_id, body, timeout_seconds=timeout_seconds)
 
     def serve_members(self, handler: Handler) -> None:
         """See `replica.Peers`."""
@@ -415,7 +415,7 @@ class Node:
         kind, data = encode_conf_change(change_for(ConfChangeKind.ADD_VOTER, member, version=PROTOCOL))
         first = Append((FOUNDING_TERM, 0, 1), [(FOUNDING_TERM, 1, int(kind), data)])
         await self._begin(identity, transport, Reset(0, 0, NO_HARD_STATE, encode_identity(detached)), first)
-        watch = self._taking_part().driver.watch
+        watch = self._joined().driver.watch
         if not await watch.until(lambda: self.node_state is NodeState.LEADER, timeout_seconds=FOUNDING_SECONDS_MAX):
             raise NoQuorum("the only member of the new cluster did not become the leader; see its log")
         return {"authority_key": authority_key_pem}
@@ -432,7 +432,7 @@ class Node:
         authority_key_pem: bytes,
     ) -> JoinTicket:
         """See `replica.Membership`."""
-        return await self._taking_part().members.admit(
+        return await self._joined().members.admit(
             node_id=node_id,
             cluster_address=cluster_address,
             request_pem=request_pem,
@@ -455,7 +455,7 @@ class Node:
             self._node_id, self._announce.cluster_address, request_pem, key, detached.incarnation, PROTOCOL
         )
 
-    async def join(self, position: JoinTicket, private_key_pem: bytes) -> None:
+    async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
         """See `replica.Membership`.
 
         Raises:
@@ -464,12 +464,12 @@ class Node:
         detached = self._detached()
         identity = structs.replace(
             detached,
-            cluster_id=position.cluster_id,
-            raft_id=position.raft_id,
-            certificate_pem=position.certificate_pem,
-            authority_pem=position.authority_pem,
+            cluster_id=ticket.cluster_id,
+            raft_id=ticket.raft_id,
+            certificate_pem=ticket.certificate_pem,
+            authority_pem=ticket.authority_pem,
             private_key_pem=private_key_pem,
-            seed=position.membership,
+            seed=ticket.membership,
         )
         try:
             transport = self._listening(identity)
@@ -509,15 +509,15 @@ class Node:
 
     async def remove(self, node_id: str) -> bool:
         """See `replica.Membership`."""
-        return await self._taking_part().members.remove(node_id)
+        return await self._joined().members.remove(node_id)
 
     async def promote(self, node_id: str) -> bool:
         """See `replica.Membership`."""
-        return await self._taking_part().members.promote(node_id)
+        return await self._joined().members.promote(node_id)
 
     async def demote(self, node_id: str) -> bool:
         """See `replica.Membership`."""
-        return await self._taking_part().members.demote(node_id)
+        return await self._joined().members.demote(node_id)
 
     def set_autopilot_rules(self, rules: AutopilotRules) -> None:
         """See `replica.Membership`."""
@@ -531,11 +531,11 @@ class Node:
 
     async def own_authority(self, key_pem: bytes) -> bytes:
         """See `replica.Membership`."""
-        return await self._taking_part().own_authority(key_pem)
+        return await self._joined().own_authority(key_pem)
 
     async def step_down(self) -> None:
         """See `replica.Membership`."""
-        await self._taking_part().members.step_down()
+        await self._joined().members.step_down()
 
     # -- helpers --
 
@@ -546,7 +546,7 @@ class Node:
             raise JoinRejected("this node is already joining a cluster")
         return self._identity
 
-    def _taking_part(self) -> Components:
+    def _joined(self) -> Components:
         if self._part is None:
             raise NotLeader("this node is not part of a cluster")
         return self._part

@@ -21,9 +21,9 @@ and the injected random source.
 The transport must guarantee that a peer's messages come from that peer. Messages may be lost, repeated, late and out of
 order. After a restart, `LogStorage.initial_state` returns the configuration at `RaftConfig.applied`.
 
-**Differences** from etcd's Raft library: two timers (`lease_ticks`, `election_ticks`) instead of one; one heartbeat sequence
-for reads, leases and confirmation (`heartbeat_sequence`, `confirmed_sequence`); `resign`; `leader_connection_lost`;
-`handicap_ticks`.
+**Differences** from etcd's Raft library: two timers (`read_lease_ticks`, `election_ticks`) instead of one; one
+heartbeat sequence for reads, leases and confirmation (`heartbeat_sequence`, `confirmed_sequence`); `resign`;
+`leader_connection_lost`; `handicap_ticks`.
 
 Source: Ongaro's dissertation (2014); the documentation and the test data of etcd-io/raft.
 """

@@ -29,8 +29,8 @@ def hup(raft: Raft, *, transfer: bool = False) -> None:
         raft.note(MessageIgnored(None, raft.id, "it leads already"))
     elif not raft.is_promotable():
         raft.note(MessageIgnored(None, raft.id, "it cannot lead"))
-    elif not transfer and _owes_silence(raft):
-        raft.note(MessageIgnored(None, raft.id, "promised the leader not to campaign"))
+    elif not transfer and _must_not_campaign(raft):
+        raft.note(MessageIgnored(None, raft.id, "sticks to its leader, and does not campaign"))
     elif raft.log.has_unapplied_conf_change():
         raft.note(MessageIgnored(None, raft.id, "a committed membership change waits to be applied"))
     elif transfer or not raft.config.pre_vote:
@@ -39,22 +39,22 @@ def hup(raft: Raft, *, transfer: bool = False) -> None:
         _pre_campaign(raft)
 
 
-def _owes_silence(raft: Raft) -> bool:
-    """Whether a leader's lease may depend on this node's silence. Without `lease_ticks`, none does."""
-    return raft.config.lease_ticks is not None and raft.has_promised and not raft.tracker.is_singleton
+def _must_not_campaign(raft: Raft) -> bool:
+    """Whether a leader's lease may depend on this node's silence. Without `read_lease_ticks`, none does."""
+    return raft.config.read_lease_ticks is not None and raft.is_sticky and not raft.tracker.is_singleton
 
 
 def _pre_campaign(raft: Raft) -> None:
     raft.become_pre_candidate()
-    _ask(raft, MessageKind.PRE_VOTE, raft.term + 1, forced=False)
+    _request_votes(raft, MessageKind.PRE_VOTE, raft.term + 1, forced=False)
 
 
 def _campaign(raft: Raft, *, transfer: bool) -> None:
     raft.become_candidate()
-    _ask(raft, MessageKind.VOTE, raft.term, forced=transfer)
+    _request_votes(raft, MessageKind.VOTE, raft.term, forced=transfer)
 
 
-def _ask(raft: Raft, kind: MessageKind, term: int, *, forced: bool) -> None:
+def _request_votes(raft: Raft, kind: MessageKind, term: int, *, forced: bool) -> None:
     """Request votes from all voters, in order of their ids. This node's own vote waits for the disk like any other."""
     response = MessageKind.VOTE_RESPONSE if kind is MessageKind.VOTE else MessageKind.PRE_VOTE_RESPONSE
     log = raft.log

@@ -114,8 +114,8 @@ class Changer:
 
     def _alter(self, changes: Iterable[ConfChange]) -> None:
         alter = {
-            ConfChangeKind.ADD_VOTER: self._make_voter,
-            ConfChangeKind.ADD_LEARNER: self._make_learner,
+            ConfChangeKind.ADD_VOTER: self._add_voter,
+            ConfChangeKind.ADD_LEARNER: self._add_learner,
             ConfChangeKind.REMOVE: self._remove,
             ConfChangeKind.UPDATE: self._update,
         }
@@ -126,14 +126,14 @@ class Changer:
         if not self._incoming:
             raise ConfChangeError("removed all voters")
 
-    def _make_voter(self, member: int) -> None:
+    def _add_voter(self, member: int) -> None:
         self._learners.discard(member)
         self._learners_next.discard(member)
         self._incoming.add(member)
         if member not in self._progress:
             self._progress[member] = self._new_progress()
 
-    def _make_learner(self, member: int) -> None:
+    def _add_learner(self, member: int) -> None:
         if member in self._learners:
             return
         progress = self._progress.get(member) or self._new_progress()

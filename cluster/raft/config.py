@@ -26,8 +26,8 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         id: this node; never 0, and never reused after its removal.
         election_ticks: T; a follower campaigns after T to 2T-1 ticks without a leader.
         heartbeat_ticks: ticks between two heartbeats of a leader.
-        lease_ticks: L; for this time after a leader's message, a node helps no other node to be elected. None: T.
-        startup_promise_ticks: for this time after its start, a node rejects votes, because it may have forgotten a promise.
+        read_lease_ticks: L; for this time after a leader's message, a node helps no other node to be elected. None: T.
+        startup_sticky_ticks: for this time after its start, a node rejects votes, because it may have forgotten a promise.
         applied: the last entry that the state machine holds; 0: the snapshot's index.
         max_size_per_message: bytes of entries in one APPEND; one entry is always sent.
         max_inflight_messages: unanswered APPENDs to one peer.
@@ -38,7 +38,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         disable_conf_change_validation: accept membership changes in any order (for tests of the applying side).
         disable_proposal_forwarding: a follower drops proposals instead of forwarding them. Raft's forwarding may repeat a
             request; servers forward above the log.
-        asks_for_votes_early: a candidate requests votes before its own vote is durable. Unsafe with disks that lose unsynced
+        requests_votes_early: a candidate requests votes before its own vote is durable. Unsafe with disks that lose unsynced
             data; used to compare traces with cores that do this.
         synchronous_storage: the driver makes a `Ready` durable before it applies entries from the same `Ready`.
     """
@@ -46,8 +46,8 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     id: int
     election_ticks: int
     heartbeat_ticks: int
-    lease_ticks: int | None = None
-    startup_promise_ticks: int = 0
+    read_lease_ticks: int | None = None
+    startup_sticky_ticks: int = 0
     applied: int = 0
     max_size_per_message: int = 1024 * 1024
     max_inflight_messages: int = 64
@@ -60,7 +60,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     step_down_on_removal: bool = True
     disable_conf_change_validation: bool = False
     disable_proposal_forwarding: bool = True
-    asks_for_votes_early: bool = False
+    requests_votes_early: bool = False
     synchronous_storage: bool = False
 
     def __post_init__(self) -> None:
@@ -75,8 +75,8 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError("heartbeat_ticks must be positive")
         if self.election_ticks <= self.heartbeat_ticks:
             raise ValueError("election_ticks must be greater than heartbeat_ticks")
-        if self.lease_ticks is not None and not 0 < self.lease_ticks <= self.election_ticks:
-            raise ValueError("lease_ticks must be between 1 and election_ticks")
+        if self.read_lease_ticks is not None and not 0 < self.read_lease_ticks <= self.election_ticks:
+            raise ValueError("read_lease_ticks must be between 1 and election_ticks")
         if self.max_inflight_messages <= 0:
             raise ValueError("max_inflight_messages must be positive")
         if self.max_inflight_bytes < self.max_size_per_message and self.max_size_per_message != NO_LIMIT:

@@ -49,12 +49,12 @@ from conclave.cluster.raft.ready import (
 from conclave.cluster.raft.storage import LogStorage
 from conclave.cluster.raft.tracker import Configuration, Tracker
 
-HASTY_CAMPAIGNS = 3
+FAST_ELECTIONS = 3
 """How many campaigns start after L to 2L instead of T to 2T when the leader is known to be gone, or was silent for T."""
 
 _VOTES = (MessageKind.VOTE, MessageKind.PRE_VOTE)
 _FROM_LEADER = (MessageKind.APPEND, MessageKind.HEARTBEAT, MessageKind.SNAPSHOT)
-_PROMISES = (
+_AFTER_APPEND = (
     MessageKind.APPEND_RESPONSE,
     MessageKind.VOTE_RESPONSE,
     MessageKind.PRE_VOTE_RESPONSE,
@@ -97,12 +97,14 @@ class Raft:
         self.heartbeat_sequence = 0
         self.randomized_election_ticks = config.election_ticks
         self.has_sent_timeout_now = False
-        self._hasty_campaigns = 0
-        self._promise_ticks = config.startup_promise_ticks
-        self._lease_ticks = config.lease_ticks if config.lease_ticks is not None else config.election_ticks
+        self._fast_elections = 0
+        self._sticky_ticks = config.startup_sticky_ticks
+        self._read_lease_ticks = (
+            config.read_lease_ticks if config.read_lease_ticks is not None else config.election_ticks
+        )
         self._random = random
         self._messages: list[Message] = []
-        self._promises: list[Message] = []
+        self._messages_after_append: list[Message] = []
         self._read_states: list[ReadState] = []
         self._events: list[Event] = []
         limit = config.max_committed_bytes_per_ready
@@ -162,7 +164,7 @@ class Raft:
         return self.reads.confirmed(self.tracker, self.id, self.heartbeat_sequence)
 
     @property
-    def lease_usable(self) -> bool:
+    def is_read_lease_usable(self) -> bool:
         """Whether a lease based on `confirmed_sequence` is valid.
 
         Not before the first commit of the leader's own term, and not after a TIMEOUT_NOW in this term: the target of the
@@ -230,9 +232,9 @@ class Raft:
 
     def _accept_higher_term(self, message: Message) -> bool:
         kind = message.kind
-        if kind in _VOTES and not message.forced and self.has_promised:
+        if kind in _VOTES and not message.forced and self.is_sticky:
             # The promise is checked before the term: a node that cannot win must not raise terms either.
-            self.ignored(message, "promised the leader not to vote")
+            self.ignored(message, "sticks to its leader")
             return False
         if kind is MessageKind.PRE_VOTE or (kind is MessageKind.PRE_VOTE_RESPONSE and not message.reject):
             return True  # a pre-vote is about a term that no node has entered yet
@@ -252,24 +254,24 @@ class Raft:
             self.ignored(message, "of an earlier term")
 
     @property
-    def has_promised(self) -> bool:
+    def is_sticky(self) -> bool:
         """Whether this node still owes a leader its promise not to help another. After a start, it may have forgotten one.
 
         The promise has its own clock. A message of a later term makes this node forget the leader, but that leader may still
         rely on the promise. A leader helps no other node until CheckQuorum deposes it. Otherwise, a peer that can send but
         not receive would depose it again and again.
         """
-        return self._promise_ticks > 0 or (self.role is Role.LEADER and self.config.check_quorum)
+        return self._sticky_ticks > 0 or (self.role is Role.LEADER and self.config.check_quorum)
 
-    def promise(self) -> None:
+    def stick_to_leader(self) -> None:
         """Promise the current leader not to help another for L."""
         if self.config.check_quorum:
-            self._promise_ticks = max(self._promise_ticks, self._lease_ticks)
+            self._sticky_ticks = max(self._sticky_ticks, self._read_lease_ticks)
 
     def tick(self) -> None:
         """Advance the clock by one tick."""
-        if self._promise_ticks > 0:
-            self._promise_ticks -= 1
+        if self._sticky_ticks > 0:
+            self._sticky_ticks -= 1
         if self.role is Role.LEADER:
             leader.tick(self)
             return
@@ -365,7 +367,7 @@ class Raft:
             self._events.append(MessageIgnored(None, self.id, "lease reads depend on the known leader"))
             return
         self.leader = NO_NODE
-        self._promise_ticks = 0
+        self._sticky_ticks = 0
 
     def report_unreachable(self, peer: int) -> None:
         """Report that a message to a peer could not be sent."""
@@ -380,9 +382,9 @@ class Raft:
     def leader_connection_lost(self) -> None:
         """Report a broken connection to the leader: campaign as soon as the promise L has ended, not only after T."""
         if self.role is Role.FOLLOWER:
-            self._hasty_campaigns = HASTY_CAMPAIGNS
-            own_turn = self._lease_ticks + self._draw_turn()
-            self.randomized_election_ticks = min(self.randomized_election_ticks, own_turn)
+            self._fast_elections = FAST_ELECTIONS
+            delay = self._read_lease_ticks + self._campaign_delay()
+            self.randomized_election_ticks = min(self.randomized_election_ticks, delay)
 
     def resign(self) -> None:
         """Step down and tell the others, so that they can elect a new leader without waiting."""
@@ -395,28 +397,28 @@ class Raft:
 
     def resigned(self) -> None:
         """Handle the leader's resignation: the promise to it ends, and a node should campaign soon."""
-        self._hasty_campaigns = HASTY_CAMPAIGNS
-        self.randomized_election_ticks = self._draw_turn()
+        self._fast_elections = FAST_ELECTIONS
+        self.randomized_election_ticks = self._campaign_delay()
         self.leader = NO_NODE
-        self._promise_ticks = 0
+        self._sticky_ticks = 0
         self.election_elapsed = 0
 
-    def _draw_turn(self) -> int:
+    def _campaign_delay(self) -> int:
         """Draw the delay of this node's campaign after a leader's resignation, which all nodes learn of at once.
 
         Nodes that campaign at the same moment vote only for themselves, and no leader is elected before T.
         """
         rivals = [voter for voter in self.tracker.voters if voter != self.leader]
         turn = rivals.index(self.id) if self.id in rivals else 0
-        turn_ticks = max(1, self._lease_ticks // 4)
-        return 1 + turn * turn_ticks + self._random.randrange(max(1, turn_ticks // 2))
+        slot_ticks = max(1, self._read_lease_ticks // 4)
+        return 1 + turn * slot_ticks + self._random.randrange(max(1, slot_ticks // 2))
 
     # -- changes of role --
 
     def become_follower(self, term: int, leader_id: int) -> None:
         """Follow `leader_id` (0: unknown) in `term`. The vote is kept unless the term is new."""
         if leader_id != NO_NODE:
-            self._hasty_campaigns = 0
+            self._fast_elections = 0
         self._reset(term)
         self.role = Role.FOLLOWER
         self.leader = leader_id
@@ -427,22 +429,22 @@ class Raft:
         assert self.role is not Role.LEADER, "a leader does not campaign"
         self.tracker.votes.clear()
         if self.leader != NO_NODE:  # silent for T; after a split vote, the next attempt comes sooner
-            self._hasty_campaigns = HASTY_CAMPAIGNS
-        self._hasty_campaigns = max(0, self._hasty_campaigns - 1)
+            self._fast_elections = FAST_ELECTIONS
+        self._fast_elections = max(0, self._fast_elections - 1)
         if self.role is Role.PRE_CANDIDATE and self.randomized_election_ticks < self.config.election_ticks:
-            self.draw_election_timeout()  # no node has answered: the drawn delay was for the first attempt only
+            self.randomize_election_timeout()  # no node has answered: the drawn delay was for the first attempt only
         self.role = Role.PRE_CANDIDATE
         # Otherwise, this node's own promise would reject the pre-votes of others. By campaigning it has given it up.
         self.leader = NO_NODE
-        self._promise_ticks = 0
+        self._sticky_ticks = 0
         self._events.append(BecamePreCandidate(self.term))
 
     def become_candidate(self) -> None:
         """Start a new term with a vote for this node."""
         assert self.role is not Role.LEADER, "a leader does not campaign"
-        hasty_campaigns, self._hasty_campaigns = self._hasty_campaigns, 0
+        fast_elections, self._fast_elections = self._fast_elections, 0
         self._reset(self.term + 1)  # with a timeout of T: a slow disk may delay this node's own vote
-        self._hasty_campaigns = hasty_campaigns
+        self._fast_elections = fast_elections
         self.vote = self.id
         self.role = Role.CANDIDATE
         self._events.append(BecameCandidate(self.term))
@@ -450,7 +452,7 @@ class Raft:
     def become_leader(self) -> None:
         """Lead this term, and append an empty entry."""
         assert self.role is Role.CANDIDATE, "only a candidate wins"
-        self._hasty_campaigns = 0
+        self._fast_elections = 0
         self._reset(self.term)
         self.role = Role.LEADER
         self.leader = self.id
@@ -470,7 +472,7 @@ class Raft:
         self.leader = NO_NODE
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
-        self.draw_election_timeout()
+        self.randomize_election_timeout()
         self.transferee = NO_NODE
         self.tracker.votes.clear()
         self.pending_conf_index = 0
@@ -482,21 +484,21 @@ class Raft:
         if self.id in self.tracker.progress:
             self.tracker.progress[self.id].match = self.log.last_index()
 
-    def draw_election_timeout(self) -> None:
+    def randomize_election_timeout(self) -> None:
         """Draw the election timeout: uniform in [T, 2T), or in [L, 2L) while the leader is known to be gone."""
-        shortest = self._lease_ticks if self._hasty_campaigns else self.config.election_ticks
+        shortest = self._read_lease_ticks if self._fast_elections else self.config.election_ticks
         self.randomized_election_ticks = shortest + self._random.randrange(shortest)
 
     def votes_split(self) -> None:
         """Handle a split vote: a node that knows the reason of the election retries soon."""
-        if self._hasty_campaigns:
-            self.draw_election_timeout()
+        if self._fast_elections:
+            self.randomize_election_timeout()
 
-    def end_haste(self) -> None:
+    def end_fast_election(self) -> None:
         """Wait for T again: the leader is alive, or another candidate has this node's vote and will lead soon."""
-        if self._hasty_campaigns or self.randomized_election_ticks < self.config.election_ticks:
-            self._hasty_campaigns = 0
-            self.draw_election_timeout()
+        if self._fast_elections or self.randomized_election_ticks < self.config.election_ticks:
+            self._fast_elections = 0
+            self.randomize_election_timeout()
 
     def is_promotable(self) -> bool:
         """Whether this node could lead: a voter that does not wait for a snapshot."""
@@ -526,8 +528,10 @@ class Raft:
                 message.commit_term,
             )
         # Answers promise durability, so they wait for all earlier writes; rejections, too.
-        is_early = message.kind is MessageKind.VOTE and self.config.asks_for_votes_early
-        (self._promises if message.kind in _PROMISES and not is_early else self._messages).append(message)
+        is_early = message.kind is MessageKind.VOTE and self.config.requests_votes_early
+        (self._messages_after_append if message.kind in _AFTER_APPEND and not is_early else self._messages).append(
+            message
+        )
 
     def ignored(self, message: Message, reason: str) -> None:
         """Note that a message had no effect."""
@@ -553,7 +557,7 @@ class Raft:
                 )
             )
 
-    def read_answered(self, index: int, context: int) -> None:
+    def handle_read_response(self, index: int, context: int) -> None:
         """Handle the leader's response to a read of this node."""
         self._read_states.append(ReadState(index, context))
 
@@ -592,7 +596,7 @@ class Raft:
         unstable = self.log.unstable
         return bool(
             self._messages
-            or self._promises
+            or self._messages_after_append
             or self._read_states
             or unstable.next_entries()
             or unstable.next_snapshot() is not None
@@ -614,14 +618,14 @@ class Raft:
             events=self._events,
         )
         self._handed_soft_state = soft
-        self._messages, self._promises, self._read_states, self._events = [], [], [], []
+        self._messages, self._messages_after_append, self._read_states, self._events = [], [], [], []
         return ready
 
     def _append_job(self) -> AppendJob | None:
         unstable = self.log.unstable
         entries, snapshot = tuple(unstable.next_entries()), unstable.next_snapshot()
         hard_state, handed = self._hard_state(), self._handed_hard_state
-        responses = tuple(self._promises)
+        responses = tuple(self._messages_after_append)
         if not entries and snapshot is None and hard_state == handed and not responses:
             return None
         if unstable.entries or unstable.snapshot is not None:

@@ -27,7 +27,7 @@ def respond_to_vote(raft: Raft, message: Message) -> None:
     is_pre_vote = message.kind is MessageKind.PRE_VOTE
     may_vote = (
         raft.vote == message.source
-        or (raft.vote == NO_NODE and raft.leader == NO_NODE and (message.forced or not raft.has_promised))
+        or (raft.vote == NO_NODE and raft.leader == NO_NODE and (message.forced or not raft.is_sticky))
         or (is_pre_vote and message.term > raft.term)
     )
     granted = may_vote and raft.log.is_up_to_date(message.index, message.log_term)
@@ -37,7 +37,7 @@ def respond_to_vote(raft: Raft, message: Message) -> None:
     if granted and not is_pre_vote:
         raft.election_elapsed = 0
         raft.vote = message.source
-        raft.end_haste()
+        raft.end_fast_election()
     learn_commit(raft, message)
 
 
@@ -88,7 +88,7 @@ def step(raft: Raft, message: Message) -> None:
         # The leader requested it: no pre-vote, and promises to that leader do not count.
         candidate.hup(raft, transfer=True)
     elif kind is MessageKind.READ_INDEX_RESPONSE:
-        raft.read_answered(message.index, message.sequence)
+        raft.handle_read_response(message.index, message.sequence)
     elif kind is MessageKind.RESIGNED and message.source == raft.leader:
         raft.resigned()
     elif kind is MessageKind.TRANSFER_LEADER and raft.leader != NO_NODE:
@@ -99,9 +99,9 @@ def step(raft: Raft, message: Message) -> None:
 
 def _hear_leader(raft: Raft, message: Message) -> None:
     raft.election_elapsed = 0
-    raft.promise()
+    raft.stick_to_leader()
     raft.leader = message.source
-    raft.end_haste()
+    raft.end_fast_election()
 
 
 def handle_append(raft: Raft, message: Message) -> None:

@@ -214,9 +214,9 @@ def step(raft: Raft, message: Message) -> None:
     """Handle a message of the current term."""
     kind = message.kind
     if kind is MessageKind.APPEND_RESPONSE:
-        _append_answered(raft, message)
+        _handle_append_response(raft, message)
     elif kind is MessageKind.HEARTBEAT_RESPONSE:
-        _heartbeat_answered(raft, message)
+        _handle_heartbeat_response(raft, message)
     elif kind is MessageKind.READ_INDEX:
         read_index(raft, message)
     elif kind is MessageKind.TRANSFER_LEADER:
@@ -227,7 +227,7 @@ def step(raft: Raft, message: Message) -> None:
         raft.ignored(message, "not for a leader")
 
 
-def _append_answered(raft: Raft, message: Message) -> None:
+def _handle_append_response(raft: Raft, message: Message) -> None:
     progress = raft.tracker.progress.get(message.source)
     if progress is None:
         return
@@ -284,7 +284,7 @@ def maybe_commit(raft: Raft) -> bool:
     return True
 
 
-def _heartbeat_answered(raft: Raft, message: Message) -> None:
+def _handle_heartbeat_response(raft: Raft, message: Message) -> None:
     peer = message.source
     progress = raft.tracker.progress.get(peer)
     if progress is None:

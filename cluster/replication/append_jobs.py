@@ -28,7 +28,7 @@ class AppendJobs:
         durable: called with the responses of a job once it and all earlier jobs are durable.
 
     Attributes:
-        trail: the start of the newest entries, which are kept for peers that were away briefly.
+        retained: the start of the newest entries, which are kept for peers that were away briefly.
     """
 
     def __init__(
@@ -38,7 +38,7 @@ class AppendJobs:
         snapshot_offered: Callable[[AppendJob], None],
         durable: Callable[[Sequence[Message]], None],
     ) -> None:
-        self.trail = RetainedBytes()
+        self.retained = RetainedBytes()
         self._writer = writer
         self._snapshot_offered = snapshot_offered
         self._durable = durable
@@ -76,13 +76,13 @@ class AppendJobs:
         for waiting in held:
             self.add(waiting)
 
-    def call_behind_all(self, step: Done) -> None:
+    def call_after_writes(self, step: Done) -> None:
         """Call `step` when all current writes are durable, unless the core has been replaced by then."""
         self._writer.submit(Append(None, []), self._of_this_core(step))
 
     def _write(self, job: AppendJob) -> None:
         if job.entries:
-            self.trail.appended(job.entries[-1].index, (len(entry.data) for entry in job.entries))
+            self.retained.appended(job.entries[-1].index, (len(entry.data) for entry in job.entries))
         responses = job.responses
         self._writer.submit(append_record(job), self._of_this_core(lambda: self._durable(responses)))
 

@@ -30,7 +30,7 @@ class LogFacts(Struct, frozen=True):
         first: the first readable index.
         last: the newest index.
         durable: the index up to which the state survives without the log.
-        trail: the first index of the trail by bytes; see `RetainedBytes`.
+        retained: the first index of the trail by bytes; see `RetainedBytes`.
         cap: the first index within the hard cap by bytes, likewise.
         matches: the last known index of each recently active peer.
         pinned: the index of a snapshot in transfer.
@@ -39,7 +39,7 @@ class LogFacts(Struct, frozen=True):
     first: int
     last: int
     durable: int
-    trail: int = 0
+    retained: int = 0
     cap: int = 0
     matches: tuple[int, ...] = ()
     pinned: int | None = None
@@ -47,7 +47,7 @@ class LogFacts(Struct, frozen=True):
 
 def compaction_index(facts: LogFacts, *, trailing_entries: int = TRAILING_ENTRIES) -> int | None:
     """Return the index up to which to compact the log, inclusive; None to leave it unchanged."""
-    behind_retained = max(facts.last - trailing_entries, facts.trail - 1)
+    behind_retained = max(facts.last - trailing_entries, facts.retained - 1)
     wanted = min(facts.durable, behind_retained, *facts.matches, *(() if facts.pinned is None else (facts.pinned,)))
     forced = min(facts.durable, max(facts.last - HARD_CAP_ENTRIES, facts.cap - 1))
     index = max(wanted, forced)

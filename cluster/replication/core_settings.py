@@ -7,7 +7,7 @@ turn of the loop.
 from typing import Final
 
 from conclave.cluster.raft import RaftConfig
-from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS, LEASE_TICKS
+from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS
 
 APPEND_BYTES_MAX: Final = 256 * 1024
 """Size of the entries in one APPEND, and of those applied in one turn of the loop; a larger entry goes alone."""
@@ -24,8 +24,8 @@ def core_settings(raft_id: int, applied_index: int) -> RaftConfig:
         id=raft_id,
         election_ticks=ELECTION_TICKS,
         heartbeat_ticks=HEARTBEAT_TICKS,
-        lease_ticks=LEASE_TICKS,
-        startup_promise_ticks=LEASE_TICKS,
+        read_lease_ticks=READ_LEASE_TICKS,
+        startup_sticky_ticks=READ_LEASE_TICKS,
         applied=applied_index,
         max_size_per_message=APPEND_BYTES_MAX,
         max_inflight_messages=INFLIGHT_MESSAGES_MAX,

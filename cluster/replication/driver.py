@@ -60,7 +60,7 @@ from conclave.cluster.replication.proposals import Proposals
 from conclave.cluster.replication.read_lease import ReadLease
 from conclave.cluster.replication.reads import ReadRounds
 from conclave.cluster.timing import ELECTION_TICKS, Timing
-from conclave.cluster.transport.frames import Frame, Lane
+from conclave.cluster.transport.frames import Channel, Frame
 from conclave.cluster.waiting import Watch
 from conclave.storage.wal.store import LogStore
 
@@ -148,8 +148,8 @@ class Driver:
         self._observer = observer
         self._clock = clock
         self._random = random
-        self._lease = ReadLease(timing.lease_seconds)
-        self._rounds = ReadRounds(self._ask_read_index, clock, random.randrange(2**62))
+        self._read_lease = ReadLease(timing.read_lease_seconds)
+        self._rounds = ReadRounds(self._request_read_index, clock, random.randrange(2**62))
         self._loop = asyncio.get_running_loop()
         self._is_scheduled = False
         self._is_batch_open = False
@@ -160,7 +160,7 @@ class Driver:
         self._outbox = Outbox(lambda: self._raft, self._send_frame, lambda: self.may_change)
         self._jobs = AppendJobs(writer, snapshot_offered=self._snapshot_offered, durable=self._durable)
         for index, size in newest_sizes(log, entries_max=TRAILING_ENTRIES, bytes_max=TRAILING_BYTES):
-            self._jobs.trail.appended(index, (size,))
+            self._jobs.retained.appended(index, (size,))
         self._applied = AppliedLog(raft_id, machine, self._change_applied)
         self._begin()
 
@@ -230,12 +230,12 @@ class Driver:
     @property
     def retained_first(self) -> int:
         """The first index that is retained for peers that were briefly unreachable."""
-        return self._jobs.trail.first
+        return self._jobs.retained.first
 
     @property
     def cap_first(self) -> int:
         """The start of the entries within the hard cap; see `compaction.RetainedBytes`."""
-        return self._jobs.trail.cap
+        return self._jobs.retained.cap
 
     @property
     def is_only_voter(self) -> bool:
@@ -271,25 +271,25 @@ class Driver:
         return (
             self.node_state is NodeState.LEADER
             and not raft.has_sent_timeout_now
-            and (self._clock() < self._lease.until or raft.tracker.is_singleton)
+            and (self._clock() < self._read_lease.until or raft.tracker.is_singleton)
         )
 
-    def _report_lease(self) -> None:
+    def _report_read_lease(self) -> None:
         if self.on_read_lease is None:
             return
         until = 0.0
         if self.is_leader and not self.is_halted and self._is_sole_leader():
             is_alone = self._raft.tracker.is_singleton
-            until = self._clock() + self._timing.lease_seconds if is_alone else self._lease.until
+            until = self._clock() + self._timing.read_lease_seconds if is_alone else self._read_lease.until
         self.on_read_lease(until, self._revealed_index)
 
     def _reveal_commit(self) -> None:
         self._revealed_index = self._raft.log.committed
-        self._report_lease()
+        self._report_read_lease()
 
-    def _send_frame(self, peer: int, lane: Lane, frame: Frame) -> bool:
+    def _send_frame(self, peer: int, channel: Channel, frame: Frame) -> bool:
         self._reveal_commit()  # the frame may carry it, or release the peer from its promise
-        return self._send(peer, lane, frame)
+        return self._send(peer, channel, frame)
 
     # -- proposing --
 
@@ -309,7 +309,7 @@ class Driver:
             self._loop.call_soon(self._watch_batch)
         else:
             self._is_batch_open = False
-            self._turn()
+            self._iterate()
 
     def propose_change(self, change: ConfChangeV2) -> LogPosition:
         """Append a membership change.
@@ -357,7 +357,7 @@ class Driver:
             raise NoQuorum("no leader has confirmed in time") from None
         return self._applied.index
 
-    def _ask_read_index(self, context: int) -> None:
+    def _request_read_index(self, context: int) -> None:
         self._raft.read_index(context)
 
     # -- leadership --
@@ -405,7 +405,7 @@ class Driver:
         raft.tick()
         if self.is_only_voter and raft.leader == NO_NODE and raft.role is Role.FOLLOWER:
             raft.campaign()  # the only voter waits for no other node; only for its disk, to store its own vote
-        self._rounds.ask_again(at_once=False)
+        self._rounds.retry(at_once=False)
         if not is_stalled:
             self._watch_disk()
         if self.fault and self.is_leader:
@@ -422,16 +422,16 @@ class Driver:
         """Run a turn after everything that is already scheduled on the event loop."""
         if not self._is_scheduled and not self.is_halted:
             self._is_scheduled = True
-            self._loop.call_soon(self._turn)
+            self._loop.call_soon(self._iterate)
 
     # -- one turn --
 
-    def _turn(self) -> None:
+    def _iterate(self) -> None:
         self._is_scheduled = False
         if self.is_halted:
             return
         try:
-            if not (self._is_batch_open and self._is_calm()):
+            if not (self._is_batch_open and self._is_stable()):
                 self._proposals.flush()
             self._step_received()
             self._rounds.advance()
@@ -446,10 +446,10 @@ class Driver:
         else:
             if self._inbox or self._raft.has_ready():
                 self.schedule()
-        self._report_lease()
-        self.watch.look()
+        self._report_read_lease()
+        self.watch.notify()
 
-    def _is_calm(self) -> bool:
+    def _is_stable(self) -> bool:
         """Tell whether the next steps of the core will neither change the term nor append an entry."""
         raft = self._raft
         return (
@@ -475,7 +475,7 @@ class Driver:
             except StepError as error:
                 log.debug("dropped a message", extra={"peer": message.source, "reason": str(error)})
         if has_heard_back and raft.role is Role.LEADER and raft.term == self._leading_term:
-            self._lease.confirmed(raft.confirmed_sequence)
+            self._read_lease.confirmed(raft.confirmed_sequence)
 
     def _perform(self, ready: Ready) -> None:
         for event in ready.events:
@@ -486,25 +486,25 @@ class Driver:
         if raft.role is Role.LEADER:
             if raft.term != self._leading_term:
                 self._leading_term = raft.term
-                self._lease.reset()
+                self._read_lease.reset()
             # Before they are sent, so that the lease starts too early rather than too late.
-            self._lease.sent(raft.heartbeat_sequence, self._clock())
+            self._read_lease.sent(raft.heartbeat_sequence, self._clock())
         self._outbox.send_all(ready.messages)
         if ready.append is not None:
             self._jobs.add(ready.append)
         if ready.apply is not None:
             self._apply(ready.apply)
         for read in ready.reads:
-            self._rounds.answered(read.context, read.index)
+            self._rounds.response_received(read.context, read.index)
 
     def _soft_changed(self, soft: SoftState) -> None:
         if soft.role is not Role.LEADER:
             self._outbox.forget_notices()
-            self._lease.reset()
+            self._read_lease.reset()
             self._settle_node_state()  # before any entry of another leader is applied
         self._observer.leader_changed(soft.leader)
         if soft.leader != NO_NODE:
-            self._rounds.ask_again(at_once=True)
+            self._rounds.retry(at_once=True)
 
     @staticmethod
     def _log_event(event: Event) -> None:
@@ -537,9 +537,9 @@ class Driver:
 
     def abandon_snapshot(self) -> None:
         """Start again from the disk, because a snapshot cannot be fetched. Nothing was promised since it was offered."""
-        self._jobs.call_behind_all(self._begin_anew)
+        self._jobs.call_after_writes(self._restart_core)
 
-    def _begin_anew(self) -> None:
+    def _restart_core(self) -> None:
         if not self.is_halted:
             self._begin()
             self._settle_node_state()
@@ -550,13 +550,13 @@ class Driver:
     def _apply(self, job: ApplyJob) -> None:
         self._reveal_commit()  # applying an entry sends its response
         self._applied.apply(self._raft, job.entries)
-        if not self._is_calm():  # the indexes of proposals are fixed, so they come before the core's own entries
+        if not self._is_stable():  # the indexes of proposals are fixed, so they come before the core's own entries
             self._proposals.flush()
         for response in job.responses:
             self._raft.step(response)
 
     def _change_applied(self, change: ConfChangeV2) -> None:
-        self._lease.void(self._raft.heartbeat_sequence)
+        self._read_lease.void(self._raft.heartbeat_sequence)
         self._observer.membership_changed(self.record)
         if removes(change, self._raft_id):
             self.become_removed()
@@ -638,6 +638,6 @@ class Driver:
         self._end_waiting("this node is stopping")
 
     def _end_waiting(self, text: str) -> None:
-        self._report_lease()
+        self._report_read_lease()
         self._rounds.close(NoQuorum(text))
         self.watch.close(NotLeader(text))

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from conclave.cluster.raft import Message, MessageKind, ProgressState, Raft, Role
-from conclave.cluster.transport.frames import Frame, Lane, Messages
+from conclave.cluster.transport.frames import Channel, Frame, Messages
 
 MESSAGES_IN_FRAME_MAX: Final = 1024
 COMMIT_NOTICE_SECONDS: Final = 0.01
@@ -25,7 +25,7 @@ COMMIT_NOTICE_SECONDS: Final = 0.01
 EARLY_SECONDS: Final = 0.001
 """Tolerance for early timers: the loop's clock has a limited resolution, and rounds."""
 
-Send = Callable[[int, Lane, Frame], bool]
+Send = Callable[[int, Channel, Frame], bool]
 
 
 class Outbox:
@@ -56,10 +56,10 @@ class Outbox:
                     self._hold_notice(message)
                     continue
                 self._notices.pop(message.to, None)  # this message includes it
-                if not self._send(message.to, Lane.BULK, Messages([message])):
+                if not self._send(message.to, Channel.BULK, Messages([message])):
                     self._raft().report_unreachable(message.to)
             elif message.kind is MessageKind.SNAPSHOT:
-                if not self._send(message.to, Lane.BULK, Messages([message])):
+                if not self._send(message.to, Channel.BULK, Messages([message])):
                     self._raft().report_snapshot(message.to, ok=False)
             else:
                 if message.kind is MessageKind.READ_INDEX_RESPONSE:
@@ -67,7 +67,7 @@ class Outbox:
                 control.setdefault(message.to, []).append(message)
         for peer, batch in control.items():
             for start in range(0, len(batch), MESSAGES_IN_FRAME_MAX):
-                self._send(peer, Lane.CONTROL, Messages(batch[start : start + MESSAGES_IN_FRAME_MAX]))
+                self._send(peer, Channel.CONTROL, Messages(batch[start : start + MESSAGES_IN_FRAME_MAX]))
 
     def _can_wait(self, message: Message) -> bool:
         """Tell whether an APPEND only carries the commit index, for a peer that has all committed entries."""
@@ -114,5 +114,5 @@ class Outbox:
 
     def _send_notice(self, peer: int) -> None:
         notice = self._notices.pop(peer, None)
-        if notice is not None and not self._send(peer, Lane.BULK, Messages([notice])):
+        if notice is not None and not self._send(peer, Channel.BULK, Messages([notice])):
             self._raft().report_unreachable(peer)

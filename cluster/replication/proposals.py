@@ -28,7 +28,7 @@ BATCH_SECONDS_MAX: Final = 0.01
 class Proposals:
     """The current batch of one core. Nothing else may be appended to the core's log until the batch is flushed."""
 
-    __slots__ = ("_bytes", "_clock", "_count_before", "_count_looked", "_datas", "_opened_seconds", "_raft")
+    __slots__ = ("_bytes", "_clock", "_count_before", "_count_seen", "_datas", "_opened_seconds", "_raft")
 
     def __init__(self, raft: Raft, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -36,13 +36,13 @@ class Proposals:
         self._raft = raft
         self._datas: list[bytes] = []
         self._bytes = 0
-        self._count_looked = 0  # size of the batch at the last call of `is_growing`
+        self._count_seen = 0  # size of the batch at the last call of `is_growing`
         self._count_before = 0  # size of the previous batch
 
     def is_growing(self) -> bool:
         """Tell whether the batch has grown since the last call, and may wait for further proposals."""
-        count, before = len(self._datas), self._count_looked
-        self._count_looked = count
+        count, before = len(self._datas), self._count_seen
+        self._count_seen = count
         is_busy = count > before and max(count, self._count_before) > 1
         return is_busy and self._clock() - self._opened_seconds < BATCH_SECONDS_MAX
 
@@ -71,7 +71,7 @@ class Proposals:
         if not self._datas:
             return
         datas, self._datas, self._bytes = self._datas, [], 0
-        self._count_before, self._count_looked = len(datas), 0
+        self._count_before, self._count_seen = len(datas), 0
         try:
             self._raft.propose(datas)
         except ProposalDropped as dropped:

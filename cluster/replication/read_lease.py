@@ -1,8 +1,8 @@
 """The leader's lease: the time in which no other node can be elected, so reads need no quorum.
 
-After a heartbeat, a node promises not to help any other node to be elected for a time L (`raft`: `lease_ticks`). So when a
-quorum has acknowledged heartbeat n, no other node can win until L has passed since n was *sent*, however late the responses
-arrive. The lease is shorter than L, because the clocks of two machines may run at different rates.
+After a heartbeat, a node promises not to help any other node to be elected for a time L (`raft`: `read_lease_ticks`).
+So when a quorum has acknowledged heartbeat n, no other node can win until L has passed since n was *sent*, however late
+the responses arrive. The lease is shorter than L, because the clocks of two machines may run at different rates.
 
 The driver decides whether the lease may be used: a transfer or unapplied entries forbid it.
 Source: Ongaro's dissertation, section 6.4.1, with the promise instead of the election timeout.

@@ -20,25 +20,25 @@ RETRY_SECONDS: Final = 0.1
 class _Round:
     """Reads that are answered together."""
 
-    __slots__ = ("asked_at", "contexts", "waiting")
+    __slots__ = ("contexts", "requested_at", "waiting")
 
     def __init__(self, waiting: list[asyncio.Future[int]]) -> None:
         self.waiting = waiting
         self.contexts: set[int] = set()
-        self.asked_at = 0.0
+        self.requested_at = 0.0
 
 
 class ReadRounds:
     """The rounds of one node.
 
     Args:
-        ask: requests a read index from the core, with this number.
+        request_index: requests a read index from the core, with this number.
         clock: seconds, monotone.
         first_context: the first number; random.
     """
 
-    def __init__(self, ask: Callable[[int], None], clock: Callable[[], float], first_context: int) -> None:
-        self._ask = ask
+    def __init__(self, request_index: Callable[[int], None], clock: Callable[[], float], first_context: int) -> None:
+        self._request_index = request_index
         self._clock = clock
         self._context = first_context
         self._forming: list[asyncio.Future[int]] = []
@@ -57,7 +57,7 @@ class ReadRounds:
             self._forming = []
             self._send(self._outstanding)
 
-    def answered(self, context: int, index: int) -> None:
+    def response_received(self, context: int, index: int) -> None:
         """Handle a response of the core."""
         outstanding = self._outstanding
         if outstanding is None or context not in outstanding.contexts:
@@ -66,7 +66,7 @@ class ReadRounds:
         _resolve(outstanding.waiting, index)
         self.advance()
 
-    def ask_again(self, *, at_once: bool) -> None:
+    def retry(self, *, at_once: bool) -> None:
         """Repeat a request that may have been lost: after a while, or at once after a change of leader."""
         outstanding = self._outstanding
         if outstanding is None:
@@ -75,7 +75,7 @@ class ReadRounds:
         if not outstanding.waiting:
             self._outstanding = None  # all of its reads have given up
             self.advance()
-        elif at_once or self._clock() - outstanding.asked_at >= RETRY_SECONDS:
+        elif at_once or self._clock() - outstanding.requested_at >= RETRY_SECONDS:
             self._send(outstanding)
 
     def close(self, error: ClusterError) -> None:
@@ -86,11 +86,11 @@ class ReadRounds:
                 future.set_exception(error)
         self._outstanding, self._forming = None, []
 
-    def _send(self, question: _Round) -> None:
+    def _send(self, request: _Round) -> None:
         self._context += 1
-        question.contexts.add(self._context)
-        question.asked_at = self._clock()
-        self._ask(self._context)
+        request.contexts.add(self._context)
+        request.requested_at = self._clock()
+        self._request_index(self._context)
 
 
 def _resolve(waiting: Iterable[asyncio.Future[int]], index: int) -> None:

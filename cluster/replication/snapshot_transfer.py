@@ -84,11 +84,11 @@ class _Offer:
         self.reader = reader
         self.stream = Stream(reader, snapshot_id)
         self.snapshot_id = snapshot_id
-        self.asked_at = now
+        self.requested_at = now
         self.advanced_at = now
         self.sequences: dict[int, int] = {}  # the last chunk sent to each peer
         self.at_end: set[int] = set()  # the peers whose last response was the end
-        self.turn = asyncio.Lock()  # the reader is used by one thread at a time
+        self.lock = asyncio.Lock()  # the reader is used by one thread at a time
         self.waiting_count = 0
 
     def given(self, peer: int, sequence: int, chunk: bytes, now: float) -> None:
@@ -134,7 +134,7 @@ class SnapshotSender:
         self._clock = clock
         self._random_bytes = random_bytes
         self._offer: _Offer | None = None
-        self._asked_at: dict[int, float] = {}  # by peer, for any snapshot
+        self._requested_at: dict[int, float] = {}  # by peer, for any snapshot
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
@@ -163,16 +163,16 @@ class SnapshotSender:
     def is_silent(self, peer: int, since: float) -> bool:
         """Tell whether a peer has requested nothing since it was offered a snapshot, so that the core should probe it."""
         seconds_max = IDLE_SECONDS_MAX if self.is_at_end(peer) else SILENCE_SECONDS_MAX
-        return self._clock() - max(since, self._asked_at.get(peer, since)) > seconds_max
+        return self._clock() - max(since, self._requested_at.get(peer, since)) > seconds_max
 
     def requested(self, peer: int, frame: ChunkRequest, reply: Callable[[ChunkReply], object]) -> None:
         """Answer a follower's request later; an empty chunk means that the snapshot does not exist, or no longer."""
-        self._asked_at[peer] = now = self._clock()
+        self._requested_at[peer] = now = self._clock()
         offer = self._offer
         if offer is None or offer.snapshot_id != frame.snapshot_id:
             reply(ChunkReply(frame.snapshot_id, frame.progress, b""))
             return
-        offer.asked_at = now
+        offer.requested_at = now
         if offer.waiting_count >= REQUESTS_MAX:
             return
         offer.waiting_count += 1
@@ -180,17 +180,17 @@ class SnapshotSender:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def expire(self, *, has_taker: bool) -> None:
+    def expire(self, *, has_receiver: bool) -> None:
         """Close a snapshot that is no longer needed, or whose receivers make no progress. Called regularly.
 
         Args:
-            has_taker: whether this node leads, and a member is receiving the snapshot.
+            has_receiver: whether this node leads, and a member is receiving the snapshot.
         """
         offer = self._offer
         if offer is None or offer.waiting_count:
             return
         now = self._clock()
-        is_taken = offer.is_finished and not has_taker and now - offer.asked_at > REPEAT_SECONDS_MAX
+        is_taken = offer.is_finished and not has_receiver and now - offer.requested_at > REPEAT_SECONDS_MAX
         if is_taken or now - offer.advanced_at > IDLE_SECONDS_MAX:
             self._drop()
 
@@ -224,7 +224,7 @@ class SnapshotSender:
         self, offer: _Offer, peer: int, frame: ChunkRequest, reply: Callable[[ChunkReply], object]
     ) -> None:
         try:
-            async with offer.turn:
+            async with offer.lock:
                 if offer is not self._offer:
                     chunk, seconds = b"", 0.0
                 else:
@@ -271,7 +271,7 @@ class SnapshotReceiver:
         self._send = send
         self._run_in_thread = run_in_thread
         self._reply_seconds_max = reply_seconds_max
-        self._question: tuple[int, ChunkRequest] | None = None
+        self._request: tuple[int, ChunkRequest] | None = None
         self._reply: asyncio.Future[bytes] | None = None
         self._is_fetching = False
         self._is_closed = False
@@ -299,10 +299,10 @@ class SnapshotReceiver:
 
     def reply_received(self, peer: int, reply: ChunkReply) -> None:
         """Handle a response; one that matches no open request is dropped."""
-        if self._question is None or self._reply is None or self._reply.done():
+        if self._request is None or self._reply is None or self._reply.done():
             return
-        to, question = self._question
-        if to == peer and (question.snapshot_id, question.progress) == (reply.snapshot_id, reply.progress):
+        to, request = self._request
+        if to == peer and (request.snapshot_id, request.progress) == (reply.snapshot_id, reply.progress):
             self._reply.set_result(reply.chunk)
 
     def give_up(self, text: str) -> None:
@@ -324,7 +324,7 @@ class SnapshotReceiver:
         """Request chunk after chunk until the end."""
         corrupt_count = restart_count = 0
         while not installation.is_complete:
-            chunk = await self._ask(peer, ChunkRequest(snapshot_id, installation.progress))
+            chunk = await self._request_chunk(peer, ChunkRequest(snapshot_id, installation.progress))
             try:
                 await to_the_end(self._run_in_thread(_taking(installation, chunk)))
             except Corrupt as error:
@@ -340,21 +340,21 @@ class SnapshotReceiver:
                 corrupt_count = 0
         _check_place(snapshot, installation)
 
-    async def _ask(self, peer: int, question: ChunkRequest) -> bytes:
+    async def _request_chunk(self, peer: int, request: ChunkRequest) -> bytes:
         """Return the requested chunk."""
         for _ in range(ATTEMPTS_MAX):
             if self._is_closed:
                 raise TransferFailed("this node is stopping")
-            self._question = (peer, question)
+            self._request = (peer, request)
             self._reply = asyncio.get_running_loop().create_future()
-            self._send(peer, question)  # a dropped request counts as lost: it is repeated
+            self._send(peer, request)  # a dropped request counts as lost: it is repeated
             try:
                 async with asyncio.timeout(self._reply_seconds_max):
                     chunk = await self._reply
             except TimeoutError:
                 continue
             finally:
-                self._question = self._reply = None
+                self._request = self._reply = None
             if not chunk:
                 raise TransferFailed("the sender no longer has this snapshot")
             return chunk

@@ -35,7 +35,7 @@ class FrameError(Exception):
     """A peer sent an invalid or forbidden frame; its connection must be closed."""
 
 
-class Lane(IntEnum):
+class Channel(IntEnum):
     """The two connections to a peer."""
 
     CONTROL = 0  # heartbeats, votes, acknowledgements, read index, announcements
@@ -56,7 +56,7 @@ class Rejection(IntEnum):
 class Outcome(IntEnum):
     """The outcome of a forwarded request."""
 
-    ANSWERED = 0
+    OK = 0
     NOT_LEADER = 1  # the body was not processed
     FAILED = 2  # the handler raised: the outcome is unknown
 
@@ -77,7 +77,7 @@ class Hello(Struct, array_like=True, frozen=True):
     cluster_id: str
     source: int
     to: int
-    lane: Lane
+    channel: Channel
     incarnation: bytes
 
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from typing_extensions import override
 
-from conclave.cluster.transport.frames import Frame, Lane, Rejection
+from conclave.cluster.transport.frames import Channel, Frame, Rejection
 from conclave.cluster.transport.tls import PeerAddress, Receiver, Transport
 
 
@@ -18,11 +18,11 @@ class IsolatedTransport(Transport):
     def set_peers(self, peers: Mapping[int, PeerAddress]) -> None: ...
 
     @override
-    def send(self, peer: int, lane: Lane, frame: Frame) -> bool:
+    def send(self, peer: int, channel: Channel, frame: Frame) -> bool:
         return False
 
     @override
-    def is_connected(self, peer: int, lane: Lane) -> bool:
+    def is_connected(self, peer: int, channel: Channel) -> bool:
         return False
 
     @override

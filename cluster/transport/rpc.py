@@ -37,7 +37,7 @@ class Rpcs:
 
     # -- asking --
 
-    async def ask(self, to: int, term: int, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
+    async def call(self, to: int, term: int, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
         """Send a request to the leader of `term`.
 
         Raises:
@@ -58,12 +58,12 @@ class Rpcs:
         finally:
             del self._waiting[request_id]
 
-    def answered(self, peer: int, response: ForwardReply) -> None:
+    def response_received(self, peer: int, response: ForwardReply) -> None:
         """Handle a response; late ones are dropped."""
         to, future = self._waiting.get(response.request_id, (0, None))
         if future is None or future.done() or to != peer:
             return
-        if response.outcome is Outcome.ANSWERED:
+        if response.outcome is Outcome.OK:
             future.set_result(response.body)
         elif response.outcome is Outcome.NOT_LEADER:
             future.set_exception(NotLeader("the node that was asked does not lead this term"))
@@ -89,12 +89,12 @@ class Rpcs:
 
     # -- serving --
 
-    def serve(self, question: Forward, reply: Reply, response: Callable[[bytes], Awaitable[bytes]] | None) -> None:
+    def serve(self, request: Forward, reply: Reply, handler: Callable[[bytes], Awaitable[bytes]] | None) -> None:
         """Answer a request with `response`; None rejects it unread, because this node does not lead that term."""
-        if response is None or len(self._serving) >= SERVED_MAX:
-            reply(ForwardReply(question.request_id, Outcome.NOT_LEADER))
+        if handler is None or len(self._serving) >= SERVED_MAX:
+            reply(ForwardReply(request.request_id, Outcome.NOT_LEADER))
             return
-        task = asyncio.get_running_loop().create_task(_serve(question, reply, response), name="answer")
+        task = asyncio.get_running_loop().create_task(_serve(request, reply, handler), name="rpc")
         self._serving.add(task)
         task.add_done_callback(self._serving.discard)
 
@@ -107,14 +107,14 @@ class Rpcs:
         await asyncio.gather(*serving, return_exceptions=True)
 
 
-async def _serve(question: Forward, reply: Reply, respond: Callable[[bytes], Awaitable[bytes]]) -> None:
+async def _serve(request: Forward, reply: Reply, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
     try:
-        body = await respond(question.body)
+        body = await handler(request.body)
     except ClusterError as error:
         log.info("could not serve a request of another node", extra={"reason": str(error)})
-        reply(ForwardReply(question.request_id, Outcome.FAILED))
+        reply(ForwardReply(request.request_id, Outcome.FAILED))
     except Exception:  # the edge of a request: its sender needs a response, whatever went wrong
         log.exception("a request of another node failed")
-        reply(ForwardReply(question.request_id, Outcome.FAILED))
+        reply(ForwardReply(request.request_id, Outcome.FAILED))
     else:
-        reply(ForwardReply(question.request_id, Outcome.ANSWERED, body))
+        reply(ForwardReply(request.request_id, Outcome.OK, body))

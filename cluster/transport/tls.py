@@ -1,17 +1,17 @@
 """Frames from node to node over mutual TLS 1.3: connections, reconnection, and their limits.
 
-Each node dials every peer twice, once per lane: *control* for urgent frames (heartbeats, votes, acknowledgements), *bulk* for
-large ones (entries, forwarded requests, snapshot chunks). A node sends on the connections that it has dialed; only replies
-use the connection of their request. So frames on different lanes have no order, and need none: Raft tolerates loss and
-reordering.
+Each node dials every peer twice, once per channel: *control* for urgent frames (heartbeats, votes, acknowledgements),
+*bulk* for large ones (entries, forwarded requests, snapshot chunks). A node sends on the connections that it has
+dialed; only replies use the connection of their request. So frames on different channels have no order, and need none:
+Raft tolerates loss and reordering.
 
 Rules enforced here:
 
 * Both sides need certificates of this cluster's authority, and each certificate must contain the node that uses it.
 * A connection is open only after HELLO and WELCOME have confirmed the cluster, both nodes and their incarnations. A rejection
   is a typed frame, so that a removed node learns of its removal; then the connection is closed.
-* If a peer dials a lane again, its earlier connection is closed: frames that an ended process left in its socket must not be
-  read after those of the next process.
+* If a peer dials a channel again, its earlier connection is closed: frames that an ended process left in its socket
+  must not be read after those of the next process.
 * Frames that do not fit into the bounded buffers are dropped, and `send` returns False; the caller decides how to react.
 * Raft's messages are written at once, because the driver has batched them. Other frames of one connection in one turn of the
   event loop are written together: one TLS record, one system call. All frames stay in order.
@@ -35,11 +35,11 @@ from conclave.cluster.transport.frames import (
     BULK_BYTES_MAX,
     CONTROL_BYTES_MAX,
     GREETING_BYTES_MAX,
+    Channel,
     Decoder,
     Frame,
     FrameError,
     Hello,
-    Lane,
     Messages,
     Rejected,
     Rejection,
@@ -98,10 +98,10 @@ class Receiver(Protocol):
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
         """Handle a frame of an admitted peer; `reply` sends one back on the same connection while it is open."""
 
-    def peer_connected(self, peer: int, lane: Lane) -> None:
-        """Handle a new connection: this node can send to a peer on a lane."""
+    def peer_connected(self, peer: int, channel: Channel) -> None:
+        """Handle a new connection: this node can send to a peer on a channel."""
 
-    def peer_disconnected(self, peer: int, lane: Lane) -> None:
+    def peer_disconnected(self, peer: int, channel: Channel) -> None:
         """Handle a lost connection, or one that the peer's machine has rejected."""
 
     def peer_rejected(self, peer: int, rejection: Rejection, text: str) -> None:
@@ -117,10 +117,10 @@ class Transport(Protocol):
     def set_peers(self, peers: Mapping[int, PeerAddress]) -> None:
         """Set the peers to connect to."""
 
-    def send(self, peer: int, lane: Lane, frame: Frame) -> bool:
+    def send(self, peer: int, channel: Channel, frame: Frame) -> bool:
         """Send a frame; return False if it was dropped because of a missing connection or a full buffer."""
 
-    def is_connected(self, peer: int, lane: Lane) -> bool:
+    def is_connected(self, peer: int, channel: Channel) -> bool:
         """Tell whether frames can be sent to a peer."""
 
     def reject(self, peer: int, rejection: Rejection, text: str) -> None:
@@ -145,7 +145,7 @@ class _Connection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.decoder = Decoder(GREETING_BYTES_MAX)
         self.peer = 0
-        self.lane = Lane.CONTROL
+        self.channel = Channel.CONTROL
         self.is_open = False  # after HELLO and WELCOME
         self.outgoing: list[bytes] = []  # written at the end of this turn of the loop
         self.outgoing_bytes = 0
@@ -180,17 +180,17 @@ class _Connection(asyncio.Protocol):
             log.warning("closed a connection", extra={"peer": self.peer, "reason": str(error)})
             self.reject(Rejection.MALFORMED, str(error))
 
-    def open(self, lane: Lane) -> None:
+    def open(self, channel: Channel) -> None:
         """Mark the connection as open."""
-        self.lane = lane
+        self.channel = channel
         self.is_open = True
-        self.decoder.limit_bytes = CONTROL_BYTES_MAX if lane is Lane.CONTROL else BULK_BYTES_MAX
+        self.decoder.limit_bytes = CONTROL_BYTES_MAX if channel is Channel.CONTROL else BULK_BYTES_MAX
 
     def send(self, frame: Frame) -> bool:
         """Write a frame if there is room for it."""
         if self.transport is None or self.transport.is_closing():
             return False
-        limit = CONTROL_BUFFER_BYTES_MAX if self.lane is Lane.CONTROL else BULK_BUFFER_BYTES_MAX
+        limit = CONTROL_BUFFER_BYTES_MAX if self.channel is Channel.CONTROL else BULK_BUFFER_BYTES_MAX
         if self.transport.get_write_buffer_size() + self.outgoing_bytes > limit:
             return False
         encoded = encode(frame)
@@ -271,8 +271,8 @@ class _Inbound(_Connection):
             self.reject(admittance.rejection, admittance.text)
             return
         self.deadline.cancel()
-        self.owner.close_earlier(self.peer, frame.lane)
-        self.open(frame.lane)
+        self.owner.close_earlier(self.peer, frame.channel)
+        self.open(frame.channel)
         self.owner.is_there(self.peer)
         self.send(Welcome(self.owner.local.raft_id, self.owner.local.incarnation))
 
@@ -297,11 +297,11 @@ class _Inbound(_Connection):
 class _Outbound(_Connection):
     """A connection that this node has dialed: it sends here, and receives replies."""
 
-    def __init__(self, owner: "TlsTransport", to: int, lane: Lane, incarnation: bytes) -> None:
+    def __init__(self, owner: "TlsTransport", to: int, channel: Channel, incarnation: bytes) -> None:
         super().__init__(owner.connections)
         self.owner = owner
         self.expected = to
-        self.lane = lane
+        self.channel = channel
         self.incarnation = incarnation
 
     def greeted(self) -> None:
@@ -310,7 +310,7 @@ class _Outbound(_Connection):
             log.warning("another node answers at a peer's address", extra={"peer": self.expected})
             self.reject(Rejection.WRONG_NODE, "another node is expected at this address")
             return
-        self.send(Hello(local.cluster_id, local.raft_id, self.expected, self.lane, local.incarnation))
+        self.send(Hello(local.cluster_id, local.raft_id, self.expected, self.channel, local.incarnation))
         # If a peer vanished at this point, no data would be unacknowledged, so the kernel would not notice.
         self.deadline = asyncio.get_running_loop().call_later(HANDSHAKE_SECONDS_MAX, self._expire)
 
@@ -333,7 +333,7 @@ class _Outbound(_Connection):
         elif isinstance(frame, Welcome):
             if frame.source != self.expected or frame.incarnation != self.incarnation:
                 raise FrameError("the peer's data directory is not the one that joined")
-            self.open(self.lane)
+            self.open(self.channel)
             self.owner.opened(self)
         else:
             raise FrameError("the first frame must be WELCOME")
@@ -372,9 +372,9 @@ class TlsTransport:
         self._accepting: asyncio.Task[None] | None = None
         self._greeting: dict[asyncio.Task[None], socket.socket] = {}  # connections during their TLS handshake
         self._peers: dict[int, PeerAddress] = {}
-        self._dialers: dict[tuple[int, Lane], asyncio.Task[None]] = {}
-        self._awake: dict[tuple[int, Lane], asyncio.Event] = {}
-        self._open: dict[tuple[int, Lane], _Outbound] = {}
+        self._dialers: dict[tuple[int, Channel], asyncio.Task[None]] = {}
+        self._awake: dict[tuple[int, Channel], asyncio.Event] = {}
+        self._open: dict[tuple[int, Channel], _Outbound] = {}
 
     @property
     def receiver(self) -> Receiver:
@@ -397,18 +397,18 @@ class TlsTransport:
         self._peers = dict(peers)
         loop = asyncio.get_running_loop()
         for peer, address in self._peers.items():
-            for lane in Lane:
-                if (peer, lane) not in self._dialers:
-                    self._dialers[peer, lane] = loop.create_task(self._dial(peer, lane, address), name="dial")
+            for channel in Channel:
+                if (peer, channel) not in self._dialers:
+                    self._dialers[peer, channel] = loop.create_task(self._dial(peer, channel, address), name="dial")
 
-    def send(self, peer: int, lane: Lane, frame: Frame) -> bool:
+    def send(self, peer: int, channel: Channel, frame: Frame) -> bool:
         """See `Transport`."""
-        connection = self._open.get((peer, lane))
+        connection = self._open.get((peer, channel))
         return connection is not None and connection.send(frame)
 
-    def is_connected(self, peer: int, lane: Lane) -> bool:
+    def is_connected(self, peer: int, channel: Channel) -> bool:
         """See `Transport`."""
-        return (peer, lane) in self._open
+        return (peer, channel) in self._open
 
     def reject(self, peer: int, rejection: Rejection, text: str) -> None:
         """See `Transport`."""
@@ -424,19 +424,19 @@ class TlsTransport:
 
     def is_there(self, peer: int) -> None:
         """Handle a connection from a peer: it is running, so dial it without further delay."""
-        for lane in Lane:
-            if (peer, lane) in self._awake:
-                self._awake[peer, lane].set()
+        for channel in Channel:
+            if (peer, channel) in self._awake:
+                self._awake[peer, channel].set()
 
-    def close_earlier(self, peer: int, lane: Lane) -> None:
-        """Close a peer's earlier connection on a lane: its frames may come from an earlier process."""
-        for connection in [c for c in self.inbound if c.is_open and (c.peer, c.lane) == (peer, lane)]:
+    def close_earlier(self, peer: int, channel: Channel) -> None:
+        """Close a peer's earlier connection on a channel: its frames may come from an earlier process."""
+        for connection in [c for c in self.inbound if c.is_open and (c.peer, c.channel) == (peer, channel)]:
             connection.close()
 
     def opened(self, connection: _Outbound) -> None:
         """Handle an opened connection that this node has dialed."""
-        self._open[connection.expected, connection.lane] = connection
-        self.receiver.peer_connected(connection.expected, connection.lane)
+        self._open[connection.expected, connection.channel] = connection
+        self.receiver.peer_connected(connection.expected, connection.channel)
 
     async def close(self) -> None:
         """See `Transport`."""
@@ -497,10 +497,10 @@ class TlsTransport:
                     connection.transport.abort()
             await _all_closed(connections)
 
-    async def _dial(self, peer: int, lane: Lane, address: PeerAddress) -> None:
+    async def _dial(self, peer: int, channel: Channel, address: PeerAddress) -> None:
         """Keep one connection to a peer open while this task runs."""
         pause = RECONNECT_SECONDS_MIN
-        awake = self._awake[peer, lane] = asyncio.Event()
+        awake = self._awake[peer, channel] = asyncio.Event()
         while True:
             connection: _Outbound | None = None
             was_open = False
@@ -508,7 +508,7 @@ class TlsTransport:
                 # The kernel retries an unresponsive address for minutes, at growing intervals.
                 async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
                     _, connection = await asyncio.get_running_loop().create_connection(
-                        lambda: _Outbound(self, peer, lane, address.incarnation),
+                        lambda: _Outbound(self, peer, channel, address.incarnation),
                         address.host,
                         address.port,
                         ssl=self._client_context,
@@ -520,9 +520,9 @@ class TlsTransport:
                 # ValueError: an invalid host name; there is no point in retrying sooner.
                 log.debug("cannot connect", extra={"peer": peer, "reason": str(error)})
                 if isinstance(error, ConnectionRefusedError):
-                    self.receiver.peer_disconnected(peer, lane)
+                    self.receiver.peer_disconnected(peer, channel)
             finally:
-                self._forget(connection, peer, lane)
+                self._forget(connection, peer, channel)
             pause = RECONNECT_SECONDS_MIN if was_open else min(RECONNECT_SECONDS_MAX, 2 * pause)
             awake.clear()  # signs of life from before the end of the connection no longer count
             await asyncio.sleep(RECONNECT_SECONDS_MIN)
@@ -530,13 +530,13 @@ class TlsTransport:
                 async with asyncio.timeout(pause * self._random()):
                     await awake.wait()
 
-    def _forget(self, connection: _Outbound | None, peer: int, lane: Lane) -> None:
+    def _forget(self, connection: _Outbound | None, peer: int, channel: Channel) -> None:
         if connection is None:
             return
         connection.close()
-        if self._open.get((peer, lane)) is connection:
-            del self._open[peer, lane]
-            self.receiver.peer_disconnected(peer, lane)
+        if self._open.get((peer, channel)) is connection:
+            del self._open[peer, channel]
+            self.receiver.peer_disconnected(peer, channel)
 
 
 async def _all_closed(connections: Iterable[_Connection]) -> bool:

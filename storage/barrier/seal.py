@@ -26,10 +26,10 @@ from conclave.storage.errors import Corrupt, InvalidSealConfig, WrongKey
 VERSION: Final = 1
 SHAMIR: Final = "shamir"
 ROOT_KEY_PURPOSE: Final = b"conclave root key under unseal key"
-LOCKED_VERSION: Final = 2
+PUBLIC_KEY_VERSION: Final = 2
 """The version byte of a root key that is wrapped by the lock."""
-LOCK_BYTES: Final = 32
-_LOCKED_BYTES: Final = 1 + LOCK_BYTES + WRAP_OVERHEAD_BYTES + KEY_BYTES
+PUBLIC_KEY_BYTES: Final = 32
+_PUBLIC_KEY_WRAPPED_BYTES: Final = 1 + PUBLIC_KEY_BYTES + WRAP_OVERHEAD_BYTES + KEY_BYTES
 
 
 def _clear_key(name: bytes) -> bytes:
@@ -156,7 +156,7 @@ def check_clear_records(records: Mapping[bytes, bytes]) -> None:
         raise Corrupt(f"a state cannot be unsealed: {error}") from error
     if seal_config.is_automatic and seal_config.stored_key is None:
         raise Corrupt(f"a seal of type {seal_config.type!r} is not known, or lacks its stored key")
-    root_key_bytes = {WRAP_VERSION: KEY_BYTES + WRAP_OVERHEAD_BYTES, LOCKED_VERSION: _LOCKED_BYTES}
+    root_key_bytes = {WRAP_VERSION: KEY_BYTES + WRAP_OVERHEAD_BYTES, PUBLIC_KEY_VERSION: _PUBLIC_KEY_WRAPPED_BYTES}
     if not root_key or root_key[0] not in root_key_bytes or keyring[:1] != bytes([WRAP_VERSION]):
         raise Corrupt("a wrapped key is missing, or of a version that is not known")
     if len(root_key) != root_key_bytes[root_key[0]] or len(keyring) <= KEY_BYTES + WRAP_OVERHEAD_BYTES:
@@ -174,25 +174,25 @@ def unwrap_root_key(unseal_key: bytes, wrapped: bytes) -> bytes:
     Raises:
         WrongKey: this is not the unseal key that wrapped it.
     """
-    if wrapped[:1] != bytes([LOCKED_VERSION]):
+    if wrapped[:1] != bytes([PUBLIC_KEY_VERSION]):
         return unwrap(unseal_key, ROOT_KEY_PURPOSE, wrapped)
-    if len(unseal_key) != KEY_BYTES or len(wrapped) != _LOCKED_BYTES:
+    if len(unseal_key) != KEY_BYTES or len(wrapped) != _PUBLIC_KEY_WRAPPED_BYTES:
         raise WrongKey("the key or the wrapped key has a wrong length")
-    opening = _opening(unseal_key)
-    public, sealed = wrapped[1 : 1 + LOCK_BYTES], wrapped[1 + LOCK_BYTES :]
+    private_key = _private_key(unseal_key)
+    public, inner = wrapped[1 : 1 + PUBLIC_KEY_BYTES], wrapped[1 + PUBLIC_KEY_BYTES :]
     try:
-        shared = opening.exchange(X25519PublicKey.from_public_bytes(public))
+        shared = private_key.exchange(X25519PublicKey.from_public_bytes(public))
     except ValueError as error:  # a point with which every key exchange gives zero
         raise WrongKey("the wrapped root key was changed") from error
-    return unwrap(_once(shared, public, opening.public_key().public_bytes_raw()), ROOT_KEY_PURPOSE, sealed)
+    return unwrap(_wrapping_key(shared, public, private_key.public_key().public_bytes_raw()), ROOT_KEY_PURPOSE, inner)
 
 
 def unseal_public_key_of(unseal_key: bytes) -> bytes:
     """Return the lock of an unseal key (32 bytes each)."""
-    return _opening(unseal_key).public_key().public_bytes_raw()
+    return _private_key(unseal_key).public_key().public_bytes_raw()
 
 
-def wrap_root_key_for(lock: bytes, root_key: bytes) -> bytes:
+def wrap_root_key_for(unseal_public_key: bytes, root_key: bytes) -> bytes:
     """Return the root key encrypted for the unseal key that this lock belongs to.
 
     Returns:
@@ -200,17 +200,23 @@ def wrap_root_key_for(lock: bytes, root_key: bytes) -> bytes:
     """
     pair = X25519PrivateKey.generate()
     public = pair.public_key().public_bytes_raw()
-    shared = pair.exchange(X25519PublicKey.from_public_bytes(lock))
-    return bytes([LOCKED_VERSION]) + public + wrap(_once(shared, public, lock), ROOT_KEY_PURPOSE, root_key)
+    shared = pair.exchange(X25519PublicKey.from_public_bytes(unseal_public_key))
+    return (
+        bytes([PUBLIC_KEY_VERSION])
+        + public
+        + wrap(_wrapping_key(shared, public, unseal_public_key), ROOT_KEY_PURPOSE, root_key)
+    )
 
 
-def _opening(unseal_key: bytes) -> X25519PrivateKey:
+def _private_key(unseal_key: bytes) -> X25519PrivateKey:
     """Derive the private half from the unseal key. It is never stored."""
-    derived = HKDF(algorithm=SHA256(), length=LOCK_BYTES, salt=None, info=b"conclave unseal lock v1").derive(unseal_key)
+    derived = HKDF(algorithm=SHA256(), length=PUBLIC_KEY_BYTES, salt=None, info=b"conclave unseal lock v1").derive(
+        unseal_key
+    )
     return X25519PrivateKey.from_private_bytes(derived)
 
 
-def _once(shared: bytes, public: bytes, lock: bytes) -> bytes:
+def _wrapping_key(shared: bytes, public: bytes, unseal_public_key: bytes) -> bytes:
     """Return the key that wraps one root key; both public halves are bound in (RFC 7748, section 6.1)."""
-    info = b"conclave locked root key v1" + public + lock
+    info = b"conclave locked root key v1" + public + unseal_public_key
     return HKDF(algorithm=SHA256(), length=KEY_BYTES, salt=None, info=info).derive(shared)

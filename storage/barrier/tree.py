@@ -85,8 +85,8 @@ class Directory:
         timing.count += 1
         began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
         key, name = self._locate(path)
-        sealed = self._view.get(key)
-        value = None if sealed is None else self._open(key, sealed, name)
+        record = self._view.get(key)
+        value = None if record is None else self._decrypt(key, record, name)
         if began:
             timing.took(perf_counter() - began)
         return value
@@ -104,13 +104,13 @@ class Directory:
             Corrupt, ValueError: as `get`.
         """
         key = self._barrier.recalled_key(self.id, path)
-        sealed = self._view.get(key)
-        if sealed is None:
+        record = self._view.get(key)
+        if record is None:
             return None
-        known = self._barrier.derived_at(key, sealed)
+        known = self._barrier.derived_at(key, record)
         if known is None:
-            known = derive(self._open(key, sealed, path[path.rfind("/") + 1 :].encode()))
-            self._barrier.note_derived(key, sealed, known)
+            known = derive(self._decrypt(key, record, path[path.rfind("/") + 1 :].encode()))
+            self._barrier.note_derived(key, record, known)
         return known  # type: ignore[return-value]  # what `derive` made
 
     def exists(self, path: str) -> bool:
@@ -135,7 +135,7 @@ class Directory:
         timing.count += 1
         began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
         key, name = self._locate(path)
-        self._view.put(key, self._seal(key, name, value))
+        self._view.put(key, self._encrypt(key, name, value))
         parent = path[: path.rfind("/") + 1]
         if parent and not self._view.has_marker(self._barrier.marker_key(self.id, parent)):
             self._mark(parent)
@@ -241,7 +241,7 @@ class Directory:
             marker, name = self._locate_marker(directory_path)
             if self._view.has_marker(marker):
                 return  # and so are all above it
-            self._view.put(marker, self._seal(marker, name, b""))
+            self._view.put(marker, self._encrypt(marker, name, b""))
 
     def _unmark_empty(self, path: str) -> None:
         """Remove the markers of empty directories on the way to `path`, from the deepest up."""
@@ -267,13 +267,13 @@ class Directory:
         name = path[cut:].encode()
         return self._barrier.child_key(self._barrier.descend(self.id, path[:cut]), name), name
 
-    def _seal(self, key: bytes, name: bytes, value: bytes) -> bytes:
+    def _encrypt(self, key: bytes, name: bytes, value: bytes) -> bytes:
         if len(name) > NAME_BYTES_MAX:
             raise LimitExceeded(f"a name has {len(name)} bytes; the most is {NAME_BYTES_MAX}")
         return self._barrier.encrypt_record(key, len(name).to_bytes(_LENGTH_BYTES, "big") + name + value)
 
-    def _open(self, key: bytes, sealed: bytes, name: bytes) -> bytes:
-        plaintext = self._barrier.decrypt_record(key, sealed)
+    def _decrypt(self, key: bytes, record: bytes, name: bytes) -> bytes:
+        plaintext = self._barrier.decrypt_record(key, record)
         end = _LENGTH_BYTES + len(name)
         if plaintext[:end] != len(name).to_bytes(_LENGTH_BYTES, "big") + name:
             raise Corrupt("the name in a record does not match its storage key")
@@ -293,10 +293,10 @@ def record_at(view: View, key: bytes) -> bytes:
     Raises:
         Corrupt: the record is missing.
     """
-    sealed = view.get(key)
-    if sealed is None:
+    record = view.get(key)
+    if record is None:
         raise Corrupt("a key has no record")
-    return sealed
+    return record
 
 
 def _as_directory(path: str) -> str:

@@ -276,12 +276,12 @@ class Checking:
             raise SnapshotMismatch(f"{META} describes another snapshot than {STATE}")
 
     def _check_keys(self, sums: bytes) -> None:
-        sealed = self._archive.last_content(ENCRYPTED_SUMS, SUMS_BYTES_MAX)
+        encrypted = self._archive.last_content(ENCRYPTED_SUMS, SUMS_BYTES_MAX)
         if self._decrypt_sums is None:
             return
-        if not sealed:
+        if not encrypted:
             raise WrongKey("the snapshot has no sealed checksums, so its keys may not be those of this vault")
-        opened = self._decrypt_sums(sealed)
+        opened = self._decrypt_sums(encrypted)
         if opened is not None and opened != sums:
             raise SnapshotMismatch("the snapshot's seal is of other sums")
 
@@ -301,7 +301,7 @@ class _Archive:
 
     def __init__(self, source: IO[bytes]) -> None:
         self._unpacked = Unpacker(source)
-        self._next: tarfile.TarInfo | None = None  # a header that was read, and does not belong to its asker
+        self._next: tarfile.TarInfo | None = None  # a header that was read, and does not belong to its caller
 
     def content(self, name: str, bytes_max: int) -> bytes:
         """Return a small member, which must be the next."""

@@ -45,7 +45,7 @@ FLUSH_BYTES: Final = 16 << 20
 """The size of committed changes at which a flush is due."""
 REPLAY_BYTES: Final = 64 << 20
 """The size of entries, including overwritten ones, at which a flush is due: a restart has to replay them."""
-LOOKED_AT: Final = 256
+SAMPLED_RECORDS_MIN: Final = 256
 """The least number of records among which `has_records` chooses the one that it remembers."""
 REMEMBERED_MAX: Final = 4096
 """The number of directories for which `has_records` remembers a record."""
@@ -175,7 +175,7 @@ class Overlay:
         self._proposed_keys: deque[tuple[int, list[bytes]]] = deque()
         self._batch = _Batch()
         self._job: FlushJob | None = None
-        self._look_anew()
+        self._update_layers()
         self._dirty_since_seconds: float | None = None
         self._is_flush_wanted = False
         self._remembered: dict[bytes, bytes] = {}  # a record of each directory that was asked for any; it may be gone
@@ -291,7 +291,7 @@ class Overlay:
         self._batch.clear(self._live)
         self._live = 1 - self._live
         self.staging_since, self._staged_count, self.swapped_at = 0, 0, index
-        self._look_anew()
+        self._update_layers()
 
     # -- reading --
 
@@ -351,7 +351,7 @@ class Overlay:
         known = self._remembered.get(prefix)
         if known is not None and known not in without and self.get(known, uncommitted=uncommitted) is not None:
             return True
-        found = self.keys(prefix, uncommitted=uncommitted, limit=LOOKED_AT + 2 * len(without))
+        found = self.keys(prefix, uncommitted=uncommitted, limit=SAMPLED_RECORDS_MIN + 2 * len(without))
         left = [key for key in found if key not in without]
         if not left:
             self._remembered.pop(prefix, None)
@@ -382,7 +382,7 @@ class Overlay:
         """The index from which on all outcomes are known. A request proposed later that is absent did not take effect."""
         return self._outcomes.since
 
-    def _look_anew(self) -> None:
+    def _update_layers(self) -> None:
         """Compute the layers that a read consults, newest first, and whether they hide the state below."""
         self._passed: dict[
             bytes, bytes
@@ -482,7 +482,7 @@ class Overlay:
         self._job = FlushJob(self._state, self._batch, applied)
         self._batch = _Batch()
         self._is_flush_wanted = False
-        self._look_anew()
+        self._update_layers()
         return self._job
 
     def finish_flush(self, job: FlushJob) -> None:
@@ -493,7 +493,7 @@ class Overlay:
             self.durable_index = job.applied.index
             self._dirty_since_seconds = None
             self._job = None
-            self._look_anew()
+            self._update_layers()
 
 
 class _Outcomes:

@@ -219,7 +219,7 @@ class FileLog:
         before = contents.view
         if entries:
             check_append(before, entries)
-        self._make_room()
+        self._roll_segment()
         offset = self._offset
         body, starts = _append_body(hard_state, entries)
         kept = before.cut(entries[0][1] - 1) if entries else before
@@ -263,7 +263,7 @@ class FileLog:
         assert index <= before.last_index, "only entries of the log can be compacted"
         if index <= before.before_index:
             return
-        self._make_room()
+        self._roll_segment()
         contents.view = before.compacted(index)
         try:
             self._write(_COMPACT.pack(_Kind.COMPACT, index, contents.view.before_term))
@@ -293,7 +293,7 @@ class FileLog:
 
     def set_identity(self, identity: bytes) -> None:
         """See `LogStore`."""
-        self._make_room()
+        self._roll_segment()
         self._write(bytes([_Kind.IDENTITY]) + identity)
         self._contents.identity = identity
 
@@ -358,7 +358,7 @@ class FileLog:
         filling.join()
         self._filled, self._filling = filling.filled, None
 
-    def _make_room(self) -> None:
+    def _roll_segment(self) -> None:
         """Begin a new segment if this one is full."""
         if self._offset >= self._segment_bytes_max:
             self._begin_segment(self._contents.hard_state, is_reset=False)
@@ -559,8 +559,8 @@ def _append_body(hard_state: HardStateRecord | None, entries: Sequence[EntryTupl
     position = _APPEND.size
     for term, index, kind, data in entries:
         starts.append(position)
-        sealed = checksum(data, checksum(_ENTRY_NAME.pack(index, term, kind)))
-        parts += (_ENTRY.pack(len(data), sealed, term, kind), data)
+        stored = checksum(data, checksum(_ENTRY_NAME.pack(index, term, kind)))
+        parts += (_ENTRY.pack(len(data), stored, term, kind), data)
         position += _ENTRY.size + len(data)
     return b"".join(parts), starts
 
@@ -618,9 +618,9 @@ def _read_entry(files: Files, file: int, offset: int, index: int) -> EntryTuple:
     head = files.pread(file, _ENTRY.size, offset)
     if len(head) < _ENTRY.size:
         raise Corrupt(f"log: entry {index} is cut short")
-    length, sealed, term, kind = _ENTRY.unpack(head)
+    length, stored, term, kind = _ENTRY.unpack(head)
     data = files.pread(file, length, offset + _ENTRY.size)
-    if checksum(data, checksum(_ENTRY_NAME.pack(index, term, kind))) != sealed:
+    if checksum(data, checksum(_ENTRY_NAME.pack(index, term, kind))) != stored:
         raise Corrupt(f"log: entry {index} has a wrong checksum")
     return term, index, kind, data
 

@@ -60,7 +60,7 @@ def test_a_stopped_ticker_leaves_no_timer(setting: Setting) -> None:
 def test_the_lease_is_shorter_than_the_promise() -> None:
     timing = Timing()
 
-    assert timing.lease_seconds == pytest.approx(0.170)
+    assert timing.read_lease_seconds == pytest.approx(0.170)
     assert timing.election_seconds == pytest.approx(0.5)
     assert timing.fence_seconds == pytest.approx(1.0)
 
@@ -69,7 +69,7 @@ def test_the_multiplier_scales_everything() -> None:
     timing = Timing(5.0)
 
     assert timing.tick_seconds == pytest.approx(0.05)
-    assert timing.lease_seconds == pytest.approx(0.85)
+    assert timing.read_lease_seconds == pytest.approx(0.85)
     assert timing.fence_seconds == pytest.approx(5.0)
 
 

@@ -24,7 +24,7 @@ def test_looking_wakes_those_whose_condition_holds_now() -> None:
         await asyncio.sleep(0)
         facts["a"] = True
 
-        watch.look()
+        watch.notify()
 
         assert await a
         assert not b.done()

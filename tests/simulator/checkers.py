@@ -93,7 +93,7 @@ class Checkers:
         self.floor = max(self.floor, entry.index)
         self.writes_acknowledged += 1
 
-    def read_answered(self, floor: int, served_index: int, how: str) -> None:
+    def handle_read_response(self, floor: int, served_index: int, how: str) -> None:
         """A read is as new as everything that was over before it began."""
         if served_index < floor:
             raise Violation(

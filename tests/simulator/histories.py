@@ -23,7 +23,7 @@ from tests.cluster.raft.harness import (
     BASE_INDEX,
     ELECTION_TICKS,
     HEARTBEAT_TICKS,
-    LEASE_TICKS,
+    READ_LEASE_TICKS,
     Cluster,
     give_log,
 )
@@ -34,7 +34,7 @@ def removals_one_after_the_other() -> None:
 
     It must not win an election in the configuration before the first removal: the remaining leader decides alone by now.
     """
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(3)
     cluster[3].propose_conf_change(ConfChange(ConfChangeKind.REMOVE, 2))
     cluster.settle_without(2)
@@ -47,7 +47,7 @@ def removals_one_after_the_other() -> None:
 
     cluster.members[1].restart()
     cluster.members[1].is_slow_to_apply = True
-    cluster.tick(LEASE_TICKS, 2)
+    cluster.tick(READ_LEASE_TICKS, 2)
     cluster[1].campaign()
     cluster.settle_without(3)
     cluster.members[1].apply()
@@ -154,9 +154,9 @@ def vote_kept_on_stepping_down() -> None:
     assert all(vote.reject for vote in cluster.take(MessageKind.VOTE_RESPONSE, to=3)), "two votes in one term"
 
 
-def promise_outlives_the_term() -> None:
+def stickiness_outlives_the_term() -> None:
     """A follower answers its leader, then learns a later term from a third node, which asks for its vote at once."""
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster.tick(2, 1)
     cluster.settle()
@@ -201,13 +201,13 @@ def commit_index_beyond_the_append() -> None:
 
 def old_heartbeats_answered_late() -> None:
     """Heartbeat responses reach a leader after it was replaced and after a client asked it to read."""
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     for _ in range(3):
         cluster.tick(HEARTBEAT_TICKS, 1)
     cluster.deliver(*cluster.take(MessageKind.HEARTBEAT))
     late = cluster.take(MessageKind.HEARTBEAT_RESPONSE)
-    cluster.tick(LEASE_TICKS, 2, 3)
+    cluster.tick(READ_LEASE_TICKS, 2, 3)
     cluster[2].campaign()
     cluster.settle_without(1)
     cluster.propose(2, b"newer")
@@ -222,14 +222,14 @@ def old_heartbeats_answered_late() -> None:
 
 def reads_before_the_first_commit() -> None:
     """A new leader is asked to read before it knows what its predecessor had acknowledged."""
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     acknowledged = cluster.propose(1, b"acknowledged")
     cluster.deliver(*cluster.take(MessageKind.APPEND))
     cluster.deliver(*cluster.take(MessageKind.APPEND_RESPONSE))
     cluster.take()
     assert cluster[1].commit_index == acknowledged
-    cluster.tick(LEASE_TICKS, 2, 3)
+    cluster.tick(READ_LEASE_TICKS, 2, 3)
     cluster[2].campaign()
     cluster.settle(lambda message: message.kind is MessageKind.APPEND or 1 in (message.to, message.source))
     assert cluster[2].role is Role.LEADER
@@ -334,7 +334,7 @@ def stuck_in_a_later_term() -> None:
 
     It must say so, so that all come to a later term together.
     """
-    cluster = Cluster(seed=1, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=1, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster.deliver(Message(MessageKind.PRE_VOTE_RESPONSE, 3, 2, 5, reject=True))
     assert (cluster[1].term, cluster[3].term) == (2, 5)
@@ -353,7 +353,7 @@ HISTORIES: Final[tuple[Callable[[], None], ...]] = (
     leading_before_the_term_is_durable,
     vote_for_a_log_that_is_forgotten,
     vote_kept_on_stepping_down,
-    promise_outlives_the_term,
+    stickiness_outlives_the_term,
     storage_responses_for_what_it_no_longer_holds,
     commit_index_beyond_the_append,
     old_heartbeats_answered_late,

@@ -8,14 +8,14 @@ from collections.abc import Callable
 from typing import Final
 
 from conclave.cluster.raft import Role
-from conclave.cluster.timing import LEASE_TICKS
+from conclave.cluster.timing import READ_LEASE_TICKS
 from tests.simulator.faults import Faults
 from tests.simulator.node import TICK_MS, Node
 from tests.simulator.world import World
 
 SETTLED_MS = 3_000
 STEP_MS = 1.0
-PROMISE_MS = LEASE_TICKS * TICK_MS
+STICKY_MS = READ_LEASE_TICKS * TICK_MS
 AFTERMATH_MS = 600
 RIVAL_STEPS = 20
 
@@ -62,7 +62,7 @@ def _rival_that_heard_nothing() -> _Stage:
     """Cut the rival off from the leader for longer than its promise; the witness keeps the lease alive."""
     stage = _Stage()
     stage.separate((stage.leader, stage.rival))
-    stage.go_on(1.5 * PROMISE_MS)
+    stage.go_on(1.5 * STICKY_MS)
     assert stage.leader.has_read_lease()
     return stage
 
@@ -92,7 +92,7 @@ def lease_against_a_transfer() -> None:
     stage = _Stage()
     stage.leader.raft.transfer_leader(stage.rival.id)
     stage.leader.turn()
-    stage.go_on(PROMISE_MS, lambda: stage.rival.raft.role is not Role.FOLLOWER)
+    stage.go_on(STICKY_MS, lambda: stage.rival.raft.role is not Role.FOLLOWER)
     stage.isolate_leader()
     stage.read_and_write()
 
@@ -102,7 +102,7 @@ def lease_against_a_resignation() -> None:
     stage = _Stage()
     stage.leader.raft.resign()
     stage.leader.turn()
-    stage.go_on(PROMISE_MS, lambda: stage.rival.raft.leader == stage.witness.raft.leader == 0)
+    stage.go_on(STICKY_MS, lambda: stage.rival.raft.leader == stage.witness.raft.leader == 0)
     stage.isolate_leader()
     stage.read_and_write()
 
@@ -120,9 +120,9 @@ def lease_against_a_freeze() -> None:
     """The leader is frozen while a response to its heartbeats is on the way, and counts from when it hears it."""
     stage = _rival_that_heard_nothing()
     rounds = stage.leader.raft.heartbeat_sequence
-    stage.go_on(PROMISE_MS, lambda: stage.leader.raft.heartbeat_sequence > rounds)
-    stage.leader.paused_until = stage.world.now + 0.95 * PROMISE_MS
-    stage.go_on(PROMISE_MS)
+    stage.go_on(STICKY_MS, lambda: stage.leader.raft.heartbeat_sequence > rounds)
+    stage.leader.paused_until = stage.world.now + 0.95 * STICKY_MS
+    stage.go_on(STICKY_MS)
     stage.separate((stage.leader, stage.witness))
     stage.read_and_write()
 

@@ -140,7 +140,7 @@ def hard_state_not_written() -> AbstractContextManager[None]:
 
 def votes_asked_for_before_the_own_is_durable() -> AbstractContextManager[None]:
     """A candidate asks for votes while a crash would still make it forget its term and its log."""
-    return replaced(core, "_PROMISES", tuple(kind for kind in core._PROMISES if kind is not MessageKind.VOTE))
+    return replaced(core, "_AFTER_APPEND", tuple(kind for kind in core._AFTER_APPEND if kind is not MessageKind.VOTE))
 
 
 def rejoin_with_an_empty_disk() -> AbstractContextManager[None]:
@@ -426,28 +426,28 @@ def read_of_what_is_not_applied() -> AbstractContextManager[None]:
     def respond(self: Node) -> None:
         due, self.reads_due = self.reads_due, []
         for _, floor in due:
-            self.world.checkers.read_answered(floor, self.applied, f"read on node {self.id}")
+            self.world.checkers.handle_read_response(floor, self.applied, f"read on node {self.id}")
 
     return replaced(Node, "_respond_to_reads", respond)
 
 
-def no_promise() -> AbstractContextManager[None]:
+def no_stickiness() -> AbstractContextManager[None]:
     """Nobody promises a leader anything, and the leader leans on it."""
-    return replaced(Raft, "has_promised", property(lambda self: False))  # noqa: ARG005  (as above)
+    return replaced(Raft, "is_sticky", property(lambda self: False))  # noqa: ARG005  (as above)
 
 
-def promise_forgotten_at_a_restart() -> AbstractContextManager[None]:
+def stickiness_forgotten_at_a_restart() -> AbstractContextManager[None]:
     """A node votes right after its start, although a leader may lean on what it promised before."""
-    return replaced(Node, "has_startup_promise", False)
+    return replaced(Node, "has_startup_stickiness", False)
 
 
-def promise_forgotten_with_the_term() -> AbstractContextManager[None]:
+def stickiness_forgotten_with_the_term() -> AbstractContextManager[None]:
     """A later term, learnt from anybody, ends the promise to the leader of the earlier one."""
     become = Raft.become_follower
 
     def forgetful(self: Raft, term: int, leader_id: int) -> None:
         if term > self.term:
-            self._promise_ticks = 0
+            self._sticky_ticks = 0
         become(self, term, leader_id)
 
     return replaced(Raft, "become_follower", forgetful)
@@ -459,14 +459,18 @@ def lease_after_a_transfer() -> AbstractContextManager[None]:
     def usable(self: Raft) -> bool:
         return self.role is Role.LEADER and self.has_committed_own_term()
 
-    return replaced(Raft, "lease_usable", property(usable))
+    return replaced(Raft, "is_read_lease_usable", property(usable))
 
 
 def lease_counted_from_the_response() -> AbstractContextManager[None]:
     """The lease begins when a heartbeat is acknowledged instead of when it was sent."""
 
     def has_read_lease(self: Node) -> bool:
-        if not self.raft.lease_usable or self.lease_term != self.raft.term or self.applied < self.raft.commit_index:
+        if (
+            not self.raft.is_read_lease_usable
+            or self.lease_term != self.raft.term
+            or self.applied < self.raft.commit_index
+        ):
             return False
         known = self.lease.until
         self.lease.confirmed(self.raft.confirmed_sequence)
@@ -477,7 +481,7 @@ def lease_counted_from_the_response() -> AbstractContextManager[None]:
     return replaced(Node, "has_read_lease", has_read_lease)
 
 
-def lease_longer_than_the_promise() -> AbstractContextManager[None]:
+def lease_longer_than_the_stickiness() -> AbstractContextManager[None]:
     """The lease lasts as long as an election timeout."""
     confirmed = ReadLease.confirmed
 
@@ -537,7 +541,7 @@ def proposal_told_by_its_index_alone() -> AbstractContextManager[None]:
 
 def lost_message_never_made_good() -> AbstractContextManager[None]:
     """A full window, or a probe under way, waits for a response for ever."""
-    heartbeat = leader._heartbeat_answered
+    heartbeat = leader._handle_heartbeat_response
 
     def unforgiving(raft: Raft, message: Message) -> None:
         if raft.tracker.progress[message.source].flow_paused:
@@ -545,7 +549,7 @@ def lost_message_never_made_good() -> AbstractContextManager[None]:
         else:
             heartbeat(raft, message)
 
-    return replaced(leader, "_heartbeat_answered", unforgiving)
+    return replaced(leader, "_handle_heartbeat_response", unforgiving)
 
 
 def later_term_kept_secret() -> AbstractContextManager[None]:
@@ -647,12 +651,12 @@ MUTATIONS: Final[dict[str, Mutation]] = {
         read_before_the_first_commit,
         read_confirmed_by_an_old_round,
         read_of_what_is_not_applied,
-        no_promise,
-        promise_forgotten_at_a_restart,
-        promise_forgotten_with_the_term,
+        no_stickiness,
+        stickiness_forgotten_at_a_restart,
+        stickiness_forgotten_with_the_term,
         lease_after_a_transfer,
         lease_counted_from_the_response,
-        lease_longer_than_the_promise,
+        lease_longer_than_the_stickiness,
         lease_kept_on_resigning,
         campaign_over_an_unapplied_change,
         several_changes_at_once,

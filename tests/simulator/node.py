@@ -30,7 +30,7 @@ from conclave.cluster.raft import (
 )
 from conclave.cluster.replication.persistence import FULL_RETRY_SECONDS, Compact
 from conclave.cluster.replication.read_lease import ReadLease
-from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS, LEASE_TICKS, Timing
+from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS, Timing
 from conclave.storage.errors import Fenced, Full
 from tests.simulator.checkers import Violation
 from tests.simulator.disk import Disk
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 TICK_MS = 10
 FENCE_MS = 1000 * Timing().fence_seconds
 READ_DEADLINE_MS = 1000
-STARTUP_PROMISE_TICKS = LEASE_TICKS + 2
+STARTUP_STICKY_TICKS = READ_LEASE_TICKS + 2
 """A restarted node may have promised just before it died; its ticks may run 5 % faster than those before."""
 
 
@@ -50,7 +50,7 @@ class Node:
 
     responses_before_durable: ClassVar[bool] = False
     compares_terms_of_proposals: ClassVar[bool] = True
-    has_startup_promise: ClassVar[bool] = True
+    has_startup_stickiness: ClassVar[bool] = True
 
     def __init__(self, world: "World", node_id: int, snapshot: Snapshot | None) -> None:
         self.world = world
@@ -72,8 +72,8 @@ class Node:
             id=self.id,
             election_ticks=ELECTION_TICKS,
             heartbeat_ticks=HEARTBEAT_TICKS,
-            lease_ticks=LEASE_TICKS,
-            startup_promise_ticks=STARTUP_PROMISE_TICKS if is_restart and self.has_startup_promise else 0,
+            read_lease_ticks=READ_LEASE_TICKS,
+            startup_sticky_ticks=STARTUP_STICKY_TICKS if is_restart and self.has_startup_stickiness else 0,
             applied=applied,
             max_size_per_message=200,
             max_inflight_messages=8,
@@ -83,7 +83,7 @@ class Node:
         self.applied = applied
         self.conf_at_applied = self.raft.conf_state
         self.conf_before = self.raft.conf_state
-        self.lease = ReadLease(Timing().lease_seconds)
+        self.lease = ReadLease(Timing().read_lease_seconds)
         self.lease_term = 0
         self.proposals: dict[int, tuple[int, bytes]] = {}  # index → (term, value)
         self.reads: dict[int, tuple[int, float]] = {}  # context → (floor, time)
@@ -332,7 +332,7 @@ class Node:
                 self.paused_until - self.world.now, lambda: self._read_under_lease(context, floor, generation)
             )
         elif self.has_read_lease():
-            self.world.checkers.read_answered(floor, self.applied, f"lease read on node {self.id}")
+            self.world.checkers.handle_read_response(floor, self.applied, f"lease read on node {self.id}")
         else:
             self._read_by_index(context, floor)
 
@@ -345,7 +345,7 @@ class Node:
         due = [read for read in self.reads_due if read[0] <= self.applied]
         self.reads_due = [read for read in self.reads_due if read[0] > self.applied]
         for _, floor in due:
-            self.world.checkers.read_answered(floor, self.applied, f"read on node {self.id}")
+            self.world.checkers.handle_read_response(floor, self.applied, f"read on node {self.id}")
         for context in [c for c, (_, at) in self.reads.items() if at + READ_DEADLINE_MS < self.world.now]:
             del self.reads[context]
 
@@ -359,7 +359,7 @@ class Node:
     def has_read_lease(self) -> bool:
         """What the real node asks before it answers from its own state."""
         raft = self.raft
-        if not raft.lease_usable or self.lease_term != raft.term or self.applied < raft.commit_index:
+        if not raft.is_read_lease_usable or self.lease_term != raft.term or self.applied < raft.commit_index:
             return False
         if raft.tracker.is_singleton:
             return True

@@ -10,5 +10,5 @@ from tests.simulator.lease_histories import LEASE_HISTORIES
 
 
 @pytest.mark.parametrize("history", HISTORIES + LEASE_HISTORIES + DISK_HISTORIES, ids=lambda history: history.__name__)
-def test_a_history_played_by_hand_breaks_no_promise(history: Callable[[], None]) -> None:
+def test_a_history_played_by_hand_breaks_no_stickiness(history: Callable[[], None]) -> None:
     history()

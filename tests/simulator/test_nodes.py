@@ -29,7 +29,7 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.parametrize("first", range(1, SEEDS + 1, PORTION_SEEDS))
-def test_whole_nodes_break_no_promise_in_any_seed(first: int) -> None:
+def test_whole_nodes_break_no_stickiness_in_any_seed(first: int) -> None:
     failures = [outcome.line for seed in range(first, first + PORTION_SEEDS) if (outcome := play(seed)).failure]
 
     assert not failures, "\n".join(failures)

@@ -14,7 +14,7 @@ PORTION_SEEDS = 25
 
 
 @pytest.mark.parametrize("first", range(1, SEEDS + 1, PORTION_SEEDS))
-def test_no_promise_is_broken_in_any_seed(first: int) -> None:
+def test_no_stickiness_is_broken_in_any_seed(first: int) -> None:
     failures = [outcome.line for seed in range(first, first + PORTION_SEEDS) if (outcome := play(seed)).failure]
 
     assert not failures, "\n".join(failures)

@@ -31,7 +31,7 @@ LEASE_FAULTS = (
 )
 
 
-def test_lagging_workers_break_no_promise_in_any_situation():
+def test_lagging_workers_break_no_stickiness_in_any_situation():
     missing = set(SITUATIONS)
 
     for seed in takewhile(lambda _: missing, range(1, SEEDS_MAX + 1)):

@@ -7,7 +7,7 @@ the network and reconnected.
 import asyncio
 from collections.abc import Mapping
 
-from conclave.cluster.transport.frames import BULK_BYTES_MAX, Decoder, Frame, Lane, Rejection, encode
+from conclave.cluster.transport.frames import BULK_BYTES_MAX, Channel, Decoder, Frame, Rejection, encode
 from conclave.cluster.transport.tls import Local, PeerAddress, Receiver
 
 
@@ -78,17 +78,17 @@ class LoopbackTransport:
         self._peers = dict(peers)
         self.connect()
 
-    def send(self, peer: int, lane: Lane, frame: Frame) -> bool:
+    def send(self, peer: int, channel: Channel, frame: Frame) -> bool:
         """See `Transport`."""
-        del lane
+        del channel
         if peer not in self._connected:
             return False
         self.carry(peer, frame)
         return True
 
-    def is_connected(self, peer: int, lane: Lane) -> bool:
+    def is_connected(self, peer: int, channel: Channel) -> bool:
         """See `Transport`."""
-        del lane
+        del channel
         return peer in self._connected
 
     def reject(self, peer: int, rejection: Rejection, text: str) -> None:
@@ -121,16 +121,16 @@ class LoopbackTransport:
                 asyncio.get_running_loop().call_soon(self.hear_rejection, peer, admittance.rejection, admittance.text)
                 continue
             self._connected.add(peer)
-            for lane in Lane:
-                self.receiver.peer_connected(peer, lane)
+            for channel in Channel:
+                self.receiver.peer_connected(peer, channel)
 
     def disconnect(self, peer: int) -> None:
         """Break the connection to a peer."""
         if peer in self._connected:
             self._connected.remove(peer)
-            for lane in Lane:
+            for channel in Channel:
                 if self.receiver is not None:
-                    self.receiver.peer_disconnected(peer, lane)
+                    self.receiver.peer_disconnected(peer, channel)
 
     def carry(self, to: int, frame: Frame) -> bool:
         """Deliver a frame later; return False if the receiver is gone. A frame lost to a cut counts as sent."""

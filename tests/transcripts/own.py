@@ -230,7 +230,7 @@ class Play:
 
     def do_lease(self, case: Case) -> list[str]:
         raft = self.cluster[_member(case)]
-        usable = "usable" if raft.lease_usable else "not usable"
+        usable = "usable" if raft.is_read_lease_usable else "not usable"
         return [f"{usable}; heartbeat {raft.confirmed_sequence} of {raft.heartbeat_sequence} is confirmed"]
 
 

@@ -90,8 +90,8 @@ class SealableDirectory(Directory):
         self._cipher.require_key()
         return super().derived(path, derive)
 
-    def _seal(self, key: bytes, name: bytes, value: bytes) -> bytes:
-        return super()._seal(key, name, self._cipher.encrypt(key, value))
+    def _encrypt(self, key: bytes, name: bytes, value: bytes) -> bytes:
+        return super()._encrypt(key, name, self._cipher.encrypt(key, value))
 
-    def _open(self, key: bytes, sealed: bytes, name: bytes) -> bytes:
-        return self._cipher.decrypt(key, super()._open(key, sealed, name))
+    def _decrypt(self, key: bytes, sealed: bytes, name: bytes) -> bytes:
+        return self._cipher.decrypt(key, super()._decrypt(key, sealed, name))

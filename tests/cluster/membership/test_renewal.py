@@ -53,7 +53,7 @@ class Party:
             lambda: self.identity,
             record=lambda: MembershipRecord(conf_state=ConfState((1, 2)), members=members),
             authority_key=lambda: self.authority_key,
-            ask=self.ask,
+            call_leader=self.ask,
             adopt=self.adopt,
             validity=VALIDITY,
             clock=lambda: self.seconds,

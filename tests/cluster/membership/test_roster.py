@@ -138,7 +138,7 @@ def test_whoever_is_corrupt_or_far_behind_does_not_relieve_a_corrupt_leader() ->
     def whole_with(match: int) -> list[int]:
         matches = {2: 9000, 3: match}
         found.assess(matches, 9000, now=10.0, wall_clock_ns=0)
-        return list(found.whole_successors(matches, now=10.0, contact_seconds_max=1.0))
+        return list(found.intact_successors(matches, now=10.0, contact_seconds_max=1.0))
 
     assert whole_with(10) == []
     assert whole_with(8900) == [3]

@@ -47,11 +47,11 @@ def certificate(
 
 
 STATEMENT = SignedAddress(
-    SIGNED_ADDRESS_VERSION, Side.ASKER, "c", certificate(), bytes(16), "127.0.0.1:8201", b"challenge", b"draw"
+    SIGNED_ADDRESS_VERSION, Side.REQUESTER, "c", certificate(), bytes(16), "127.0.0.1:8201", b"challenge", b"nonce"
 )
 
 
-def signer(signed: bytes, *, side: Side = Side.ASKER, now: dt.datetime = NOW) -> int:
+def signer(signed: bytes, *, side: Side = Side.REQUESTER, now: dt.datetime = NOW) -> int:
     return signer_of(signed, side=side, cluster_id="c", authority_pem=AUTHORITY, now=now)
 
 
@@ -63,7 +63,7 @@ def test_a_statement_is_by_the_member_that_its_certificate_names() -> None:
 
 
 def test_the_bytes_of_a_statement_stay_what_they_are() -> None:
-    statement = SignedAddress(1, Side.ANSWERER, "c", b"p", b"i", "h:1", b"d", b"e", ((3, "h:2"),))
+    statement = SignedAddress(1, Side.RESPONDER, "c", b"p", b"i", "h:1", b"d", b"e", ((3, "h:2"),))
 
     outer = msgspec.msgpack.decode(encode_signed(statement, KEY))
 
@@ -81,7 +81,7 @@ OTHER_AUTHORITY, OTHER_AUTHORITY_KEY = new_authority("c", NOW)
     [
         ({"version": 2}, "version 2"),
         ({"cluster_id": "d"}, "another cluster"),
-        ({"side": Side.ANSWERER}, "other side"),
+        ({"side": Side.RESPONDER}, "other side"),
         ({"certificate_pem": b"no certificate"}, "not come from a node"),
         ({"certificate_pem": AUTHORITY}, "not come from a node"),
         ({"certificate_pem": certificate(new_private_key())}, "signature is wrong"),

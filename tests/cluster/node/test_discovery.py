@@ -39,16 +39,16 @@ async def move_all(cluster: Cluster) -> None:
         await again.start(is_sealed=True)
 
 
-def finding_of(member: Member) -> Any:
+def discovery_of(member: Member) -> Any:
     discovery = member.node.discovery
     assert discovery is not None
     return discovery
 
 
-def meet(asker: Member, answerer: Member) -> None:
+def meet(requester: Member, responder: Member) -> None:
     """Carry what two members say to each other."""
-    signed, draw = finding_of(asker).sign_challenge(finding_of(answerer).challenge())
-    finding_of(asker).accept_response(finding_of(answerer).respond(signed), draw)
+    signed, nonce = discovery_of(requester).sign_challenge(discovery_of(responder).challenge())
+    discovery_of(requester).accept_response(discovery_of(responder).respond(signed), nonce)
 
 
 def test_nodes_that_have_all_moved_find_each_other_if_each_meets_one() -> None:
@@ -58,14 +58,14 @@ def test_nodes_that_have_all_moved_find_each_other_if_each_meets_one() -> None:
         cluster = await found(3)
         await move_all(cluster)
         a, b, c = cluster.members
-        await until(lambda: all(finding_of(m).is_needed for m in cluster.members))
+        await until(lambda: all(discovery_of(m).is_needed for m in cluster.members))
 
         meet(a, b)
         meet(c, b)
 
         await commit_somewhere(cluster, b"after")
         await until(lambda: all(m.machine.datas[-1:] == [b"after"] for m in cluster.members))
-        await until(lambda: not any(finding_of(m).is_needed for m in cluster.members))
+        await until(lambda: not any(discovery_of(m).is_needed for m in cluster.members))
         wanted = {m.address for m in cluster.members}
         await until(lambda: all({p.cluster_address for p in m.node.peers()} == wanted for m in cluster.members))
         await cluster.stop()
@@ -83,7 +83,7 @@ def test_two_of_three_that_have_moved_go_on_after_one_meeting() -> None:
         meet(*cluster.members)
 
         await commit_somewhere(cluster, b"after")
-        assert all(finding_of(m).is_needed for m in cluster.members)  # the third is still to be found
+        assert all(discovery_of(m).is_needed for m in cluster.members)  # the third is still to be found
         await cluster.stop()
 
     play(work())
@@ -93,14 +93,14 @@ def test_a_node_that_was_removed_meets_nobody_and_is_told_why() -> None:
     async def work() -> None:
         cluster = await found(3)
         gone = cluster.followers[0]
-        asked, _ = finding_of(gone).sign_challenge(finding_of(cluster.leader).challenge())
+        asked, _ = discovery_of(gone).sign_challenge(discovery_of(cluster.leader).challenge())
         await cluster.leader.node.remove(gone.name)
 
         with pytest.raises(SignedAddressRejected, match=REMOVED_TEXT):
-            finding_of(cluster.leader).respond(asked)
+            discovery_of(cluster.leader).respond(asked)
         await until(lambda: gone.node.node_state is NodeState.REMOVED)
-        assert not finding_of(gone).is_needed
-        for rejects in (finding_of(gone).challenge, lambda: finding_of(gone).sign_challenge(b"")):
+        assert not discovery_of(gone).is_needed
+        for rejects in (discovery_of(gone).challenge, lambda: discovery_of(gone).sign_challenge(b"")):
             with pytest.raises(SignedAddressRejected, match="no longer part"):
                 rejects()
         await cluster.stop()
@@ -132,8 +132,8 @@ class FakeLinks:
     def may_be_at(self, peer: int, address: str) -> None:
         self.guessed[peer] = address
 
-    def heard_addresses(self, asker: int) -> tuple[tuple[int, str], ...]:
-        return tuple((peer, address) for peer, address in self.dialed.items() if peer != asker)
+    def heard_addresses(self, requester: int) -> tuple[tuple[int, str], ...]:
+        return tuple((peer, address) for peer, address in self.dialed.items() if peer != requester)
 
 
 class Party:
@@ -165,56 +165,56 @@ class Party:
 
 
 def test_two_that_meet_dial_each_other_and_nobody_else() -> None:
-    asker, answerer = Party(1), Party(2)
+    requester, responder = Party(1), Party(2)
 
-    signed, draw = asker.discovery.sign_challenge(answerer.discovery.challenge())
-    asker.discovery.accept_response(answerer.discovery.respond(signed), draw)
+    signed, nonce = requester.discovery.sign_challenge(responder.discovery.challenge())
+    requester.discovery.accept_response(responder.discovery.respond(signed), nonce)
 
-    assert answerer.links.dialed == {1: asker.address}
-    assert asker.links.dialed == {2: answerer.address}
-    assert asker.links.guessed == {}
+    assert responder.links.dialed == {1: requester.address}
+    assert requester.links.dialed == {2: responder.address}
+    assert requester.links.guessed == {}
 
 
 def test_who_is_met_later_is_told_of_who_was_met_before() -> None:
     first, second, between = Party(1), Party(2), Party(3)
 
-    for asker in (first, second):
-        signed, draw = asker.discovery.sign_challenge(between.discovery.challenge())
-        asker.discovery.accept_response(between.discovery.respond(signed), draw)
+    for requester in (first, second):
+        signed, nonce = requester.discovery.sign_challenge(between.discovery.challenge())
+        requester.discovery.accept_response(between.discovery.respond(signed), nonce)
 
     assert second.links.guessed == {1: first.address}
     assert first.links.guessed == {}
 
 
 def test_a_statement_is_heard_once() -> None:
-    asker, answerer = Party(1), Party(2)
-    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
-    answerer.discovery.respond(signed)
+    requester, responder = Party(1), Party(2)
+    signed, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
+    responder.discovery.respond(signed)
 
     with pytest.raises(SignedAddressRejected, match="there is a newer statement"):
-        answerer.discovery.respond(signed)
+        responder.discovery.respond(signed)
 
 
 def test_an_earlier_statement_that_was_held_back_does_not_undo_a_later_one() -> None:
-    asker, answerer = Party(1), Party(2)
-    held_back, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
-    asker.address = "127.0.0.1:9999"
-    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
-    answerer.discovery.respond(signed)
+    requester, responder = Party(1), Party(2)
+    held_back, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
+    requester.address = "127.0.0.1:9999"
+    signed, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
+    responder.discovery.respond(signed)
 
     with pytest.raises(SignedAddressRejected, match="there is a newer statement"):
-        answerer.discovery.respond(held_back)
+        responder.discovery.respond(held_back)
 
-    assert answerer.links.dialed == {1: "127.0.0.1:9999"}
+    assert responder.links.dialed == {1: "127.0.0.1:9999"}
 
 
 def test_a_statement_over_an_old_challenge_is_rejected() -> None:
-    asker, answerer = Party(1), Party(2)
-    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
-    answerer.now += CHALLENGE_SECONDS_MAX + 1
+    requester, responder = Party(1), Party(2)
+    signed, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
+    responder.now += CHALLENGE_SECONDS_MAX + 1
 
     with pytest.raises(SignedAddressRejected, match="too old"):
-        answerer.discovery.respond(signed)
+        responder.discovery.respond(signed)
 
 
 @pytest.mark.parametrize("challenge", [b"", b"x" * 39, b"x" * 4096])
@@ -225,74 +225,76 @@ def test_what_can_be_no_challenge_is_not_signed(challenge: bytes) -> None:
 
 @pytest.mark.parametrize("challenge", [b"x" * 40, Party(3).discovery.challenge()], ids=["made up", "another's"])
 def test_a_statement_over_anything_but_its_own_challenge_is_rejected(challenge: bytes) -> None:
-    asker, answerer = Party(1), Party(2)
-    signed, _ = asker.discovery.sign_challenge(challenge)
+    requester, responder = Party(1), Party(2)
+    signed, _ = requester.discovery.sign_challenge(challenge)
 
     with pytest.raises(SignedAddressRejected, match="not answer a challenge of this process"):
-        answerer.discovery.respond(signed)
+        responder.discovery.respond(signed)
 
-    assert answerer.links.dialed == {}
+    assert responder.links.dialed == {}
 
 
 @pytest.mark.parametrize("stranger", [9, 4, 2], ids=["removed", "unknown", "itself"])
 def test_whoever_is_no_peer_is_neither_dialed_nor_told_anything(stranger: int) -> None:
-    asker, answerer = Party(stranger), Party(2)
-    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
+    requester, responder = Party(stranger), Party(2)
+    signed, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
 
     with pytest.raises(SignedAddressRejected, match="no peer"):
-        answerer.discovery.respond(signed)
+        responder.discovery.respond(signed)
 
-    assert answerer.links.dialed == {}
+    assert responder.links.dialed == {}
 
 
 def test_a_node_cannot_speak_for_another() -> None:
     """With the other one's certificate it lacks the key; with its own it is itself."""
-    asker, victim, answerer = Party(1), Party(3), Party(2)
-    asker.identity = Identity(1, bytes(16), "n", "c", 3, victim.identity.certificate_pem, AUTHORITY, new_private_key())
-    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
+    requester, victim, responder = Party(1), Party(3), Party(2)
+    requester.identity = Identity(
+        1, bytes(16), "n", "c", 3, victim.identity.certificate_pem, AUTHORITY, new_private_key()
+    )
+    signed, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
 
     with pytest.raises(SignedAddressRejected, match="signature is wrong"):
-        answerer.discovery.respond(signed)
+        responder.discovery.respond(signed)
 
 
 def test_a_response_to_another_question_is_rejected() -> None:
-    asker, answerer = Party(1), Party(2)
-    signed, _ = asker.discovery.sign_challenge(answerer.discovery.challenge())
-    response = answerer.discovery.respond(signed)
-    _, draw = asker.discovery.sign_challenge(answerer.discovery.challenge())
+    requester, responder = Party(1), Party(2)
+    signed, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
+    response = responder.discovery.respond(signed)
+    _, nonce = requester.discovery.sign_challenge(responder.discovery.challenge())
 
     with pytest.raises(SignedAddressRejected, match="another request"):
-        asker.discovery.accept_response(response, draw)
+        requester.discovery.accept_response(response, nonce)
 
-    assert asker.links.dialed == {}
+    assert requester.links.dialed == {}
 
 
 def test_what_an_asker_says_is_no_response() -> None:
-    """One that lets itself be asked could else have an asker sign its response to a third."""
-    asker, other = Party(1), Party(3)
+    """One that lets itself be asked could else have an requester sign its response to a third."""
+    requester, other = Party(1), Party(3)
     challenge = other.discovery.challenge()
-    signed, _ = asker.discovery.sign_challenge(challenge)
+    signed, _ = requester.discovery.sign_challenge(challenge)
 
     with pytest.raises(SignedAddressRejected, match="other side"):
         other.discovery.accept_response(signed, challenge)
 
 
 def test_a_response_that_guesses_nonsense_is_rejected() -> None:
-    asker, answerer = Party(1), Party(2)
-    _, draw = asker.discovery.sign_challenge(answerer.discovery.challenge())
-    identity = answerer.identity
+    requester, responder = Party(1), Party(2)
+    _, nonce = requester.discovery.sign_challenge(responder.discovery.challenge())
+    identity = responder.identity
     statement = SignedAddress(
         SIGNED_ADDRESS_VERSION,
-        Side.ANSWERER,
+        Side.RESPONDER,
         "c",
         identity.certificate_pem,
         identity.incarnation,
-        answerer.address,
-        draw,
+        responder.address,
+        nonce,
         others=((3, "nowhere"),),
     )
 
     with pytest.raises(SignedAddressRejected, match="host:port"):
-        asker.discovery.accept_response(encode_signed(statement, identity.private_key_pem), draw)
+        requester.discovery.accept_response(encode_signed(statement, identity.private_key_pem), nonce)
 
-    assert asker.links.guessed == {}
+    assert requester.links.guessed == {}

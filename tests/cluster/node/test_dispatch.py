@@ -121,7 +121,7 @@ def test_random_messages_of_a_member_never_end_in_an_exception() -> None:
             )
             tell(cluster, follower, leader.raft_id, Messages([message]))
         tell(cluster, follower, leader.raft_id, ChunkReply(b"none", b"", b"chunk"))
-        tell(cluster, follower, leader.raft_id, ForwardReply(1, Outcome.ANSWERED))
+        tell(cluster, follower, leader.raft_id, ForwardReply(1, Outcome.OK))
 
         await commit_somewhere(cluster, b"one")  # by whom does not matter: it was told to campaign, among other things
 

@@ -249,7 +249,7 @@ def test_bug_b67_a_restarted_node_counts_what_its_log_holds_already() -> None:
         await member.restart()
 
         assert member.node._part is not None
-        assert member.node._part.driver._jobs.trail._total >= 1000
+        assert member.node._part.driver._jobs.retained._total >= 1000
         await cluster.stop()
 
     asyncio.run(play())

@@ -31,7 +31,7 @@ from conclave.cluster.raft import (
 )
 from tests.support.raft_storage import MemoryStorage
 
-ELECTION_TICKS, HEARTBEAT_TICKS, LEASE_TICKS = 10, 2, 4
+ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS = 10, 2, 4
 BASE_INDEX = 1
 """All members start from a snapshot of this index, of term 1."""
 

@@ -19,7 +19,7 @@ from conclave.cluster.raft import (
     ProposalDropped,
     Role,
 )
-from tests.cluster.raft.harness import BASE_INDEX, ELECTION_TICKS, HEARTBEAT_TICKS, LEASE_TICKS, Cluster, give_log
+from tests.cluster.raft.harness import BASE_INDEX, ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS, Cluster, give_log
 
 Drop = Callable[[Message], bool]
 
@@ -35,9 +35,9 @@ def isolated(*members: int) -> Drop:
 
 
 def test_bug_4_a_deposed_leader_answers_no_read() -> None:
-    cluster = Cluster(seed=1, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=1, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
-    cluster.run(LEASE_TICKS + 1, isolated(1))
+    cluster.run(READ_LEASE_TICKS + 1, isolated(1))
     cluster[2].campaign()
     cluster.settle(isolated(1))
     cluster.propose(2, b"newer")
@@ -50,18 +50,18 @@ def test_bug_4_a_deposed_leader_answers_no_read() -> None:
 
 
 def test_bug_8_two_leaders_cannot_each_change_one_member_without_a_commit_of_their_own() -> None:
-    cluster = Cluster(4, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(4, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster[1].propose_conf_change(ConfChange(ConfChangeKind.ADD_VOTER, 5))
     cluster.settle(isolated(1))
-    cluster.tick(LEASE_TICKS, 2, 3, 4)
+    cluster.tick(READ_LEASE_TICKS, 2, 3, 4)
     cluster[2].campaign()
     cluster.settle(isolated(1))
     cluster[2].propose_conf_change(ConfChange(ConfChangeKind.REMOVE, 1))
     cluster.settle(isolated(1))
     assert cluster[2].conf_state == ConfState((2, 3, 4))
 
-    cluster.tick(LEASE_TICKS, 1)
+    cluster.tick(READ_LEASE_TICKS, 1)
     cluster[1].propose([b"x"])
     cluster.settle(lambda message: {message.source, message.to} & {2, 3, 4} != set())
 
@@ -72,7 +72,7 @@ def test_bug_8_two_leaders_cannot_each_change_one_member_without_a_commit_of_the
 
 
 def test_bug_9_a_node_that_was_removed_while_it_was_away_disturbs_nobody() -> None:
-    cluster = Cluster(seed=2, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=2, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster[1].propose_conf_change(ConfChange(ConfChangeKind.REMOVE, 3))
     cluster.run(5 * ELECTION_TICKS, isolated(3))
@@ -106,7 +106,7 @@ def test_bug_9_a_node_that_was_removed_while_it_was_away_disturbs_nobody() -> No
     ],
 )
 def test_bug_11_a_partial_partition_leaves_one_leader_that_can_commit(cut: Drop) -> None:
-    cluster = Cluster(seed=3, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=3, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster.run(8 * ELECTION_TICKS, cut)
     newest = max(cluster.leaders, key=lambda leader: cluster[leader].term)
@@ -121,7 +121,7 @@ def test_bug_11_a_partial_partition_leaves_one_leader_that_can_commit(cut: Drop)
 
 def test_bug_11_a_bridge_between_two_halves_gets_a_leader() -> None:
     # The old leader is heard by the bridge alone: the bridge must not lean on it for ever.
-    cluster = Cluster(5, seed=4, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(5, seed=4, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     bridge = 3
     cut = links(*((1, b) for b in (2, 4, 5)), *((a, 1) for a in (2, 4, 5)))
@@ -134,7 +134,7 @@ def test_bug_11_a_bridge_between_two_halves_gets_a_leader() -> None:
 
 
 def test_bug_12_a_node_that_was_away_for_long_comes_back_without_an_election() -> None:
-    cluster = Cluster(seed=5, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=5, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     term = cluster[1].term
     cluster.run(100 * ELECTION_TICKS, isolated(3))
@@ -146,7 +146,7 @@ def test_bug_12_a_node_that_was_away_for_long_comes_back_without_an_election() -
 
 
 def test_bug_12_a_node_stuck_in_a_later_term_frees_itself() -> None:
-    cluster = Cluster(seed=6, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=6, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     give_log(cluster.members[3], 2, term=30)
 
@@ -192,11 +192,11 @@ def test_bug_23_a_leader_without_a_quorum_takes_a_bounded_number_of_bytes() -> N
 
 
 def test_bug_25_an_entry_that_another_leader_replaced_is_applied_nowhere() -> None:
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     index = cluster.propose(1, b"lost")
     cluster.settle(isolated(1))
-    cluster.tick(LEASE_TICKS, 2, 3)
+    cluster.tick(READ_LEASE_TICKS, 2, 3)
     cluster[2].campaign()
     cluster.settle(isolated(1))
     cluster.propose(2, b"kept")
@@ -210,7 +210,7 @@ def test_bug_25_an_entry_that_another_leader_replaced_is_applied_nowhere() -> No
 
 @pytest.mark.parametrize("crash_after", range(5))
 def test_bug_29_a_joint_configuration_is_left_whoever_leads(crash_after: int) -> None:
-    cluster = Cluster(seed=7, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=7, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     removal = ConfChange(ConfChangeKind.REMOVE, 3)
     cluster[1].propose_conf_change(ConfChangeV2((removal,), ConfChangeTransition.IMPLICIT))
@@ -228,7 +228,7 @@ def test_bug_29_a_joint_configuration_is_left_whoever_leads(crash_after: int) ->
 
 @pytest.mark.parametrize("kind", [ConfChangeKind.REMOVE, ConfChangeKind.ADD_LEARNER], ids=["removed", "demoted"])
 def test_bug_30_a_leader_that_leaves_in_a_joint_change_leads_until_that_is_over(kind: ConfChangeKind) -> None:
-    cluster = Cluster(seed=8, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=8, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster[1].propose_conf_change(ConfChangeV2((ConfChange(kind, 1),), ConfChangeTransition.IMPLICIT))
     cluster.propose(1, b"meanwhile")
@@ -243,7 +243,7 @@ def test_bug_30_a_leader_that_leaves_in_a_joint_change_leads_until_that_is_over(
 
 def test_bug_b5_a_leader_demoted_in_a_joint_change_can_win_again_before_it_is_left() -> None:
     # 4 takes its vote over, and 3 is lost: of those before the change, 1 and 2 are a majority only together.
-    cluster = Cluster(3, learners=1, seed=9, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(3, learners=1, seed=9, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     changes = (ConfChange(ConfChangeKind.ADD_LEARNER, 1), ConfChange(ConfChangeKind.ADD_VOTER, 4))
     cluster[1].propose_conf_change(ConfChangeV2(changes, ConfChangeTransition.EXPLICIT))
@@ -251,7 +251,7 @@ def test_bug_b5_a_leader_demoted_in_a_joint_change_can_win_again_before_it_is_le
     assert cluster[1].conf_state == ConfState((2, 3, 4), (1, 2, 3), (), (1,))
     cluster[1].resign()
     cluster.take()
-    cluster.tick(LEASE_TICKS, 2, 4)
+    cluster.tick(READ_LEASE_TICKS, 2, 4)
 
     cluster[1].campaign()
     cluster.settle(isolated(3))
@@ -260,7 +260,7 @@ def test_bug_b5_a_leader_demoted_in_a_joint_change_can_win_again_before_it_is_le
 
 
 def test_a_leader_that_lost_contact_may_be_elected_again_by_those_who_still_heard_it() -> None:
-    cluster = Cluster(seed=10, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=10, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     one_way = links((2, 1), (3, 1))
     cluster.run(3 * ELECTION_TICKS, one_way)
@@ -287,7 +287,7 @@ def test_bug_b41_entries_applied_in_small_portions_have_no_gap_across_a_restart(
 
 
 def test_bug_b44_a_receiver_that_dies_while_it_takes_a_snapshot_gets_it_again() -> None:
-    cluster = Cluster(seed=11, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=11, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     for value in (b"a", b"b", b"c"):
         cluster.propose(1, value)
@@ -299,7 +299,7 @@ def test_bug_b44_a_receiver_that_dies_while_it_takes_a_snapshot_gets_it_again() 
     cluster.run(2 * HEARTBEAT_TICKS)
     assert cluster.members[3].jobs, "the snapshot is on its way to the disk"
 
-    cluster.members[3].restart(startup_promise_ticks=LEASE_TICKS)
+    cluster.members[3].restart(startup_sticky_ticks=READ_LEASE_TICKS)
     cluster[1].report_snapshot(3, ok=False)
     cluster.run(3 * HEARTBEAT_TICKS)
 
@@ -309,7 +309,7 @@ def test_bug_b44_a_receiver_that_dies_while_it_takes_a_snapshot_gets_it_again() 
 def test_a_member_that_is_behind_learns_of_a_removal_from_those_who_reject_it_their_votes() -> None:
     # 1 is lost. 4 led, and has applied its own removal, which 3 does not know to be committed. 2 does, but 3 has the longer
     # log: so 2 needs the vote of 3, and 3, as it believes, that of 4, whose log is the longest.
-    cluster = Cluster(4, seed=12, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(4, seed=12, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(4)
     cluster[4].propose_conf_change(ConfChange(ConfChangeKind.REMOVE, 4))
     cluster.settle(lambda m: m.to == 1 or m.commit > 2 or m.kind is MessageKind.APPEND_RESPONSE)

@@ -17,7 +17,7 @@ from conclave.cluster.raft import (
     Role,
 )
 from conclave.cluster.raft.progress import ProgressState
-from tests.cluster.raft.harness import BASE_INDEX, ELECTION_TICKS, HEARTBEAT_TICKS, LEASE_TICKS, Cluster, give_log
+from tests.cluster.raft.harness import BASE_INDEX, ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS, Cluster, give_log
 
 
 @pytest.fixture
@@ -153,9 +153,9 @@ def test_reports_of_the_transport_do_not_change_who_was_active(trio: Cluster) ->
 
 
 def test_an_old_leader_is_told_that_it_is_one() -> None:
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
-    cluster.tick(LEASE_TICKS, 2, 3)
+    cluster.tick(READ_LEASE_TICKS, 2, 3)
     cluster[2].campaign()
     cluster.settle_without(1)
     assert cluster.role(2) is Role.LEADER
@@ -449,7 +449,7 @@ def test_a_removal_may_commit_what_waited_for_the_removed(trio: Cluster) -> None
 
 def test_a_leader_that_removed_itself_leads_no_more_once_that_is_applied(trio: Cluster) -> None:
     index = trio[1].propose_conf_change(ConfChange(ConfChangeKind.REMOVE, 1))
-    assert trio[1].lease_usable, "it leads until then"
+    assert trio[1].is_read_lease_usable, "it leads until then"
 
     trio.settle()
 
@@ -545,12 +545,12 @@ def test_a_leader_that_resigns_says_so_and_follows(trio: Cluster) -> None:
 
 
 def test_after_a_resignation_another_leads_within_the_promise() -> None:
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster[1].resign()
     cluster.settle()
 
-    for _ in range(LEASE_TICKS):
+    for _ in range(READ_LEASE_TICKS):
         cluster.tick(1)
         cluster.settle()
 

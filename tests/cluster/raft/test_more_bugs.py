@@ -10,7 +10,7 @@ from tests.cluster.raft.harness import (
     BASE_INDEX,
     ELECTION_TICKS,
     HEARTBEAT_TICKS,
-    LEASE_TICKS,
+    READ_LEASE_TICKS,
     Cluster,
     give_log,
 )
@@ -80,14 +80,14 @@ def test_bug_b4_a_candidate_takes_nothing_from_a_leader_of_an_earlier_term() -> 
 
 
 def test_bug_b6_a_leader_that_lost_contact_gets_the_vote_of_a_node_that_still_believes_in_it() -> None:
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster[1].campaign()
     cluster.settle(lambda message: message.kind is MessageKind.VOTE and message.to == 2)
     assert (cluster[2].leader, cluster[2].vote) == (1, 0)
     while cluster.role(1) is Role.LEADER:
         cluster.run(1, lambda message: 3 in (message.to, message.source) or (message.source, message.to) == (2, 1))
     cluster.take()
-    cluster.tick(LEASE_TICKS, 1, 2)
+    cluster.tick(READ_LEASE_TICKS, 1, 2)
     assert cluster[2].leader == 1
 
     cluster[1].campaign()
@@ -117,7 +117,7 @@ def test_bug_b9_a_candidate_answers_a_pre_candidate_of_its_own_term() -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_bug_b12_those_who_hear_only_a_bridge_are_led_by_it(seed: int) -> None:
-    cluster = Cluster(5, seed=seed, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(5, seed=seed, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     bridge = 3
 
@@ -128,7 +128,7 @@ def test_bug_b12_those_who_hear_only_a_bridge_are_led_by_it(seed: int) -> None:
 
 
 def test_bug_b15_a_node_that_lost_its_vote_while_it_was_away_learns_it_and_disturbs_nobody() -> None:
-    cluster = Cluster(seed=15, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=15, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster[1].propose_conf_change(ConfChange(ConfChangeKind.ADD_LEARNER, 3))
     cluster.run(5 * ELECTION_TICKS, isolated(3))
@@ -147,14 +147,14 @@ def test_bug_b15_a_node_that_lost_its_vote_while_it_was_away_learns_it_and_distu
 
 def test_bug_b22_a_read_that_is_asked_again_is_not_answered_by_what_confirmed_the_first_try() -> None:
     # Both tries of 5 have one number. 1 was deposed between them, and hears only what was said before.
-    cluster = Cluster(5, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(5, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster[5].read_index(9)
     cluster.deliver(*cluster.take(MessageKind.READ_INDEX))
     cluster.deliver(*cluster.take(MessageKind.HEARTBEAT))
     late = cluster.take(MessageKind.HEARTBEAT_RESPONSE)
     assert cluster.take(MessageKind.READ_INDEX_RESPONSE) == []
-    cluster.tick(LEASE_TICKS, 2, 3, 4, 5)
+    cluster.tick(READ_LEASE_TICKS, 2, 3, 4, 5)
     cluster[2].campaign()
     cluster.settle_without(1, 5)
     cluster.propose(2, b"newer")
@@ -207,11 +207,11 @@ def test_bug_b30_what_was_acknowledged_is_there_after_all_have_lost_what_they_ha
 
 
 def test_bug_b38_logs_agree_after_three_quick_leaders_that_each_left_a_tail() -> None:
-    cluster = Cluster(seed=38, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=38, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster.propose(1, b"one")
     cluster.take()
-    cluster.tick(LEASE_TICKS, 2, 3)
+    cluster.tick(READ_LEASE_TICKS, 2, 3)
     cluster[2].campaign()
     cluster.settle(lambda message: message.kind is MessageKind.APPEND)
     cluster.propose(2, b"two")
@@ -275,7 +275,7 @@ def test_bug_b58_a_learner_stays_one_by_a_snapshot_in_which_another_was_promoted
 
 def test_bug_b53_two_voters_of_which_one_is_lost_with_word_of_a_third_stand_still_and_go_on_when_it_is_back() -> None:
     # 1 alone knows that 3 votes by now. Without it, 2 needs the vote of 1, and 3 does not know that it may stand.
-    cluster = Cluster(2, learners=1, seed=53, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(2, learners=1, seed=53, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     index = cluster[1].propose_conf_change(ConfChange(ConfChangeKind.ADD_VOTER, 3))
     cluster.settle(lambda message: message.commit >= index)
@@ -295,7 +295,7 @@ def test_bug_b53_two_voters_of_which_one_is_lost_with_word_of_a_third_stand_stil
 
 @pytest.mark.parametrize("slow", [(1,), (2, 3)], ids=["of the leader", "of the followers"])
 def test_bug_b62_slow_disks_bring_no_election(slow: tuple[int, ...]) -> None:
-    cluster = Cluster(seed=62, lease_ticks=LEASE_TICKS)
+    cluster = Cluster(seed=62, read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     term = cluster[1].term
     for member in slow:

@@ -132,7 +132,7 @@ def test_5_2_election_timeouts_differ_so_that_votes_are_rarely_split() -> None:
     cluster[1]._random = Counting()
     drawn = set()
     for _ in range(ELECTION_TICKS):
-        cluster[1].draw_election_timeout()
+        cluster[1].randomize_election_timeout()
         drawn.add(cluster[1].randomized_election_ticks)
 
     assert drawn == set(range(ELECTION_TICKS, 2 * ELECTION_TICKS))

@@ -6,12 +6,12 @@ from conclave.cluster.raft import ConfState, Message, MessageKind, ReadOnly, Rea
 from conclave.cluster.raft.confchange import restore
 from conclave.cluster.raft.reads import Reads
 from conclave.cluster.raft.tracker import Tracker
-from tests.cluster.raft.harness import ELECTION_TICKS, HEARTBEAT_TICKS, LEASE_TICKS, Cluster, give_log
+from tests.cluster.raft.harness import ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS, Cluster, give_log
 
 
 @pytest.fixture
 def trio() -> Cluster:
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     return cluster
 
@@ -128,7 +128,7 @@ def test_reads_are_forgotten_when_leadership_ends(trio: Cluster) -> None:
 
 
 def test_a_deposed_leader_answers_nothing(trio: Cluster) -> None:
-    trio.tick(LEASE_TICKS, 2, 3)
+    trio.tick(READ_LEASE_TICKS, 2, 3)
     trio.tick(ELECTION_TICKS, 2)
     trio.settle_without(1)
     assert trio.role(2) is Role.LEADER
@@ -214,18 +214,18 @@ def test_a_lease_is_not_usable_before_the_first_commit_of_the_term() -> None:
     cluster[1].campaign()
     cluster.settle(lambda message: message.kind is MessageKind.APPEND)
     assert cluster.role(1) is Role.LEADER
-    assert not cluster[1].lease_usable
+    assert not cluster[1].is_read_lease_usable
 
     cluster.tick(HEARTBEAT_TICKS, 1)
     cluster.settle()
 
-    assert cluster[1].lease_usable
+    assert cluster[1].is_read_lease_usable
 
 
 def test_a_lease_is_over_for_the_rest_of_the_term_once_a_transfer_was_sent(trio: Cluster) -> None:
     trio[1].transfer_leader(2)
     assert trio.take(MessageKind.TIMEOUT_NOW)
-    assert not trio[1].lease_usable
+    assert not trio[1].is_read_lease_usable
 
     for _ in range(ELECTION_TICKS):
         trio.tick(1, 1)
@@ -233,7 +233,7 @@ def test_a_lease_is_over_for_the_rest_of_the_term_once_a_transfer_was_sent(trio:
 
     assert trio[1].transferee == 0
     assert trio.role(1) is Role.LEADER
-    assert not trio[1].lease_usable
+    assert not trio[1].is_read_lease_usable
 
 
 def test_the_confirmed_heartbeat_is_the_newest_that_a_quorum_has_answered(trio: Cluster) -> None:

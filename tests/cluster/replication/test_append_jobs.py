@@ -109,10 +109,10 @@ def test_a_step_behind_all_writes_is_taken_once_and_not_for_an_earlier_core() ->
     steps: list[str] = []
     disk.jobs.add(job(1))
 
-    disk.jobs.call_behind_all(disk.jobs.begin)
-    disk.jobs.call_behind_all(lambda: steps.append("of the core before"))
+    disk.jobs.call_after_writes(disk.jobs.begin)
+    disk.jobs.call_after_writes(lambda: steps.append("of the core before"))
     disk.finish()
-    disk.jobs.call_behind_all(lambda: steps.append("of this core"))
+    disk.jobs.call_after_writes(lambda: steps.append("of this core"))
     disk.finish()
 
     assert disk.durable == [1]

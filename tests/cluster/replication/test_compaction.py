@@ -43,7 +43,7 @@ def test_what_a_snapshot_under_way_goes_on_with_is_kept() -> None:
 
 
 def test_a_trail_of_large_entries_is_shorter() -> None:
-    facts = LogFacts(first=1, last=30_000, durable=30_000, trail=29_000)
+    facts = LogFacts(first=1, last=30_000, durable=30_000, retained=29_000)
 
     assert compaction_index(facts, trailing_entries=10_000) == 28_999
 
@@ -76,43 +76,43 @@ def test_nothing_is_ever_cut_that_the_state_does_not_hold(facts: LogFacts) -> No
 
 
 def test_the_trail_by_bytes_begins_behind_what_is_too_much() -> None:
-    trail = RetainedBytes(trailing_bytes=3 << 20)
+    retained = RetainedBytes(trailing_bytes=3 << 20)
 
     for number in range(1, 11):
-        trail.appended(number, [1 << 20])
+        retained.appended(number, [1 << 20])
 
-    assert trail.first == 8
+    assert retained.first == 8
 
 
 def test_the_cap_by_bytes_begins_behind_what_is_too_much() -> None:
-    trail = RetainedBytes(trailing_bytes=1 << 20, cap_bytes=4 << 20)
-    assert trail.cap == 0
+    retained = RetainedBytes(trailing_bytes=1 << 20, cap_bytes=4 << 20)
+    assert retained.cap == 0
 
     for number in range(1, 11):
-        trail.appended(number, [1 << 20])
+        retained.appended(number, [1 << 20])
 
-    assert (trail.first, trail.cap) == (10, 7)
+    assert (retained.first, retained.cap) == (10, 7)
 
 
 def test_a_short_log_belongs_to_the_trail_wholly() -> None:
-    trail = RetainedBytes()
+    retained = RetainedBytes()
 
-    trail.appended(5, [100] * 5)
+    retained.appended(5, [100] * 5)
 
-    assert trail.first == 0
+    assert retained.first == 0
 
 
 @given(lists(tuples(integers(1, 20), integers(0, 1 << 20)), max_size=60))
 def test_what_is_behind_the_trail_by_bytes_is_at_least_its_size(batches: list[tuple[int, int]]) -> None:
-    trail = RetainedBytes(trailing_bytes=2 << 20)
+    retained = RetainedBytes(trailing_bytes=2 << 20)
     sizes: list[int] = []
 
     for count, size in batches:
         sizes += [size] * count
-        trail.appended(len(sizes), [size] * count)
+        retained.appended(len(sizes), [size] * count)
 
-    if trail.first:
-        assert sum(sizes[trail.first - 1 :]) >= 2 << 20
+    if retained.first:
+        assert sum(sizes[retained.first - 1 :]) >= 2 << 20
 
 
 @pytest.mark.parametrize(
@@ -126,13 +126,13 @@ def test_bug_b67_a_log_is_bounded_however_often_its_process_restarts(
     entries_max = 1_000 + CUT_ENTRIES_MIN
 
     for _ in range(40):
-        trail = RetainedBytes(trailing_bytes)
+        retained = RetainedBytes(trailing_bytes)
         for index, size in newest_sizes(log, entries_max=trailing_entries, bytes_max=trailing_bytes):
-            trail.appended(index, (size,))
+            retained.appended(index, (size,))
         for index in range(log.last_index + 1, log.last_index + 101):
             log.append(None, [(1, index, 0, value)])
-            trail.appended(index, (len(value),))
-        facts = LogFacts(log.first_index, log.last_index, log.last_index, trail.first)
+            retained.appended(index, (len(value),))
+        facts = LogFacts(log.first_index, log.last_index, log.last_index, retained.first)
         log.compact(compaction_index(facts, trailing_entries=trailing_entries) or log.first_index - 1)
 
     assert log.last_index - log.first_index < entries_max

@@ -12,7 +12,7 @@ from conclave.cluster.raft import (
     SnapshotMeta,
 )
 from conclave.cluster.replication.core_settings import core_settings
-from conclave.cluster.timing import LEASE_TICKS
+from conclave.cluster.timing import READ_LEASE_TICKS
 from tests.support.raft_storage import MemoryStorage
 
 
@@ -24,7 +24,7 @@ def test_a_core_that_begins_behaves_as_if_it_had_just_promised_a_leader_its_loya
 
     raft.step(question)
     early = raft.vote
-    for _ in range(LEASE_TICKS):
+    for _ in range(READ_LEASE_TICKS):
         raft.tick()
     raft.step(question)
 

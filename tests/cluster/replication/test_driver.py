@@ -11,8 +11,8 @@ from conclave.cluster.replica import NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.persistence import Append, Done, Job
 from conclave.cluster.replication.proposals import BATCH_SECONDS_MAX
-from conclave.cluster.timing import ELECTION_TICKS, LEASE_TICKS
-from conclave.cluster.transport.frames import Frame, Lane, Messages
+from conclave.cluster.timing import ELECTION_TICKS, READ_LEASE_TICKS
+from conclave.cluster.transport.frames import Channel, Frame, Messages
 from tests.cluster.cluster_of_nodes import Cluster, Member, commit, until
 
 
@@ -60,9 +60,9 @@ def test_a_broken_connection_to_the_leader_shortens_the_wait_but_not_below_the_p
         receiver = cluster.network.nodes[cluster.followers[0].raft_id].receiver
         assert receiver is not None
 
-        receiver.peer_disconnected(cluster.leader.raft_id, Lane.CONTROL)
+        receiver.peer_disconnected(cluster.leader.raft_id, Channel.CONTROL)
 
-        assert LEASE_TICKS < driver._raft.randomized_election_ticks < ELECTION_TICKS
+        assert READ_LEASE_TICKS < driver._raft.randomized_election_ticks < ELECTION_TICKS
         await cluster.stop()
 
     asyncio.run(play())
@@ -93,7 +93,7 @@ def test_a_lease_does_not_cover_a_revealed_commit_that_is_not_applied() -> None:
         driver = driver_of(leader)
 
         driver._raft.log.committed += 1
-        driver._send_frame(cluster.followers[0].raft_id, Lane.CONTROL, Messages([]))
+        driver._send_frame(cluster.followers[0].raft_id, Channel.CONTROL, Messages([]))
 
         assert not leader.node.has_read_lease()
         driver._raft.log.committed -= 1
@@ -107,7 +107,7 @@ def test_a_change_of_the_membership_voids_the_lease_until_the_new_quorum_confirm
         cluster = await Cluster().found("a", "b", "c")
         leader = cluster.leader
         await until(leader.node.has_read_lease)
-        lease = driver_of(leader)._lease
+        lease = driver_of(leader)._read_lease
 
         await leader.node.remove(cluster.followers[0].name)
 
@@ -179,7 +179,7 @@ def test_a_leader_without_a_lease_asks_a_quorum_before_it_answers_a_read() -> No
         leader, follower = cluster.leader, cluster.followers[0]
         await until(leader.node.has_read_lease)
         driver = driver_of(leader)
-        driver._lease.until = 0.0
+        driver._read_lease.until = 0.0
         ask = Message(MessageKind.READ_INDEX, leader.raft_id, follower.raft_id, sequence=7)
 
         driver._inbox.append(ask)
@@ -202,7 +202,7 @@ def test_a_node_that_takes_no_part_any_more_lets_out_nothing_that_waits(end: Cal
         progress = driver._raft.tracker.progress[peer]
         await until(lambda: driver.may_change and progress.state is ProgressState.REPLICATE)
 
-        def send(_peer: int, _lane: Lane, frame: Frame) -> bool:
+        def send(_peer: int, _lane: Channel, frame: Frame) -> bool:
             assert isinstance(frame, Messages)
             sent.extend(frame.messages)
             return True
@@ -347,7 +347,7 @@ def test_a_growing_batch_causes_no_turns_of_the_core(monkeypatch: pytest.MonkeyP
 
         with monkeypatch.context() as patch:
             patch.setattr(driver, "schedule", lambda: None)  # by ticks and messages
-            patch.setattr(driver, "_turn", lambda: turns.append(None))
+            patch.setattr(driver, "_iterate", lambda: turns.append(None))
             for _ in range(5):
                 driver.propose(b"1")
                 driver.propose(b"2")

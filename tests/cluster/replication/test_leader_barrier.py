@@ -54,7 +54,7 @@ async def test_without_the_lease_a_barrier_needs_a_quorum():
     cluster = await Cluster().found("a", "b", "c")
     driver = driver_of(cluster.leader)
     cluster.network.isolate(cluster.leader.raft_id)
-    driver._lease.reset()
+    driver._read_lease.reset()
 
     with pytest.raises(NoQuorum):
         await driver.read_barrier()

@@ -7,7 +7,7 @@ import pytest
 
 from conclave.cluster.raft import Entry, Message, MessageKind, ProgressState, Raft
 from conclave.cluster.replication.outbox import COMMIT_NOTICE_SECONDS, EARLY_SECONDS, MESSAGES_IN_FRAME_MAX, Outbox
-from conclave.cluster.transport.frames import Frame, Lane, Messages
+from conclave.cluster.transport.frames import Channel, Frame, Messages
 from tests.cluster.cluster_of_nodes import until
 from tests.cluster.fake_loop import FakeLoop
 from tests.cluster.raft.harness import Cluster
@@ -36,7 +36,7 @@ class Desk:
     """An outbox, and what has left it."""
 
     def __init__(self, raft: Raft, *, may_change: bool = True, is_heard: bool = True) -> None:
-        self.sent: list[tuple[Lane, Message]] = []
+        self.sent: list[tuple[Channel, Message]] = []
         self.frames: list[Messages] = []
         self.is_heard = is_heard
         self.outbox = Outbox(lambda: raft, self._send, lambda: may_change)
@@ -45,10 +45,10 @@ class Desk:
     def messages(self) -> list[Message]:
         return [message for _, message in self.sent]
 
-    def _send(self, _: int, lane: Lane, frame: Frame) -> bool:
+    def _send(self, _: int, channel: Channel, frame: Frame) -> bool:
         assert isinstance(frame, Messages)
         self.frames.append(frame)
-        self.sent += [(lane, message) for message in frame.messages]
+        self.sent += [(channel, message) for message in frame.messages]
         return self.is_heard
 
 
@@ -77,7 +77,7 @@ def test_appends_leave_before_the_rest_and_on_a_connection_of_their_own() -> Non
 
         desk.outbox.send_all([HEARTBEAT, entries, HEARTBEAT])
 
-        assert desk.sent == [(Lane.BULK, entries), (Lane.CONTROL, HEARTBEAT), (Lane.CONTROL, HEARTBEAT)]
+        assert desk.sent == [(Channel.BULK, entries), (Channel.CONTROL, HEARTBEAT), (Channel.CONTROL, HEARTBEAT)]
         assert len(desk.frames) == 2
 
     play(history)

@@ -31,7 +31,7 @@ def test_reads_that_come_together_share_a_question() -> None:
         first, second = core.rounds.join(), core.rounds.join()
         core.rounds.advance()
 
-        core.rounds.answered(core.asked[0], 42)
+        core.rounds.response_received(core.asked[0], 42)
 
         assert (await first, await second, len(core.asked)) == (42, 42, 1)
 
@@ -45,10 +45,10 @@ def test_a_read_that_comes_later_waits_for_the_next_round() -> None:
         late = core.rounds.join()
         core.rounds.advance()
 
-        core.rounds.answered(core.asked[0], 42)
+        core.rounds.response_received(core.asked[0], 42)
 
         assert (await first, late.done(), len(core.asked)) == (42, False, 2)
-        core.rounds.answered(core.asked[1], 43)
+        core.rounds.response_received(core.asked[1], 43)
         assert await late == 43
 
     play(scenario)
@@ -57,9 +57,9 @@ def test_a_read_that_comes_later_waits_for_the_next_round() -> None:
 def test_a_response_to_nobody_s_question_counts_for_nothing() -> None:
     async def scenario(core: Core) -> None:
         read = core.rounds.join()
-        core.rounds.answered(11, 1)
+        core.rounds.response_received(11, 1)
         core.rounds.advance()
-        core.rounds.answered(core.asked[0] + 1, 1)
+        core.rounds.response_received(core.asked[0] + 1, 1)
 
         assert not read.done()
 
@@ -70,12 +70,12 @@ def test_a_lost_question_is_asked_again_after_a_while_under_another_number() -> 
     async def scenario(core: Core) -> None:
         read = core.rounds.join()
         core.rounds.advance()
-        core.rounds.ask_again(at_once=False)
+        core.rounds.retry(at_once=False)
         asked_early = len(core.asked)
         core.now += RETRY_SECONDS
-        core.rounds.ask_again(at_once=False)
+        core.rounds.retry(at_once=False)
 
-        core.rounds.answered(core.asked[0], 42)  # the first was only late
+        core.rounds.response_received(core.asked[0], 42)  # the first was only late
 
         assert (asked_early, len(set(core.asked)), await read) == (1, 2, 42)
 
@@ -86,7 +86,7 @@ def test_a_new_leader_is_asked_at_once() -> None:
     async def scenario(core: Core) -> None:
         core.rounds.join()
         core.rounds.advance()
-        core.rounds.ask_again(at_once=True)
+        core.rounds.retry(at_once=True)
 
         assert len(core.asked) == 2
 
@@ -98,7 +98,7 @@ def test_a_round_that_all_have_given_up_makes_room_for_the_next() -> None:
         core.rounds.join().cancel()
         core.rounds.advance()
         core.rounds.join()
-        core.rounds.ask_again(at_once=False)
+        core.rounds.retry(at_once=False)
 
         assert len(core.asked) == 2
 

@@ -280,7 +280,7 @@ def test_a_snapshot_pins_the_log_until_it_is_dropped() -> None:
         await wire.receiver.fetch(SENDER, snapshot)
         being_installed = wire.sender.pinned_index
         wire.clock.now += REPEAT_SECONDS_MAX + 1
-        wire.sender.expire(has_taker=False)
+        wire.sender.expire(has_receiver=False)
         return before, during, being_installed, wire.sender.pinned_index
 
     assert run(scenario()) == (None, 7, 7, None)
@@ -299,10 +299,10 @@ def test_another_taker_shares_a_snapshot_that_one_is_installing() -> None:
         wire.sender.requested(OTHER, wire.requests[0], lambda _: None)
         await asyncio.gather(*wire.sender._tasks)
         wire.clock.now += REPEAT_SECONDS_MAX + 1
-        wire.sender.expire(has_taker=False)
+        wire.sender.expire(has_receiver=False)
         pinned.append(wire.sender.pinned_index)
         wire.clock.now += IDLE_SECONDS_MAX
-        wire.sender.expire(has_taker=True)
+        wire.sender.expire(has_receiver=True)
         return is_shared, [*pinned, wire.sender.pinned_index]
 
     assert run(scenario()) == (True, [7, 7, None])
@@ -316,7 +316,7 @@ def test_after_a_snapshot_that_was_taken_comes_a_new_one() -> None:
         await wire.receiver.fetch(SENDER, wire.sender.take())
         write(source, index=9)
         wire.clock.now += REPEAT_SECONDS_MAX + 1
-        wire.sender.expire(has_taker=False)
+        wire.sender.expire(has_receiver=False)
         index = wire.sender.take().meta.index
         await wire.sender.close()
         return index
@@ -332,7 +332,7 @@ def test_an_end_that_is_asked_for_again_and_again_does_not_keep_a_snapshot() -> 
             wire.clock.now += IDLE_SECONDS_MAX / 2 + 1
             wire.sender.requested(TAKER, wire.requests[-1], lambda _: None)
             await asyncio.gather(*wire.sender._tasks)
-            wire.sender.expire(has_taker=True)
+            wire.sender.expire(has_receiver=True)
         return wire.sender.pinned_index
 
     assert run(scenario()) is None
@@ -344,10 +344,10 @@ def test_a_snapshot_that_nobody_asks_for_is_dropped() -> None:
     sender.take()
 
     clock.now += IDLE_SECONDS_MAX
-    sender.expire(has_taker=True)
+    sender.expire(has_receiver=True)
     kept = sender.pinned_index
     clock.now += 1
-    sender.expire(has_taker=True)
+    sender.expire(has_receiver=True)
 
     assert (kept, sender.pinned_index) == (7, None)
 
@@ -371,12 +371,12 @@ def test_a_snapshot_that_nobody_gets_further_in_is_dropped() -> None:
         for peer, place in ((TAKER, beyond), (OTHER, b""), (OTHER, beyond)):  # each of them is further than it was
             clock.now += IDLE_SECONDS_MAX
             assert await ask(peer, place)
-            sender.expire(has_taker=True)
+            sender.expire(has_receiver=True)
             pinned.append(sender.pinned_index)
         for _ in range(2):
             clock.now += IDLE_SECONDS_MAX / 2 + 1
             assert await ask(TAKER, beyond)
-        sender.expire(has_taker=True)
+        sender.expire(has_receiver=True)
         return pinned, sender.pinned_index
 
     assert run(scenario()) == ([7, 7, 7], None)
@@ -420,7 +420,7 @@ def test_a_finished_snapshot_is_dropped_soon(tmp_path: Path) -> None:
         wire = Wire(source, MemoryState())
         await wire.receiver.fetch(SENDER, wire.sender.take())
         wire.clock.now += IDLE_SECONDS_MAX + 1
-        wire.sender.expire(has_taker=True)
+        wire.sender.expire(has_receiver=True)
 
     run(scenario())
 
@@ -436,7 +436,7 @@ def test_a_finished_snapshot_that_everybody_has_is_dropped_when_no_question_can_
         wire = Wire(source, MemoryState())
         snapshot = wire.sender.take()
         counts = []
-        for is_fetched, seconds, has_taker in (
+        for is_fetched, seconds, has_receiver in (
             (False, REPEAT_SECONDS_MAX + 1, False),  # under way
             (True, REPEAT_SECONDS_MAX - 1, False),  # its end may have got lost
             (False, 2, True),  # somebody installs it
@@ -445,7 +445,7 @@ def test_a_finished_snapshot_that_everybody_has_is_dropped_when_no_question_can_
             if is_fetched:
                 await wire.receiver.fetch(SENDER, snapshot)
             wire.clock.now += seconds
-            wire.sender.expire(has_taker=has_taker)
+            wire.sender.expire(has_receiver=has_receiver)
             counts.append(source._reader_count)
         return counts
 
@@ -462,7 +462,7 @@ def test_a_question_that_waits_keeps_its_snapshot() -> None:
         last = wire.requests[-1]
         wire.sender.requested(TAKER, last, replies.append)
         wire.clock.now += IDLE_SECONDS_MAX
-        wire.sender.expire(has_taker=False)
+        wire.sender.expire(has_receiver=False)
         await asyncio.gather(*wire.sender._tasks)
         await wire.sender.close()
         return replies[0].chunk

@@ -11,6 +11,7 @@ from conclave.cluster.transport.frames import (
     GREETING_BYTES_MAX,
     HEADER_BYTES,
     Announce,
+    Channel,
     ChunkReply,
     ChunkRequest,
     Decoder,
@@ -19,7 +20,6 @@ from conclave.cluster.transport.frames import (
     Frame,
     FrameError,
     Hello,
-    Lane,
     Messages,
     Outcome,
     Rejected,
@@ -34,7 +34,7 @@ MESSAGE = Message(MessageKind.APPEND, 2, 1, 3, 4, 5, 6, (Entry(3, 6, EntryKind.N
 SNAPSHOT = Message(MessageKind.SNAPSHOT, 2, 1, 3, snapshot=Snapshot(SnapshotMeta(7, 3, ConfState((1, 2))), b"id"))
 
 GOLDEN: list[tuple[Frame, str]] = [
-    (Hello("c", 1, 2, Lane.BULK, b"i"), "0000000b010195a163010201c40169"),
+    (Hello("c", 1, 2, Channel.BULK, b"i"), "0000000b010195a163010201c40169"),
     (Welcome(1, b"i"), "000000070102" + "9201c40169"),
     (Messages([]), "000000040103" + "9190"),
     (Forward(1, 2, Service.MEMBERSHIP, b"b"), "000000090104" + "94010201c40162"),
@@ -110,7 +110,7 @@ def test_a_frame_with_fields_of_a_newer_version_is_read_as_far_as_it_is_known() 
 @given(
     sent=lists(
         one_of(
-            builds(Hello, text(max_size=9), u64, u64, from_type(Lane), binary(max_size=20)),
+            builds(Hello, text(max_size=9), u64, u64, from_type(Channel), binary(max_size=20)),
             builds(Forward, u64, u64, from_type(Service), binary(max_size=400)),
             builds(ChunkReply, binary(max_size=20), binary(max_size=20), binary(max_size=400)),
         ),
@@ -165,21 +165,21 @@ def test_a_body_of_garbage_is_an_error(number: int, body: bytes) -> None:
 
 
 def test_a_text_that_is_no_utf8_is_an_error() -> None:
-    data = encode(Hello("cccc", 1, 2, Lane.BULK, b"i")).replace(b"cccc", b"\xff\xff\xff\xff")
+    data = encode(Hello("cccc", 1, 2, Channel.BULK, b"i")).replace(b"cccc", b"\xff\xff\xff\xff")
 
     with pytest.raises(FrameError, match="type 1 does not decode"):
         decoded(data)
 
 
 def test_a_frame_over_the_bound_is_rejected_by_its_header_alone() -> None:
-    header = encode(ForwardReply(1, Outcome.ANSWERED, bytes(200)))[:HEADER_BYTES]
+    header = encode(ForwardReply(1, Outcome.OK, bytes(200)))[:HEADER_BYTES]
 
     with pytest.raises(FrameError, match="at most 100"):
         decoded(header, limit_bytes=100)
 
 
 def test_a_frame_of_exactly_the_bound_is_accepted() -> None:
-    data = encode(ForwardReply(1, Outcome.ANSWERED, bytes(200)))
+    data = encode(ForwardReply(1, Outcome.OK, bytes(200)))
 
     assert decoded(data, limit_bytes=len(data) - 4) is not None
 

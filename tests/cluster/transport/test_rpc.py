@@ -18,7 +18,7 @@ class Wire:
     def __init__(self, *, is_connected: bool = True) -> None:
         self.sent: list[Forward] = []
         self.is_connected = is_connected
-        self.asks = Rpcs(self.send, first_id=100)
+        self.rpcs = Rpcs(self.send, first_id=100)
 
     def send(self, peer: int, frame: Frame) -> bool:
         del peer
@@ -29,7 +29,7 @@ class Wire:
     async def ask(self, event: Callable[[int], object], *, timeout_seconds: float = 10.0) -> bytes:
         """Ask the leader; once the question has left, let `event` happen with its number."""
         asking = asyncio.ensure_future(
-            self.asks.ask(LEADER, 3, Service.APPLICATION, b"q", timeout_seconds=timeout_seconds)
+            self.rpcs.call(LEADER, 3, Service.APPLICATION, b"q", timeout_seconds=timeout_seconds)
         )
         asyncio.get_running_loop().call_soon(lambda: event(self.sent[0].request_id))
         return await asking
@@ -38,33 +38,33 @@ class Wire:
 def ask(event: Callable[[Rpcs, int], object], *, timeout_seconds: float = 10.0) -> bytes:
     async def scenario() -> bytes:
         wire = Wire()
-        return await wire.ask(lambda number: event(wire.asks, number), timeout_seconds=timeout_seconds)
+        return await wire.ask(lambda number: event(wire.rpcs, number), timeout_seconds=timeout_seconds)
 
     return asyncio.run(scenario())
 
 
 def test_a_response_reaches_whoever_asked() -> None:
-    assert ask(lambda asks, number: asks.answered(LEADER, ForwardReply(number, Outcome.ANSWERED, b"a"))) == b"a"
+    assert ask(lambda rpcs, number: rpcs.response_received(LEADER, ForwardReply(number, Outcome.OK, b"a"))) == b"a"
 
 
 def test_a_node_that_does_not_lead_says_so() -> None:
     with pytest.raises(NotLeader):
-        ask(lambda asks, number: asks.answered(LEADER, ForwardReply(number, Outcome.NOT_LEADER)))
+        ask(lambda rpcs, number: rpcs.response_received(LEADER, ForwardReply(number, Outcome.NOT_LEADER)))
 
 
 def test_a_failed_answer_leaves_the_outcome_unknown() -> None:
     with pytest.raises(Unreachable):
-        ask(lambda asks, number: asks.answered(LEADER, ForwardReply(number, Outcome.FAILED)))
+        ask(lambda rpcs, number: rpcs.response_received(LEADER, ForwardReply(number, Outcome.FAILED)))
 
 
 def test_a_broken_connection_leaves_the_outcome_unknown() -> None:
     with pytest.raises(Unreachable, match="connection"):
-        ask(lambda asks, _: asks.broken(LEADER))
+        ask(lambda rpcs, _: rpcs.broken(LEADER))
 
 
 def test_a_new_leader_leaves_the_outcome_unknown() -> None:
     with pytest.raises(Unreachable, match="another node has become"):
-        ask(lambda asks, _: asks.superseded(OTHER))
+        ask(lambda rpcs, _: rpcs.superseded(OTHER))
 
 
 def test_no_response_in_time_leaves_the_outcome_unknown() -> None:
@@ -75,7 +75,7 @@ def test_no_response_in_time_leaves_the_outcome_unknown() -> None:
 def test_a_response_of_another_peer_counts_for_nothing() -> None:
     with pytest.raises(Unreachable, match="in time"):
         ask(
-            lambda asks, number: asks.answered(OTHER, ForwardReply(number, Outcome.ANSWERED, b"forged")),
+            lambda rpcs, number: rpcs.response_received(OTHER, ForwardReply(number, Outcome.OK, b"forged")),
             timeout_seconds=0.001,
         )
 
@@ -83,7 +83,7 @@ def test_a_response_of_another_peer_counts_for_nothing() -> None:
 def test_what_could_not_be_sent_was_not_asked() -> None:
     async def scenario() -> None:
         wire = Wire(is_connected=False)
-        await wire.asks.ask(LEADER, 3, Service.APPLICATION, b"q", timeout_seconds=1.0)
+        await wire.rpcs.call(LEADER, 3, Service.APPLICATION, b"q", timeout_seconds=1.0)
 
     with pytest.raises(NotLeader):
         asyncio.run(scenario())
@@ -97,9 +97,9 @@ def served(response: Callable[[bytes], Awaitable[bytes]] | None) -> list[Frame]:
             replies.append(frame)
             return True
 
-        asks = Rpcs(lambda *_: True, first_id=0)
-        asks.serve(Forward(7, 3, Service.APPLICATION, b"q"), reply, response)
-        await asyncio.gather(*asks._serving)
+        rpcs = Rpcs(lambda *_: True, first_id=0)
+        rpcs.serve(Forward(7, 3, Service.APPLICATION, b"q"), reply, response)
+        await asyncio.gather(*rpcs._serving)
         return replies
 
     return asyncio.run(scenario())
@@ -114,7 +114,7 @@ async def fail(body: bytes) -> bytes:
 
 
 def test_a_question_is_answered_by_its_handler() -> None:
-    assert served(echo) == [ForwardReply(7, Outcome.ANSWERED, b"re: q")]
+    assert served(echo) == [ForwardReply(7, Outcome.OK, b"re: q")]
 
 
 def test_a_handler_that_fails_is_an_unknown_outcome() -> None:

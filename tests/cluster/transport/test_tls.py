@@ -18,7 +18,15 @@ from conclave.cluster.transport.certificates import (
     server_context,
     sign_request,
 )
-from conclave.cluster.transport.frames import CONTROL_BYTES_MAX, ForwardReply, Frame, Lane, Outcome, Rejected, Rejection
+from conclave.cluster.transport.frames import (
+    CONTROL_BYTES_MAX,
+    Channel,
+    ForwardReply,
+    Frame,
+    Outcome,
+    Rejected,
+    Rejection,
+)
 from conclave.cluster.transport.tls import Admittance, Local, PeerAddress, Reply, TlsTransport, listen
 
 NOW = dt.datetime.now(dt.UTC)
@@ -63,8 +71,8 @@ class End:
         )
         self.removed: set[int] = set()
         self.frames: list[tuple[int, Frame]] = []
-        self.connected: list[tuple[int, Lane]] = []
-        self.disconnected: list[tuple[int, Lane]] = []
+        self.connected: list[tuple[int, Channel]] = []
+        self.disconnected: list[tuple[int, Channel]] = []
         self.rejections: list[tuple[int, Rejection]] = []
         self.change = asyncio.Event()
 
@@ -87,15 +95,15 @@ class End:
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
         self.frames.append((peer, frame))
         if isinstance(frame, ForwardReply) and frame.request_id == 1:
-            reply(ForwardReply(2, Outcome.ANSWERED, b"reply"))
+            reply(ForwardReply(2, Outcome.OK, b"reply"))
         self.change.set()
 
-    def peer_connected(self, peer: int, lane: Lane) -> None:
-        self.connected.append((peer, lane))
+    def peer_connected(self, peer: int, channel: Channel) -> None:
+        self.connected.append((peer, channel))
         self.change.set()
 
-    def peer_disconnected(self, peer: int, lane: Lane) -> None:
-        self.disconnected.append((peer, lane))
+    def peer_disconnected(self, peer: int, channel: Channel) -> None:
+        self.disconnected.append((peer, channel))
         self.change.set()
 
     def peer_rejected(self, peer: int, rejection: Rejection, text: str) -> None:
@@ -125,11 +133,11 @@ def test_frames_go_both_ways_on_both_lanes() -> None:
         one.dial(2, two.address())
         await one.until(lambda: len(one.connected) == 2)
 
-        assert one.transport.send(2, Lane.BULK, ForwardReply(1, Outcome.ANSWERED, bytes(1_000_000)))
+        assert one.transport.send(2, Channel.BULK, ForwardReply(1, Outcome.OK, bytes(1_000_000)))
         await one.until(lambda: bool(one.frames))
 
-        assert two.frames == [(1, ForwardReply(1, Outcome.ANSWERED, bytes(1_000_000)))]
-        assert one.frames == [(2, ForwardReply(2, Outcome.ANSWERED, b"reply"))]
+        assert two.frames == [(1, ForwardReply(1, Outcome.OK, bytes(1_000_000)))]
+        assert one.frames == [(2, ForwardReply(2, Outcome.OK, b"reply"))]
         await closed(one, two)
 
     play(scenario())
@@ -140,8 +148,8 @@ def test_what_one_turn_sends_on_a_connection_is_written_at_once_and_in_order(mon
         one, two = End(1), End(2)
         await started(one, two)
         one.dial(2, two.address())
-        await one.until(lambda: (2, Lane.BULK) in one.connected)
-        connection = one.transport._open[2, Lane.BULK]
+        await one.until(lambda: (2, Channel.BULK) in one.connected)
+        connection = one.transport._open[2, Channel.BULK]
         assert connection.transport is not None
         write, written = connection.transport.write, list[bytes]()
 
@@ -150,8 +158,8 @@ def test_what_one_turn_sends_on_a_connection_is_written_at_once_and_in_order(mon
             write(data)
 
         monkeypatch.setattr(connection.transport, "write", watch)
-        frames = [ForwardReply(number, Outcome.ANSWERED, b"x") for number in (5, 6, 7)]
-        assert all(one.transport.send(2, Lane.BULK, frame) for frame in frames)
+        frames = [ForwardReply(number, Outcome.OK, b"x") for number in (5, 6, 7)]
+        assert all(one.transport.send(2, Channel.BULK, frame) for frame in frames)
         assert written == []
 
         await two.until(lambda: len(two.frames) >= 3)
@@ -168,8 +176,8 @@ def test_nothing_is_sent_without_a_connection() -> None:
         one = End(1)
         await started(one)
 
-        assert not one.transport.send(2, Lane.CONTROL, ForwardReply(1, Outcome.ANSWERED))
-        assert not one.transport.is_connected(2, Lane.CONTROL)
+        assert not one.transport.send(2, Channel.CONTROL, ForwardReply(1, Outcome.OK))
+        assert not one.transport.is_connected(2, Channel.CONTROL)
         await closed(one)
 
     play(scenario())
@@ -201,7 +209,7 @@ def test_a_peer_that_is_removed_while_connected_hears_it() -> None:
         two.transport.reject(1, Rejection.REMOVED, "removed")
         await one.until(lambda: len(one.rejections) >= 2 and len(one.disconnected) >= 2)
 
-        assert not one.transport.is_connected(2, Lane.CONTROL)
+        assert not one.transport.is_connected(2, Channel.CONTROL)
         await closed(one, two)
 
     play(scenario())
@@ -253,8 +261,8 @@ def test_a_frame_too_long_for_its_lane_ends_the_connection() -> None:
         one.dial(2, two.address())
         await one.until(lambda: len(one.connected) == 2)
 
-        one.transport.send(2, Lane.CONTROL, ForwardReply(5, Outcome.ANSWERED, bytes(CONTROL_BYTES_MAX + 1)))
-        await one.until(lambda: (2, Lane.CONTROL) in one.disconnected)
+        one.transport.send(2, Channel.CONTROL, ForwardReply(5, Outcome.OK, bytes(CONTROL_BYTES_MAX + 1)))
+        await one.until(lambda: (2, Channel.CONTROL) in one.disconnected)
 
         assert (two.frames, one.rejections) == ([], [(2, Rejection.MALFORMED)])
         await closed(one, two)
@@ -275,7 +283,7 @@ def test_a_peer_that_comes_back_is_connected_again() -> None:
         await again.transport.start(again)
         await one.until(lambda: len(one.connected) == 4)
 
-        assert one.transport.send(2, Lane.CONTROL, ForwardReply(1, Outcome.ANSWERED))
+        assert one.transport.send(2, Channel.CONTROL, ForwardReply(1, Outcome.OK))
         await closed(one, again)
 
     play(scenario())
@@ -288,7 +296,7 @@ def test_a_name_that_can_be_none_ends_no_dialer(monkeypatch: pytest.MonkeyPatch)
 
         async def create_connection(factory: Any, host: str, port: int, **more: Any) -> Any:
             asked.append(host)
-            return await real(factory, "x" * 70 if len(asked) <= len(Lane) else host, port, **more)
+            return await real(factory, "x" * 70 if len(asked) <= len(Channel) else host, port, **more)
 
         monkeypatch.setattr(loop, "create_connection", create_connection)
         one, two = End(1), End(2)
@@ -297,7 +305,7 @@ def test_a_name_that_can_be_none_ends_no_dialer(monkeypatch: pytest.MonkeyPatch)
         one.dial(2, two.address())
 
         await one.until(lambda: len(one.connected) == 2)
-        assert len(asked) == 2 * len(Lane)
+        assert len(asked) == 2 * len(Channel)
         await closed(one, two)
 
     play(scenario())
@@ -319,7 +327,7 @@ def test_a_peer_that_does_not_greet_back_is_dialed_again(monkeypatch: pytest.Mon
         monkeypatch.setattr(tls._Inbound, "frame", hear)
         one.dial(2, two.address())
 
-        await one.until(lambda: len(hellos) > len(Lane))
+        await one.until(lambda: len(hellos) > len(Channel))
         assert not one.connected
         await closed(one, two)
 
@@ -337,7 +345,7 @@ def test_an_address_that_swallows_everything_is_dialed_again(monkeypatch: pytest
         swallowed: list[Any] = []
 
         async def swallow_first(*arguments: Any, **options: Any) -> Any:
-            if len(swallowed) < len(Lane):
+            if len(swallowed) < len(Channel):
                 swallowed.append(arguments)
                 await asyncio.Event().wait()
             monkeypatch.setattr(tls, "HANDSHAKE_SECONDS_MAX", 5.0)
@@ -346,7 +354,7 @@ def test_an_address_that_swallows_everything_is_dialed_again(monkeypatch: pytest
         monkeypatch.setattr(loop, "create_connection", swallow_first)
         one.dial(2, two.address())
 
-        await one.until(lambda: len(one.connected) == len(Lane))
+        await one.until(lambda: len(one.connected) == len(Channel))
         await closed(one, two)
 
     play(scenario())
@@ -362,7 +370,7 @@ def test_what_a_peer_has_dialed_before_is_closed_when_it_dials_again() -> None:
         again.dial(2, two.address())
         await again.until(lambda: len(again.connected) == 2)
 
-        await ended.until(lambda: set(ended.disconnected) == {(2, Lane.CONTROL), (2, Lane.BULK)})
+        await ended.until(lambda: set(ended.disconnected) == {(2, Channel.CONTROL), (2, Channel.BULK)})
         await closed(ended, again, two)
 
     play(scenario())
@@ -374,12 +382,12 @@ def test_a_peer_that_dials_is_dialed_back_at_once() -> None:
         await started(one, gone)
         await closed(gone)
         one.dial(2, gone.address())
-        await one.until(lambda: len(one.disconnected) == len(Lane))  # nobody is there, and it would wait for hours
+        await one.until(lambda: len(one.disconnected) == len(Channel))  # nobody is there, and it would wait for hours
 
         two = End(2, port=gone.port)
         await started(two)
         two.dial(1, one.address())
-        await one.until(lambda: len(one.connected) == len(Lane))
+        await one.until(lambda: len(one.connected) == len(Channel))
 
         await closed(one, two)
 
@@ -393,7 +401,7 @@ def test_a_dialer_ends_even_when_its_peer_has_just_come(turns: int) -> None:
         await started(one, gone)
         await closed(gone)
         one.dial(2, gone.address())
-        await one.until(lambda: len(one.disconnected) == len(Lane))
+        await one.until(lambda: len(one.disconnected) == len(Channel))
 
         one.transport.is_there(2)
         for _ in range(turns):

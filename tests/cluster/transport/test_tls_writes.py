@@ -6,7 +6,7 @@ import socket
 import pytest
 import uvloop
 
-from conclave.cluster.transport.frames import ForwardReply, Frame, Lane, Messages, Outcome
+from conclave.cluster.transport.frames import Channel, ForwardReply, Frame, Messages, Outcome
 from tests.cluster.transport.test_tls import WAIT_SECONDS, End, closed, started
 
 pytestmark = pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
@@ -26,9 +26,9 @@ def test_mixed_frames_stay_in_order(run):
         sent: list[Frame] = []
         for turn in ("rm", "mr", "rrmmr", "m", "r", "rmrmr"):
             for kind in turn:
-                reply = ForwardReply(10 + len(sent), Outcome.ANSWERED, bytes(20_000 * len(sent)))
+                reply = ForwardReply(10 + len(sent), Outcome.OK, bytes(20_000 * len(sent)))
                 sent.append(Messages([]) if kind == "m" else reply)
-                assert one.transport.send(2, Lane.BULK, sent[-1])
+                assert one.transport.send(2, Channel.BULK, sent[-1])
             await asyncio.sleep(0)
 
         await two.until(lambda: len(two.frames) >= len(sent))
@@ -51,10 +51,10 @@ def test_a_lost_connection_is_never_reported_during_a_send(run, ending):
                 getattr(wire, ending)()
 
         async with asyncio.timeout(WAIT_SECONDS):
-            while (2, Lane.BULK) not in one.disconnected:
+            while (2, Channel.BULK) not in one.disconnected:
                 for _ in range(3):
-                    one.transport.send(2, Lane.BULK, Messages([]))
-                assert (2, Lane.BULK) not in one.disconnected
+                    one.transport.send(2, Channel.BULK, Messages([]))
+                assert (2, Channel.BULK) not in one.disconnected
                 await asyncio.sleep(0)
 
         await closed(one, two)

@@ -119,7 +119,7 @@ def failed_sync_taken_for_success() -> AbstractContextManager[None]:
 
 def lost_response_taken_for_a_rejection() -> AbstractContextManager[None]:
     """Whoever gets no response from the leader is told that nothing was done."""
-    ask = Rpcs.ask
+    ask = Rpcs.call
 
     async def sure(self: Rpcs, *arguments: Any, **options: Any) -> bytes:
         try:
@@ -127,7 +127,7 @@ def lost_response_taken_for_a_rejection() -> AbstractContextManager[None]:
         except Unreachable as error:
             raise NotLeader(str(error)) from error
 
-    return replaced(Rpcs, "ask", sure)
+    return replaced(Rpcs, "call", sure)
 
 
 MUTATIONS: Final[dict[str, Mutation]] = {

@@ -1,6 +1,6 @@
 """Connections as TCP makes them: nothing is lost singly or overtakes within one, but they hang, break and come back.
 
-Each node dials each peer once a lane; replies come back on the connection of their question. What is sent while a way is
+Each node dials each peer once a channel; replies come back on the connection of their question. What is sent while a way is
 cut waits; if it waits too long the connection breaks, as by TCP_USER_TIMEOUT, and the dialer tries again. The end of a
 process breaks its connections at once; the end of a machine does not say a word.
 
@@ -17,11 +17,11 @@ from typing import Final
 
 from conclave.cluster.transport.frames import (
     BULK_BYTES_MAX,
+    Channel,
     Decoder,
     Forward,
     ForwardReply,
     Frame,
-    Lane,
     Rejection,
     encode,
 )
@@ -145,10 +145,10 @@ class _Way:
 class _Connection:
     """One connection, dialed by one side; it is open for a side once that has heard of it."""
 
-    def __init__(self, dialer: "SimulatedTransport", acceptor: "SimulatedTransport", lane: Lane) -> None:
+    def __init__(self, dialer: "SimulatedTransport", acceptor: "SimulatedTransport", channel: Channel) -> None:
         self.dialer = dialer
         self.acceptor = acceptor
-        self.lane = lane
+        self.channel = channel
         self.is_open = False  # at some time, for its dialer
         self.is_closed = False
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -197,9 +197,9 @@ class _Connection:
             self.back.send(lambda: self.dialer.opened(self))
 
     def _close_earlier(self) -> None:
-        mine = (self.dialer.local.raft_id, self.acceptor, self.lane)
+        mine = (self.dialer.local.raft_id, self.acceptor, self.channel)
         for other in list(self.dialer.network.connections):
-            if other is not self and (other.dialer.local.raft_id, other.acceptor, other.lane) == mine:
+            if other is not self and (other.dialer.local.raft_id, other.acceptor, other.channel) == mine:
                 other.close()
 
     def reject(self, rejection: Rejection, text: str) -> None:
@@ -260,9 +260,9 @@ class SimulatedTransport:
         self.receiver: Receiver | None = None
         self._address = address
         self._peers: dict[int, PeerAddress] = {}
-        self._dialers: dict[tuple[int, Lane], asyncio.Task[None]] = {}
-        self._awake: dict[tuple[int, Lane], asyncio.Event] = {}
-        self._open: dict[tuple[int, Lane], _Connection] = {}
+        self._dialers: dict[tuple[int, Channel], asyncio.Task[None]] = {}
+        self._awake: dict[tuple[int, Channel], asyncio.Event] = {}
+        self._open: dict[tuple[int, Channel], _Connection] = {}
 
     async def start(self, receiver: Receiver) -> None:
         """See `Transport`."""
@@ -277,19 +277,19 @@ class SimulatedTransport:
                 self._awake.pop(key, None)
         self._peers = dict(peers)
         for peer, address in self._peers.items():
-            for lane in Lane:
-                if (peer, lane) not in self._dialers:
-                    dialing = self._dial(peer, lane, address)
-                    self._dialers[peer, lane] = asyncio.get_running_loop().create_task(dialing, name="dial")
+            for channel in Channel:
+                if (peer, channel) not in self._dialers:
+                    dialing = self._dial(peer, channel, address)
+                    self._dialers[peer, channel] = asyncio.get_running_loop().create_task(dialing, name="dial")
 
-    def send(self, peer: int, lane: Lane, frame: Frame) -> bool:
+    def send(self, peer: int, channel: Channel, frame: Frame) -> bool:
         """See `Transport`."""
-        connection = self._open.get((peer, lane))
+        connection = self._open.get((peer, channel))
         return connection is not None and connection.send_forth(frame)
 
-    def is_connected(self, peer: int, lane: Lane) -> bool:
+    def is_connected(self, peer: int, channel: Channel) -> bool:
         """See `Transport`."""
-        return (peer, lane) in self._open
+        return (peer, channel) in self._open
 
     def reject(self, peer: int, rejection: Rejection, text: str) -> None:
         """See `Transport`."""
@@ -322,24 +322,24 @@ class SimulatedTransport:
 
     def is_there(self, peer: int) -> None:
         """Hear that a peer has dialed this node."""
-        for lane in Lane:
-            if (peer, lane) in self._awake:
-                self._awake[peer, lane].set()
+        for channel in Channel:
+            if (peer, channel) in self._awake:
+                self._awake[peer, channel].set()
 
     def opened(self, connection: _Connection) -> None:
         """Hear that a peer has accepted a connection."""
         peer = connection.acceptor.local.raft_id
-        if connection.is_closed or self.receiver is None or (peer, connection.lane) not in self._dialers:
+        if connection.is_closed or self.receiver is None or (peer, connection.channel) not in self._dialers:
             connection.close()
             return
         connection.is_open = True
-        self._open[peer, connection.lane] = connection
-        self.receiver.peer_connected(peer, connection.lane)
+        self._open[peer, connection.channel] = connection
+        self.receiver.peer_connected(peer, connection.channel)
 
-    async def _dial(self, peer: int, lane: Lane, address: PeerAddress) -> None:
+    async def _dial(self, peer: int, channel: Channel, address: PeerAddress) -> None:
         """Keep one connection to a peer, for as long as this task lives."""
         network, where = self.network, f"{address.host}:{address.port}"
-        awake = self._awake[peer, lane] = asyncio.Event()
+        awake = self._awake[peer, channel] = asyncio.Event()
         pause = RECONNECT_SECONDS_MIN
         while True:
             was_open = False
@@ -348,13 +348,13 @@ class SimulatedTransport:
                 acceptor = await self._reach(where)
                 if acceptor is None:
                     if self.receiver is not None:
-                        self.receiver.peer_disconnected(peer, lane)
+                        self.receiver.peer_disconnected(peer, channel)
                 elif acceptor.local.raft_id == peer and acceptor.local.incarnation == address.incarnation:
-                    connection = _Connection(self, acceptor, lane)
+                    connection = _Connection(self, acceptor, channel)
                     connection.greet()
                     was_open = await connection.was_open_until_its_end()
             finally:
-                self._forget(connection, peer, lane)
+                self._forget(connection, peer, channel)
             pause = RECONNECT_SECONDS_MIN if was_open else min(RECONNECT_SECONDS_MAX, 2 * pause)
             awake.clear()
             await asyncio.sleep(RECONNECT_SECONDS_MIN)
@@ -371,11 +371,11 @@ class SimulatedTransport:
         await asyncio.sleep(network.delay_seconds(self.name, to))
         return network.listening.get(where)
 
-    def _forget(self, connection: _Connection | None, peer: int, lane: Lane) -> None:
+    def _forget(self, connection: _Connection | None, peer: int, channel: Channel) -> None:
         if connection is None:
             return
         connection.close()
-        if self._open.get((peer, lane)) is connection:
-            del self._open[peer, lane]
+        if self._open.get((peer, channel)) is connection:
+            del self._open[peer, channel]
             if self.receiver is not None:
-                self.receiver.peer_disconnected(peer, lane)
+                self.receiver.peer_disconnected(peer, channel)

@@ -55,7 +55,7 @@ def commit_not_revealed_by_the_frame() -> AbstractContextManager[None]:
     """Frames carry a commit to followers, but the leader's reads ignore it until it is applied."""
 
     def unrevealed(self: Driver, *arguments: Any) -> bool:
-        self._report_lease()
+        self._report_read_lease()
         return self._send(*arguments)
 
     return replaced(Driver, "_send_frame", unrevealed)

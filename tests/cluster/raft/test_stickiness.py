@@ -6,14 +6,14 @@ The lease is only safe if every node keeps this promise, so only a message from 
 import pytest
 
 from conclave.cluster.raft import Message, MessageKind, Role
-from conclave.cluster.raft.core import HASTY_CAMPAIGNS
-from tests.cluster.raft.harness import ELECTION_TICKS, LEASE_TICKS, Cluster
+from conclave.cluster.raft.core import FAST_ELECTIONS
+from tests.cluster.raft.harness import ELECTION_TICKS, READ_LEASE_TICKS, Cluster
 
 
 @pytest.fixture
 def trio() -> Cluster:
     """Three members with two timers; 1 leads, and all have just heard it."""
-    cluster = Cluster(lease_ticks=LEASE_TICKS)
+    cluster = Cluster(read_lease_ticks=READ_LEASE_TICKS)
     cluster.elect(1)
     cluster.tick(2, 1)
     cluster.settle()
@@ -34,7 +34,7 @@ def test_a_vote_is_rejected_in_silence_within_the_promise_and_the_term_stays(tri
 
 
 def test_a_vote_is_granted_when_the_promise_is_over(trio: Cluster) -> None:
-    trio.tick(LEASE_TICKS, 2)
+    trio.tick(READ_LEASE_TICKS, 2)
 
     assert len(vote_of(trio, 2, term=9)) == 1
 
@@ -59,12 +59,12 @@ def test_the_promise_holds_against_a_vote_of_the_term_that_was_just_learnt(trio:
 
 
 def test_a_restarted_node_keeps_the_promise_that_it_may_have_given(trio: Cluster) -> None:
-    trio.members[2].restart(startup_promise_ticks=LEASE_TICKS)
+    trio.members[2].restart(startup_sticky_ticks=READ_LEASE_TICKS)
 
     assert vote_of(trio, 2, term=trio[2].term) == []
     assert vote_of(trio, 2, term=9) == []
 
-    trio.tick(LEASE_TICKS, 2)
+    trio.tick(READ_LEASE_TICKS, 2)
     assert len(vote_of(trio, 2, term=9)) == 1
 
 
@@ -78,7 +78,7 @@ def test_nobody_campaigns_within_its_own_promise(trio: Cluster) -> None:
 def test_a_broken_connection_makes_a_follower_campaign_after_the_promise_and_before_the_timeout(trio: Cluster) -> None:
     trio[2].leader_connection_lost()
 
-    trio.tick(LEASE_TICKS, 2)
+    trio.tick(READ_LEASE_TICKS, 2)
     assert trio.take(MessageKind.PRE_VOTE) == []
 
     trio.tick(1, 2)
@@ -89,7 +89,7 @@ def test_those_who_lose_their_leader_at_once_campaign_in_turns(trio: Cluster) ->
     for follower in (2, 3):
         trio[follower].leader_connection_lost()
 
-    trio.tick(LEASE_TICKS + 1, 2, 3)
+    trio.tick(READ_LEASE_TICKS + 1, 2, 3)
     trio.settle_without(1)
 
     assert (trio.role(2), trio.role(3)) == (Role.LEADER, Role.FOLLOWER)
@@ -107,7 +107,7 @@ def split_votes(trio: Cluster) -> None:
 def test_those_who_lost_their_leader_and_split_their_votes_try_again_soon(trio: Cluster) -> None:
     split_votes(trio)
 
-    trio.tick(2 * LEASE_TICKS, 2)
+    trio.tick(2 * READ_LEASE_TICKS, 2)
     trio.settle_without(1)
 
     assert trio.role(2) is Role.LEADER
@@ -119,20 +119,20 @@ def test_those_whose_leader_fell_silent_and_who_split_their_votes_try_again_soon
     trio.settle_without(1)
     assert (trio.role(2), trio.role(3)) == (Role.CANDIDATE, Role.CANDIDATE)
 
-    trio.tick(2 * LEASE_TICKS, 2)
+    trio.tick(2 * READ_LEASE_TICKS, 2)
     trio.settle_without(1)
 
     assert trio.role(2) is Role.LEADER
 
 
 def test_one_rejection_is_no_reason_for_haste_while_others_may_be_writing_their_votes() -> None:
-    group = Cluster(5, lease_ticks=LEASE_TICKS)
+    group = Cluster(5, read_lease_ticks=READ_LEASE_TICKS)
     group.elect(1)
     group.tick(2, 1)
     group.settle()
     # The leader falls silent. 2 and 3 campaign at once; 4 and 5 vote for 2, on disks that take nearly T.
     group.tick(ELECTION_TICKS, 2, 3)
-    group.tick(LEASE_TICKS, 4, 5)
+    group.tick(READ_LEASE_TICKS, 4, 5)
     group.settle(lambda message: 1 in (message.to, message.source) or message.kind is MessageKind.VOTE)
     assert (group.role(2), group.role(3)) == (Role.CANDIDATE, Role.CANDIDATE)
     for slow in (4, 5):
@@ -162,9 +162,9 @@ def test_haste_ends_after_a_few_campaigns(trio: Cluster) -> None:
         raise AssertionError("it never campaigns")
 
     trio[2].leader_connection_lost()
-    waited = [ticks_until_it_campaigns() for _ in range(HASTY_CAMPAIGNS + 1)]
+    waited = [ticks_until_it_campaigns() for _ in range(FAST_ELECTIONS + 1)]
 
-    assert max(waited[:HASTY_CAMPAIGNS]) <= 2 * LEASE_TICKS < ELECTION_TICKS <= waited[HASTY_CAMPAIGNS]
+    assert max(waited[:FAST_ELECTIONS]) <= 2 * READ_LEASE_TICKS < ELECTION_TICKS <= waited[FAST_ELECTIONS]
 
 
 def test_the_hint_of_a_broken_connection_is_void_once_the_leader_is_heard_again(trio: Cluster) -> None:
@@ -196,7 +196,7 @@ def test_a_resignation_by_somebody_else_ends_nothing(trio: Cluster) -> None:
 def test_a_late_resignation_does_not_end_the_promise_to_the_next_leader(trio: Cluster) -> None:
     trio[1].resign()
     late = trio.take(MessageKind.RESIGNED, to=2)
-    trio.tick(LEASE_TICKS + 1)
+    trio.tick(READ_LEASE_TICKS + 1)
     trio.elect(3)
 
     trio.deliver(*late)
@@ -226,7 +226,7 @@ def test_a_leader_grants_no_pre_vote_however_long_it_has_led(trio: Cluster) -> N
 
 def test_the_others_disks_have_as_long_for_their_votes_as_the_candidate_s_had(trio: Cluster) -> None:
     candidate, voter = trio.members[2], trio.members[3]
-    trio.tick(LEASE_TICKS, 2, 3)
+    trio.tick(READ_LEASE_TICKS, 2, 3)
     trio[2].campaign()
     trio.deliver(*trio.take(MessageKind.PRE_VOTE, to=3))
     candidate.disk_is_stuck = voter.disk_is_stuck = True

@@ -1,5 +1,5 @@
 # Conclave's server, agent, injector and command line. The image runs as any user, also with a read-only root, and has the
-# commands and folders that manifests for Vault and OpenBao expect.
+# commands and directories that manifests for Vault and OpenBao expect.
 #   docker build -t conclave --build-arg CONCLAVE_REVISION="$(git log -1 --format='%H %ct')" .
 #   docker buildx build --platform linux/amd64,linux/arm64 -t REGISTRY/conclave:0.2.0.dev0 --push .
 #   docker run --rm -p 127.0.0.1:8200:8200 conclave server -dev -dev-listen-address=0.0.0.0:8200

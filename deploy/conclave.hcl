@@ -30,7 +30,7 @@ listener "tcp" {
   tls_key_file    = "/etc/conclave/tls-key.pem"
 }
 
-# Every request and its answer, with secrets as salted hashes. The same on every node.
+# Every request and its response, with secrets as salted hashes. The same on every node.
 audit "file" "log" {
   options = {
     file_path = "/var/log/conclave/audit.log"

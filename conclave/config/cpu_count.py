@@ -1,4 +1,4 @@
-"""The number of workers that a configuration asks for.
+"""The number of workers of a configuration.
 
 "auto" counts the cores that this process may use, within the CPU limit of its container or service. Source: the kernel's
 documentation of control groups, versions 1 and 2.

@@ -1,6 +1,6 @@
 """A node's configuration for display: at its start, and in sys/config/state/sanitized. Pure.
 
-It contains no secrets, no key texts and no certificate texts; files are named, not read.
+It contains no secrets, no keys and no certificates; files are named, not read.
 """
 
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ from conclave.config.seals import ShamirSeal
 
 LABEL_CHARACTERS: Final = 24
 """The width of the labels in the banner."""
-_PEM_TEXTS: Final = frozenset({"leader_ca_cert", "leader_client_cert", "leader_client_key"})
+_PEM_KEYS: Final = frozenset({"leader_ca_cert", "leader_client_cert", "leader_client_key"})
 
 
 def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str]) -> str:
@@ -52,7 +52,7 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     storage = plain.pop("storage")
     plain["initialize"] = [block.name for block in config.initialize]
     for target in storage.get("retry_join", ()):
-        for name in _PEM_TEXTS & target.keys():
+        for name in _PEM_KEYS & target.keys():
             target[name] = bool(target[name])
     kinds = ["unix" if isinstance(listener, UnixListener) else "tcp" for listener in config.listener]
     enabled = config.enable_unauthenticated_access

@@ -56,8 +56,8 @@ def _cluster_url(text: str) -> str:
     return re.sub(r"^(?!https?://)\w+://", "https://", _api_url(text))
 
 
-def _without_ports(texts: tuple[str, ...]) -> tuple[str, ...]:
-    return tuple(found[1] or found[2] if (found := _WITH_PORT.fullmatch(text)) else text for text in texts)
+def _without_ports(addresses: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(found[1] or found[2] if (found := _WITH_PORT.fullmatch(text)) else text for text in addresses)
 
 
 _REPLACEMENTS: Final[Mapping[str, Callable[[Any], Any]]] = {

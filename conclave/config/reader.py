@@ -310,7 +310,7 @@ class _Reader:
         """Warn of a key without effect, unless the server already does what its value says."""
         known = unsupported_key(prefix + item.key)
         if known is not None:
-            if _plain(item.value) not in known.met:
+            if _plain(item.value) not in known.silent_values:
                 self._warn(f"{self._place(item)} has no effect: {known.reason}")
             return
         near = get_close_matches(item.key, fields, 1, 0.8) if self._warnings_count < WARNINGS_MAX else []

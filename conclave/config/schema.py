@@ -1,16 +1,16 @@
-"""What a server can be told: every configuration key as a field, with its unit and default.
+"""The server's configuration: every key as a field, with its unit and default.
 
 The keys are Vault's, so that its configuration files load unchanged. A field's name is its key; where a key has a unit,
 the field's name ends in it (`default_lease_ttl_seconds` holds the key `default_lease_ttl`). Rules:
 
-* A key that does not exist is a warning with its place: a configuration written for Vault must not keep a node down.
-* A value that cannot be right is an error with its place: a typing error must not become a default.
+* An unknown key is a warning with its position: a configuration written for Vault must not keep a node down.
+* An invalid value is an error with its position: a typing error must not become a default.
 * A value that Vault takes and this server cannot use is limited, with a warning: `limits.py`.
-* An empty value is as if the key was not there, and 0 stands for the default, unless the field says `ge=0`.
-* What other servers would do and this one does not is named in a warning: `unsupported.py`.
+* An empty value counts as not set, and 0 stands for the default, unless the field says `ge=0`.
+* A key of Vault or OpenBao that has no effect here causes a warning: `unsupported.py`.
 * Environment variables override files: `BAO_…`, then `VAULT_…`.
 
-How text becomes these is in `reader.py`. Source: Vault's and OpenBao's documentation, "Configuration".
+`reader.py` reads them from files. Source: Vault's and OpenBao's documentation, "Configuration".
 """
 
 from collections.abc import Mapping
@@ -53,7 +53,7 @@ HeaderTable: TypeAlias = Mapping[str, Mapping[str, str]]
 
 
 class RetryJoin(Struct, frozen=True):
-    """One node of a cluster to be joined; all of them are tried in turn until one answers."""
+    """One node of a cluster to be joined; all of them are tried in turn until one responds."""
 
     leader_api_addr: Annotated[str, Meta(description="API address of a node of the cluster.")]
     leader_ca_cert_file: Annotated[str, Meta(description="PEM file of the CA that signed its certificate.")] = ""
@@ -76,20 +76,20 @@ class RaftStorage(Struct, frozen=True):
     retry_join: Annotated[
         tuple[RetryJoin, ...],
         Meta(
-            description="Nodes of the cluster. A new node joins through one; a member that has lost its peers asks them."
+            description="Nodes of the cluster. A new node joins through one; a member that has lost its peers queries them."
         ),
     ] = ()
     retry_join_as_non_voter: Annotated[bool, Meta(description="Join without a vote.")] = False
 
 
 class InmemStorage(Struct, frozen=True):
-    """`storage "inmem"`: one node without a disk; everything is gone when it ends. For trials only."""
+    """`storage "inmem"`: one node without a disk; all data is lost when it stops. For trials only."""
 
 
 class ListenerTelemetry(Struct, frozen=True):
     """`telemetry` of a listener."""
 
-    unauthenticated_metrics_access: Annotated[bool, Meta(description="Answer sys/metrics without a token.")] = False
+    unauthenticated_metrics_access: Annotated[bool, Meta(description="Serve sys/metrics without a token.")] = False
     disallow_metrics: Annotated[bool, Meta(description="Do not serve sys/metrics here.")] = False
     metrics_only: Annotated[bool, Meta(description="Serve nothing but sys/metrics here.")] = False
 
@@ -109,7 +109,9 @@ class AnyListener(Struct, frozen=True, kw_only=True):
     ] = field(default=10.0, name="http_read_header_timeout")
     http_read_timeout_seconds: Annotated[
         float,
-        Meta(le=SECONDS_MAX, description="How long a whole request may take to arrive; 0: as long as it keeps coming."),
+        Meta(
+            le=SECONDS_MAX, description="How long a whole request may take to arrive; 0: no limit while data arrives."
+        ),
     ] = field(default=0.0, name="http_read_timeout")
     http_write_timeout_seconds: Annotated[
         float, Meta(le=SECONDS_MAX, description="How long a client may stop reading its response; 0: 5m.")
@@ -134,8 +136,8 @@ class AnyListener(Struct, frozen=True, kw_only=True):
     custom_response_headers: Annotated[
         HeaderTable,
         Meta(
-            description='Headers of each response ("default") or by status ("2xx", "404"), each a list of texts; '
-            "the most specific counts. Names that begin with X-Vault- are the server's own."
+            description='Headers of each response ("default") or by status ("2xx", "404"), each a list of strings; '
+            "the most specific applies. Names that begin with X-Vault- are the server's own."
         ),
     ] = field(default_factory=dict)
 
@@ -159,7 +161,7 @@ class Listener(AnyListener, frozen=True, kw_only=True):
     )
     tls_auto_reload_interval_seconds: Annotated[
         float,
-        Meta(ge=TLS_RELOAD_SECONDS_MIN, le=SECONDS_MAX, description="How often tls_auto_reload looks at them."),
+        Meta(ge=TLS_RELOAD_SECONDS_MIN, le=SECONDS_MAX, description="How often tls_auto_reload checks them."),
     ] = field(default=TLS_RELOAD_SECONDS, name="tls_auto_reload_interval")
     tls_min_version: Annotated[TlsVersion, Meta(description="The oldest TLS version accepted.")] = "tls12"
     tls_max_version: Annotated[TlsVersion, Meta(description="The newest TLS version accepted.")] = "tls13"
@@ -178,12 +180,12 @@ class Listener(AnyListener, frozen=True, kw_only=True):
     tls_require_and_verify_client_cert: Annotated[
         bool, Meta(description="Reject clients without a certificate of those CAs, or else of the system's.")
     ] = False
-    tls_disable_client_certs: Annotated[bool, Meta(description="Do not even ask clients for a certificate.")] = False
+    tls_disable_client_certs: Annotated[bool, Meta(description="Do not request client certificates.")] = False
     proxy_protocol_behavior: Annotated[
         Literal["", "use_always", "allow_authorized", "deny_unauthorized"],
         Meta(
             description="Read the client's address from a PROXY protocol header (version 1 or 2): of every connection, of "
-            "those from authorized addresses (others count as they are), or reject others."
+            "those from authorized addresses (others keep their own address), or reject others."
         ),
     ] = ""
     proxy_protocol_authorized_addrs: Annotated[
@@ -197,7 +199,7 @@ class Listener(AnyListener, frozen=True, kw_only=True):
         int, Meta(ge=0, le=HOPS_MAX, description="How many addresses at the end of that header to skip.")
     ] = 0
     x_forwarded_for_reject_not_present: Annotated[
-        bool, Meta(description="Reject requests without that header; else the connection's address counts.")
+        bool, Meta(description="Reject requests without that header; else the connection's address is used.")
     ] = True
     x_forwarded_for_reject_not_authorized: Annotated[
         bool, Meta(description="Reject that header from other addresses; else it is ignored.")
@@ -216,7 +218,7 @@ class UnixListener(AnyListener, frozen=True, kw_only=True):
 
 
 class Telemetry(Struct, frozen=True):
-    """`telemetry`: what sys/metrics answers."""
+    """`telemetry`: the formats of sys/metrics."""
 
     prometheus_retention_time_seconds: Annotated[
         float, Meta(ge=0, description="0 switches the Prometheus format of sys/metrics off.")
@@ -224,7 +226,7 @@ class Telemetry(Struct, frozen=True):
 
 
 class Snapshots(Struct, frozen=True):
-    """`snapshots`: files of the whole state, sealed, that this node saves by itself while it is unsealed."""
+    """`snapshots`: encrypted snapshots that this node saves automatically while it is unsealed."""
 
     path: Annotated[
         str, Meta(description="The directory, created with mode 0700; nothing is saved if it is not given.")
@@ -264,20 +266,20 @@ class UserLockout(Struct, frozen=True):
     """`user_lockout "NAME"`: when failed logins lock a user; NAME is all, approle, ldap or userpass."""
 
     lockout_threshold: Annotated[
-        int, Meta(ge=1, le=1 << 32, description="Failed logins that lock a user; 5 if nothing says otherwise.")
+        int, Meta(ge=1, le=1 << 32, description="Failed logins that lock a user; 5 by default.")
     ] = 0
-    lockout_duration_seconds: Annotated[float, Meta(description="For how long; 15m if nothing says otherwise.")] = (
-        field(default=0.0, name="lockout_duration")
+    lockout_duration_seconds: Annotated[float, Meta(description="For how long; 15m by default.")] = field(
+        default=0.0, name="lockout_duration"
     )
     lockout_counter_reset_seconds: Annotated[
         float,
-        Meta(description="Time without a login after which failures are forgotten; 15m if nothing says otherwise."),
+        Meta(description="Time without a login after which failures are forgotten; 15m by default."),
     ] = field(default=0.0, name="lockout_counter_reset")
     disable_lockout: Annotated[bool | None, Meta(description="Switch the lockout off.")] = None
 
 
 class Initialize(Struct, frozen=True):
-    """`initialize "NAME"`: requests that a new node sends to itself, by name. `self_init/` checks them when it needs them."""
+    """`initialize "NAME"`: requests that a new node sends to itself, by name. `server/self_init/` checks them."""
 
     name: str
     requests: tuple[tuple[str, Mapping[str, Any]], ...] = ()
@@ -343,10 +345,10 @@ class ServerConfig(Struct, frozen=True):
     )
     log_file: Annotated[str, Meta(description="Log to this file (0600) besides standard error.")] = ""
     log_rotate_bytes: Annotated[
-        int, Meta(ge=0, le=1 << 50, description="Begin a new log file when this one has grown to this size; 0: never.")
+        int, Meta(ge=0, le=1 << 50, description="Start a new log file when this one has grown to this size; 0: never.")
     ] = 0
     log_rotate_duration_seconds: Annotated[
-        float, Meta(ge=0, le=SECONDS_MAX, description="Begin a new log file after this time; 0: never.")
+        float, Meta(ge=0, le=SECONDS_MAX, description="Start a new log file after this time; 0: never.")
     ] = field(default=0.0, name="log_rotate_duration")
     log_rotate_max_files: Annotated[
         int,
@@ -355,7 +357,7 @@ class ServerConfig(Struct, frozen=True):
     workers: Annotated[
         str, Meta(description='Processes that serve clients: 1 to 32, or "auto" for one per usable core.')
     ] = "1"
-    pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it at the end.")] = ""
+    pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it on exit.")] = ""
     default_lease_ttl_seconds: Annotated[
         float, Meta(ge=1, le=SECONDS_MAX, description="Lifetime of tokens and leases for which nothing else is set.")
     ] = field(default=LEASE_TTL_SECONDS, name="default_lease_ttl")
@@ -376,11 +378,13 @@ class ServerConfig(Struct, frozen=True):
         bool, Meta(description="Send this node's id in X-Vault-Raft-Node-Id with every response.")
     ] = False
     unsafe_allow_api_audit_creation: Annotated[
-        bool, Meta(description="Let sys/audit/… make audit devices, which write to files of the server's host.")
+        bool, Meta(description="Let sys/audit/… create audit devices, which write to files of the server's host.")
     ] = False
     enable_unauthenticated_access: Annotated[
         tuple[str, ...],
-        Meta(description='Ceremonies that need no token: "rekey", "generate-root". The active node\'s setting counts.'),
+        Meta(
+            description='Ceremonies that need no token: "rekey", "generate-root". The active node\'s setting applies.'
+        ),
     ] = ()
     initialize: Annotated[
         tuple[Initialize, ...],

@@ -165,7 +165,7 @@ class AzureSeal(Seal, frozen=True, kw_only=True):
         Literal["azurepubliccloud", "azureusgovernmentcloud", "azurechinacloud"],
         _key("The cloud.", "AZURE_ENVIRONMENT"),
     ] = "azurepubliccloud"
-    resource: Annotated[str, _key("The vault's domain, such as managedhsm.azure.net.", "AZURE_AD_RESOURCE")] = ""
+    resource: Annotated[str, _key("The key vault's domain, such as managedhsm.azure.net.", "AZURE_AD_RESOURCE")] = ""
     endpoint: Annotated[str, _key("URL of the key vault, if it is outside that domain.")] = ""
     authority_host: Annotated[
         str, _key("URL of the login service; trusted without instance discovery.", defaults=("AZURE_AUTHORITY_HOST",))

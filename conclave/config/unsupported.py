@@ -1,9 +1,9 @@
 """Keys that Vault, OpenBao or their agents know and this server does not have: each is named in a warning, with the reason.
 
-A key is silent only where the server does what its value asks for: `disable_mlock = true` is, `disable_mlock = false` is
-not. So a configuration written for another server loads, and nothing in it is ignored in silence.
+A key is silent only where the server already behaves as its value says: `disable_mlock = true` is, `disable_mlock = false` is
+not. So a configuration written for another server loads, and nothing in it is silently ignored.
 
-Keys are written with the blocks that they stand in: `storage.max_entry_size`. A `*` at the end stands for any rest.
+Keys are written with their enclosing blocks: `storage.max_entry_size`. A `*` at the end stands for any suffix.
 """
 
 from collections.abc import Mapping
@@ -21,19 +21,19 @@ class UnsupportedKey(Struct, frozen=True):
 
     Attributes:
         reason: ends the sentence "KEY has no effect: …".
-        met: values that ask for what this server does anyway, so that there is nothing to be said.
+        silent_values: values that match this server's behaviour, and so cause no warning.
     """
 
     reason: str
-    met: tuple[Any, ...] = NOTHING
+    silent_values: tuple[Any, ...] = NOTHING
 
 
 _PLUGINS: Final = "engines and auth methods come with the server, and there are no plugins"
 _PULLED: Final = "metrics are read from sys/metrics; let Prometheus or a collector's Prometheus input read them"
 _CACHES: Final = "caches are bounded, and never stale: the log itself updates them"
-_STANDBYS: Final = "every standby answers reads, and none of them stale"
+_STANDBYS: Final = "every standby serves reads, and none of them is stale"
 _COMPACTION: Final = "the log is compacted as the state is written to disk"
-_AUTOPILOT: Final = "members are looked at ten times a second"
+_AUTOPILOT: Final = "members are checked ten times a second"
 _DISCOVERY: Final = "nodes are not discovered; list their addresses as leader_api_addr"
 _ACME: Final = (
     "get certificates with an ACME client such as certbot, and set tls_cert_file, tls_key_file and tls_auto_reload"
@@ -152,7 +152,7 @@ _FAMILIES: Final = tuple(key[:-1] for key in UNSUPPORTED if key.endswith("*"))
 
 
 def unsupported_key(key: str) -> UnsupportedKey | None:
-    """Return why a key does nothing, given with its blocks in front; None if no other server has it either."""
+    """Return why a key does nothing, given with its enclosing blocks; None if no other server has it either."""
     found = UNSUPPORTED.get(key)
     if found is None:
         family = next((family for family in _FAMILIES if key.startswith(family)), None)

@@ -1,6 +1,6 @@
 """Converts configuration values to the types of their fields, or raises `WrongValue` with the reason. Pure.
 
-Numbers and booleans may be quoted ("true", "30"), as in Vault; lists may also be one text with commas. Durations have the
+Numbers and booleans may be quoted ("true", "30"), as in Vault; lists may also be one string with commas. Durations have the
 usual form ("90s", "768h", 30). Surrounding white space is ignored.
 """
 
@@ -94,7 +94,7 @@ def meta_of(field: structs.FieldInfo) -> Meta:
 
 
 def options(value: Any) -> dict[str, str]:
-    """Return a block of arbitrary keys as texts; numbers and booleans as they are written."""
+    """Return a block of arbitrary keys as strings; numbers and booleans as they are written."""
     return {str(key): _option(each) for key, each in _joined(value).items()}
 
 
@@ -119,7 +119,7 @@ def _header(name: str, value: Any) -> str:
         raise WrongValue(f"{name} belongs to the connection and cannot be set")
     parts = value if isinstance(value, list) else [value]
     if not all(isinstance(part, str) for part in parts):
-        raise WrongValue(f'{name}: expected a list of texts, like ["DENY"]')
+        raise WrongValue(f'{name}: expected a list of strings, like ["DENY"]')
     text = "; ".join(part.strip() for part in parts if part.strip())
     if not _HEADER_VALUE.fullmatch(text):
         raise WrongValue(f"{name}: a header's value cannot contain line ends or characters outside Latin-1")
@@ -139,7 +139,7 @@ def _option(value: Any) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if not isinstance(value, str | int | float):
-        raise WrongValue("options must be texts")
+        raise WrongValue("options must be strings")
     return str(value)
 
 
@@ -164,7 +164,7 @@ def _integer(value: Any) -> int:
 
 def _string(value: Any) -> str:
     if isinstance(value, bool) or not isinstance(value, str | int | float):
-        raise WrongValue("expected a text")
+        raise WrongValue("expected a string")
     return clean_value(str(value))
 
 
@@ -226,8 +226,8 @@ def _check_url(text: str) -> None:
         raise WrongValue(f"{text!r} is not a URL like https://10.0.0.1:8200")
 
 
-def _check_networks(texts: Sequence[str]) -> None:
-    for text in texts:
+def _check_networks(networks: Sequence[str]) -> None:
+    for text in networks:
         try:
             ipaddress.ip_network(text, strict=False)
         except ValueError:

@@ -20,9 +20,9 @@ _BASE62: Final = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxy
 _FAIR_BYTES: Final = 256 - 256 % len(_BASE62)
 _DIGITS: Final = bytes(_BASE62[byte % len(_BASE62)] for byte in range(256))
 _UNFAIR: Final = bytes(range(_FAIR_BYTES, 256))
-"""Values that are drawn again, because some characters would otherwise be more frequent."""
+"""Values that are discarded, because some characters would otherwise be more frequent."""
 SPARE_BYTES: Final = 8
-"""Additional bytes to draw, because one in 32 is unusable."""
+"""Additional bytes to generate, because one in 32 is unusable."""
 
 
 def new_uuid(random: Random) -> str:
@@ -41,7 +41,7 @@ def new_base62(random: Random, length: int) -> str:
 def hash_text(text: str, purpose: str) -> str:
     """Return a hash of `text` as 64 hex digits: a name for something whose text must not be stored.
 
-    BLAKE2b (RFC 7693), 32 bytes. It only conceals texts that cannot be guessed, such as tokens and accessors.
+    BLAKE2b (RFC 7693), 32 bytes. It only conceals strings that cannot be guessed, such as tokens and accessors.
 
     Args:
         text: the text to hash.
@@ -97,7 +97,7 @@ def password_fits(password: str, hashed: str) -> bool:
 
 
 def check_password_hash(text: str) -> None:
-    """Check that a text is a bcrypt hash that `password_fits` can use, without hashing at its cost.
+    """Check that a string is a bcrypt hash that `password_fits` can use, without hashing at its cost.
 
     Raises:
         ValueError: it is not, or its cost is outside the limits.
@@ -110,7 +110,7 @@ def check_password_hash(text: str) -> None:
         raise ValueError(f"bcrypt cost of {int(cost)} is too low, want {PASSWORD_COST_MIN} at minimum")
     if int(cost) > PASSWORD_COST_MAX:
         raise ValueError(f"bcrypt cost of {int(cost)} exceeds maximum cost of {PASSWORD_COST_MAX}")
-    try:  # Not every text of this form has a valid salt; a test with the lowest cost takes a millisecond.
+    try:  # Not every string of this form has a valid salt; a test with the lowest cost takes a millisecond.
         bcrypt.checkpw(b"", f"{kind}04{salt_and_hash}".encode())
     except ValueError:
         raise ValueError("password_hash is not a valid bcrypt hash") from None

@@ -29,11 +29,11 @@ def check_rsa(key: rsa.RSAPrivateKey) -> None:
     try:
         key.public_key().verify(key.sign(b"", *scheme), b"", *scheme)
     except InvalidSignature:
-        raise ValueError("the RSA key makes invalid signatures") from None
+        raise ValueError("the RSA key produces invalid signatures") from None
 
 
 def ed25519_signer(key: ed25519.Ed25519PrivateKey) -> Callable[[bytes], bytes]:
-    """Return a function like `key.sign`. It uses libsodium, which makes the same signatures in two thirds of the time."""
+    """Return a function like `key.sign`. It uses libsodium, which produces the same signatures in two thirds of the time."""
     from nacl.bindings import crypto_sign, crypto_sign_BYTES  # noqa: PLC0415  (an idle node does not need it)
 
     secret = seed_and_public(key)

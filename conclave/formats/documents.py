@@ -139,7 +139,7 @@ def _yaml_block(text: str) -> list[str]:
     return [mark, *body.split("\n"), *([""] * (ends - 1))]
 
 
-# Unquoted texts that YAML 1.1 would read as another type: its words, numbers and times.
+# Unquoted strings that YAML 1.1 would read as another type: its words, numbers and times.
 _RESOLVES: Final = re.compile(
     r"""(~|null|Null|NULL|y|Y|yes|Yes|YES|n|N|no|No|NO|true|True|TRUE|false|False|FALSE|on|On|ON|off|Off|OFF|<<
     |[-+]?(0b[01_]+|0o?[0-7_]+|0x[0-9a-fA-F_]+|[0-9][0-9_]*(:[0-5]?[0-9])*(\.[0-9_]*)?|[0-9][0-9_]*)

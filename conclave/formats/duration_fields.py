@@ -1,4 +1,4 @@
-"""Types for request fields that accept durations. Apart from `durations.py`, which must not import msgspec."""
+"""Types for request fields that accept durations. Separate, because `durations.py` must not import msgspec."""
 
 from typing import Annotated, Final, TypeAlias
 

@@ -1,6 +1,6 @@
 """Patterns with `*` as the only wildcard. Pure.
 
-A match is one pass over the text, and nothing is compiled: clients write both the patterns and the texts.
+A match is one pass over the string, and nothing is compiled: clients write both the patterns and the strings.
 """
 
 import re
@@ -10,7 +10,7 @@ _PIECE: Final = re.compile(r"[^*]+")
 
 
 def matches_glob(pattern: str, text: str) -> bool:
-    """Whether a text matches a pattern."""
+    """Whether a string matches a pattern."""
     first, star, rest = pattern.partition("*")
     if not star:
         return pattern == text

@@ -108,7 +108,7 @@ class Document(Struct, frozen=True):
 def parse(
     text: str, source: str = "", *, allows_colons: bool = True, reads_octal: bool = False, tokens_max: float = math.inf
 ) -> Document:
-    """Parse a text: JSON if its first character is a brace, else HCL.
+    """Parse a document: JSON if its first character is a brace, else HCL.
 
     Args:
         text: the whole text.
@@ -164,7 +164,7 @@ def _plain(value: Value) -> Any:
 
 
 def _is_unicode(text: str) -> bool:
-    """Whether a text can be encoded: it has no unpaired surrogates."""
+    """Whether a string can be encoded: it has no unpaired surrogates."""
     return text.isascii() or not _SURROGATE.search(text)
 
 
@@ -215,7 +215,7 @@ _UNCLOSED: Final = "object expected closing RBRACE got: EOF"
 
 
 class _Parser:
-    """Parses a text token by token, with one token of look-ahead.
+    """Parses a document token by token, with one token of look-ahead.
 
     Attributes:
         _kind, _value: the type ("name", "string", "number", "mark" or "end") and text of the next token.

@@ -25,7 +25,7 @@ _NEXT: Final = "; convert it with `openssl {command}`"
 
 
 def certificates(content: bytes, source: str) -> str:
-    """Return the certificates of a PEM text in order.
+    """Return the certificates of PEM text in order.
 
     Args:
         content: a file's bytes, or the encoded text of a variable.
@@ -50,17 +50,17 @@ def authorities(text: str) -> str:
 
 
 def public_key(content: bytes, source: str) -> str:
-    """Return the first public key of a PEM text; arguments and errors as for `certificates`."""
+    """Return the first public key of PEM text; arguments and errors as for `certificates`."""
     return _first(content, source, "PUBLIC KEY", "pkey -pubin -inform der -in FILE")
 
 
 def signing_request(content: bytes, source: str) -> str:
-    """Return the first certificate signing request of a PEM text; arguments and errors as for `certificates`."""
+    """Return the first certificate signing request of PEM text; arguments and errors as for `certificates`."""
     return _first(content, source, "CERTIFICATE REQUEST", "req -inform der -in FILE")
 
 
 def private_key(content: bytes, source: str) -> str:
-    """Return the first private key of a PEM text.
+    """Return the first private key of PEM text.
 
     Args:
         content: as for `certificates`.
@@ -76,7 +76,7 @@ def private_key(content: bytes, source: str) -> str:
 
 
 def revocation_list(content: bytes, source: str) -> str:
-    """Return the certificate revocation list of a PEM text; arguments as for `certificates`.
+    """Return the certificate revocation list of PEM text; arguments as for `certificates`.
 
     Raises:
         TextError: there is none, or more than one.
@@ -90,7 +90,7 @@ def revocation_list(content: bytes, source: str) -> str:
 
 
 def objects(content: bytes, source: str) -> list[tuple[str, str]]:
-    """Return the label and the text of every object in a PEM text, in order; arguments as for `certificates`.
+    """Return the label and the text of every object in PEM text, in order; arguments as for `certificates`.
 
     Raises:
         TextError: an object is corrupt, truncated or encrypted.
@@ -103,7 +103,7 @@ def objects(content: bytes, source: str) -> list[tuple[str, str]]:
 
 @contextmanager
 def as_file(text: str) -> Iterator[str]:
-    """Provide a text as a file in memory, because OpenSSL only reads keys from files, and no disk should contain them."""
+    """Provide a string as a file in memory, because OpenSSL only reads keys from files, and no disk should contain them."""
     descriptor = memory_file("pem")
     try:
         with os.fdopen(os.dup(descriptor), "w", encoding="ascii") as file:

@@ -90,7 +90,7 @@ def _shortened(text: str) -> str:
 
 
 def _without_login(text: str) -> str:
-    """Hide the login at the start of a text that follows `://`. A password may contain `/`, `@` and spaces."""
+    """Hide the login at the start of a string that follows `://`. A password may contain `/`, `@` and spaces."""
     word = _WORD.match(text)
     assert word is not None
     login = word[0].rpartition("@")[0]

@@ -115,7 +115,7 @@ def decode_exactly(content: bytes, source: str) -> str:
 
 
 def plain_lines(text: str) -> str:
-    r"""Return a text with "\n" as its line ends, instead of "\r\n" or "\r".
+    r"""Return text with "\n" as its line ends, instead of "\r\n" or "\r".
 
     Byte-order marks at the start of later lines, which concatenated files contain, are removed.
     """
@@ -138,7 +138,7 @@ def one_word(text: str) -> str:
 
 
 def variable(environment: Mapping[str, str], *names: str) -> tuple[str, str]:
-    """Return the first of these variables with a value, and its clean value; two empty texts if there is none.
+    """Return the first of these variables with a value, and its clean value; two empty strings if there is none.
 
     Raises:
         TextError: its value is not UTF-8.

@@ -13,7 +13,7 @@ _TWO_DIGITS: Final = tuple(f"{number:02d}" for number in range(60))
 def rfc3339(time_ns: int) -> str:
     """Return nanoseconds since 1970 as "2026-11-24T00:06:01.34493101Z".
 
-    Only dates are cached. For random reads of 100,000 secrets, a cache of 4,096 complete texts would cost 5 of 87 µs per
+    Only dates are cached. For random reads of 100,000 secrets, a cache of 4,096 complete strings would cost 5 of 87 µs per
     read; for 1,000 secrets, it would save 0.3 of 74 µs.
     """
     seconds, nanoseconds = divmod(time_ns, NANOSECONDS)

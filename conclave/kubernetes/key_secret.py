@@ -24,19 +24,19 @@ class KeySecret:
         _run(lambda cluster: cluster.create_if_missing(object_path(self._namespace, "secrets"), empty))
         self.store({})
 
-    def store(self, texts: Mapping[str, str]) -> None:
+    def store(self, values: Mapping[str, str]) -> None:
         """Fill the Secret; this may be repeated after an unknown outcome."""
-        _run(lambda cluster: self._store(cluster, {key: text.encode() for key, text in texts.items()}))
+        _run(lambda cluster: self._store(cluster, {key: text.encode() for key, text in values.items()}))
 
     async def _store(self, cluster: OwnCluster, data: dict[str, bytes]) -> None:
         path = object_path(self._namespace, "secrets", self._name)
-        present = await cluster.read(path, Secret)
-        if present.data and present.data != data:
+        current = await cluster.read(path, Secret)
+        if current.data and current.data != data:
             raise NotStored(
                 f"the Secret {self._namespace}/{self._name} is not empty, and may hold the keys of an earlier cluster; "
                 "save and delete it, or choose another name"
             )
-        await cluster.patch(path, {"/data": data}, unchanged=present.metadata)
+        await cluster.patch(path, {"/data": data}, unchanged=current.metadata)
 
 
 def _run(work: Callable[[OwnCluster], Awaitable[None]]) -> None:

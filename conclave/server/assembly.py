@@ -1,12 +1,12 @@
-"""The composition root: the one file that imports every room and puts the parts of a node together.
+"""The composition root: imports every package and assembles a node from its parts.
 
     configuration ─▶ log (file), state (LMDB) ─▶ overlay ─▶ store ─┬─▶ node (Raft, transport) ─▶ peers
-                                                                   └─▶ vault (pipeline, lifecycle) ─▶ listeners (HTTP)
+                                                                   └─▶ core (pipeline, lifecycle) ─▶ listeners (HTTP)
 
 It decides nothing about requests, consensus or storage: it starts the parts in the order of that picture, and stops them in
 the reverse order, each within a bound.
 
-A node that cannot start prints one line that names the cause (`StartFailed`), and ends with exit code 1.
+A node that cannot start prints one line that names the cause (`StartFailed`), and exits with code 1.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.server.declared_audit import DeclaredAudit, check
-from conclave.server.gauges import Measuring
+from conclave.server.gauges import Gauges
 from conclave.server.options import StartFailed
 from conclave.server.recover import recover_stores, use_peers_file
 from conclave.server.reloading import in_use
@@ -88,7 +88,7 @@ STOP_SECONDS_MAX: Final = 10.0
 
 
 def recover_directory(directory: Path, *, is_dry: bool) -> int:
-    """Show what a stopped node's data holds, or make that node the only member; return the process's exit code."""
+    """Describe a stopped node's data, or make that node the only member; return the process's exit code."""
     if not (directory / "state").is_dir():
         print(f"Error recovering: {directory} holds no node's data", file=sys.stderr)  # noqa: T201  (there is no log)
         return 1
@@ -103,10 +103,10 @@ def recover_directory(directory: Path, *, is_dry: bool) -> int:
 
 
 class Server:
-    """One node, put together from its parts.
+    """One node, assembled from its parts.
 
     Args:
-        config: what it is.
+        config: its configuration.
         where: its addresses.
         fork_server: forks its workers; None for a single process.
 
@@ -123,7 +123,7 @@ class Server:
             raise StartFailed(str(error)) from error
         schedule = snapshot_schedule(config)
         if schedule is not None:
-            remove_unfinished(schedule.directory)  # first: its room may be what opening the data needs
+            remove_unfinished(schedule.directory)  # first, because opening the data may need the disk space
         self._log_store, self._state_store = open_storage(config)
         _use_peers_file(config, self._log_store, self._state_store)
         node_id = self._node_id = _node_id(config, self._log_store)
@@ -151,14 +151,14 @@ class Server:
         pipeline.lockouts = lockouts(config)
         self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)
         self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
-        self.vault.subscribe(Event.ACTIVE, self.declared_audit.settle)
-        self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.settle)
+        self.vault.subscribe(Event.ACTIVE, self.declared_audit.reconcile)
+        self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.reconcile)
         self.system = System(self.lifecycle, sanitized(config, where), spool_directory(config), diagnostics(config))
         pipeline.install_system(self.system)
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
         self._collector = CollectorWatch(self.metrics)
-        self.vault.subscribe(Event.ACTIVE, Measuring(self.vault, self.metrics).start)
+        self.vault.subscribe(Event.ACTIVE, Gauges(self.vault, self.metrics).start)
         self._pod_labels = PodLabels(config.service_registration, os.environ, lambda: self.lifecycle.condition)
         self.system.watch_log = logs.watch
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
@@ -169,7 +169,7 @@ class Server:
             self.node.on_read_lease = self._pool.feed.show_lease
 
     async def start(self) -> None:
-        """Start every part; what cannot start stops those before it.
+        """Start every part; if one fails, stop those before it.
 
         Raises:
             StartFailed: an address is in use, a certificate cannot be read, the data is corrupt.
@@ -191,7 +191,7 @@ class Server:
             await self.listeners.start()
             self._pod_labels.start()
             if targets:
-                assert isinstance(self.config.storage, RaftStorage), "no other storage has anybody to join"
+                assert isinstance(self.config.storage, RaftStorage), "no other storage has peers"
                 self.lifecycle.retry_join(targets, is_voter=not self.config.storage.retry_join_as_non_voter)
         except (OSError, ValueError, StorageError, ClusterError) as error:
             await self.stop()
@@ -213,7 +213,7 @@ class Server:
             await self_init.initialize(self.config, self.lifecycle, self._join_targets(), os.environ)
 
     async def stop(self) -> None:
-        """Hand leadership over, answer what is in flight, stop every part; each within its bound."""
+        """Transfer leadership, finish pending requests, and stop every part, each within its time limit."""
         try:
             await self._stop_parts()
         finally:
@@ -228,14 +228,14 @@ class Server:
         await self._pod_labels.stop()
         draining = [part.stop() for part in (self.listeners, self._pool) if part is not None]
         await _bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
-        await _bounded("the vault", self.vault.stop(), STOP_SECONDS_MAX)
+        await _bounded("the core", self.vault.stop(), STOP_SECONDS_MAX)
         await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
         await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
         self._state_store.close()
         self._log_store.close()
 
     def reloads(self) -> dict[str, Callable[[ServerConfig], Awaitable[None]]]:
-        """Return what each subsystem of this server does to be reloaded (`reloading.py`)."""
+        """Return the reload step of each subsystem (`reloading.py`)."""
 
         async def listener(config: ServerConfig) -> None:
             await self.listeners.reload(listener_settings(config, self._node_id))
@@ -250,7 +250,7 @@ class Server:
         return {"listener": listener, "audit": audit, "settings": settings}
 
     def _use_settings(self, config: ServerConfig) -> None:
-        """Put into effect what of a configuration is neither opened nor listened on."""
+        """Apply the reloadable settings other than files and listeners."""
         pipeline = self.vault.pipeline
         pipeline.limits.default_lease_ttl_seconds = int(config.default_lease_ttl_seconds)
         pipeline.limits.max_lease_ttl_seconds = int(config.max_lease_ttl_seconds)
@@ -266,10 +266,10 @@ class Server:
 
 
 def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
-    """Open the log and the state of a node, creating what is missing.
+    """Open the log and the state of a node, creating them if they are missing.
 
     Raises:
-        StartFailed: they are corrupt, open elsewhere, or the directory cannot be made.
+        StartFailed: they are corrupt, open in another process, or the directory cannot be created.
     """
     if isinstance(config.storage, InmemStorage):
         return MemoryLog(), MemoryState()
@@ -304,7 +304,7 @@ def _use_peers_file(config: ServerConfig, log_store: LogStore, state_store: Stat
 
 
 def _node_id(config: ServerConfig, log_store: LogStore) -> str:
-    """Return this node's name: as its data says, or its configuration, or a new one."""
+    """Return this node's id: the stored one, else the configured one, else a new one."""
     stored = log_store.get_identity()
     wanted = config.storage.node_id if isinstance(config.storage, RaftStorage) else ""
     if not stored:
@@ -322,7 +322,7 @@ def _transport_factory(config: ServerConfig, where: Addresses) -> TransportFacto
 
 
 async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> None:
-    """Wait for one step of stopping; one that hangs or fails must not keep the others from being taken."""
+    """Wait for one step of stopping; one that hangs or fails must not block the later steps."""
     try:
         await asyncio.wait_for(work, seconds_max)
     except TimeoutError:

@@ -2,7 +2,7 @@
 
 A new block creates a device, a changed block changes its device, and a removed block removes its device. Devices created
 through the API are not touched; a block with the path of such a device is logged as an error. The leader does all this in the
-same turn of the event loop in which it becomes the leader, so no request bypasses a declared device.
+same event loop iteration in which it becomes the leader, so no request bypasses a declared device.
 
 Every node should have the same blocks, because each new leader applies its own. Source: OpenBao's page "audit stanza".
 """
@@ -37,8 +37,8 @@ class Changes(Struct, frozen=True):
 
     Attributes:
         removed: paths.
-        put: new devices, which have no key yet, and changed ones with their present key.
-        rejected: paths of blocks whose device was made through the API.
+        put: new devices, which have no key yet, and changed ones with their current key.
+        rejected: paths of blocks whose device was created through the API.
     """
 
     removed: tuple[str, ...] = ()
@@ -46,9 +46,9 @@ class Changes(Struct, frozen=True):
     rejected: tuple[str, ...] = ()
 
 
-def changes(present: Sequence[AuditDevice], declared: Sequence[AuditDevice]) -> Changes:
-    """Return the changes from the present devices to the declared ones, which have no key."""
-    by_path = {device.path: device for device in present}
+def changes(current: Sequence[AuditDevice], declared: Sequence[AuditDevice]) -> Changes:
+    """Return the changes from the current devices to the declared ones, which have no key."""
+    by_path = {device.path: device for device in current}
     wanted = {device.path for device in declared}
     put, rejected = [], []
     for device in declared:
@@ -59,7 +59,7 @@ def changes(present: Sequence[AuditDevice], declared: Sequence[AuditDevice]) -> 
             rejected.append(device.path)
         elif structs.replace(before, key=b"") != device:
             put.append(structs.replace(device, key=before.key))
-    removed = [device.path for device in present if device.is_declared and device.path not in wanted]
+    removed = [device.path for device in current if device.is_declared and device.path not in wanted]
     return Changes(tuple(removed), tuple(put), tuple(rejected))
 
 
@@ -74,11 +74,13 @@ def check(declared: Sequence[AuditDevice]) -> None:
         if device.path == "/":
             raise ValueError(f"{name}: the path is missing")
         try:
-            idle = check_options(device.type, device.options)
+            ignored = check_options(device.type, device.options)
         except InvalidRequest as error:
             raise ValueError(f"{name}: {error}") from None
-        if idle:
-            log.warning("an audit block has options without effect", extra={"device": name, "options": ", ".join(idle)})
+        if ignored:
+            log.warning(
+                "an audit block has options without effect", extra={"device": name, "options": ", ".join(ignored)}
+            )
         if any(device.path.startswith(other.path) or other.path.startswith(device.path) for other in declared[:number]):
             raise ValueError(f"{name}: another audit block has this path, or one above or below it")
     if len(declared) > DEVICES_MAX:
@@ -89,7 +91,7 @@ class DeclaredAudit:
     """Manages the declared devices of one node.
 
     Args:
-        vault: the vault with the table of devices.
+        vault: the core with the table of devices.
         declared: without keys.
         random: returns this many random bytes.
     """
@@ -107,9 +109,9 @@ class DeclaredAudit:
         """
         check(declared)
         self._declared = declared
-        self.settle()
+        self.reconcile()
 
-    def settle(self) -> None:
+    def reconcile(self) -> None:
         """Apply the configuration, if this node leads."""
         vault = self._vault
         if vault.keys is None:
@@ -118,12 +120,12 @@ class DeclaredAudit:
             self._compare()
             return
         try:
-            is_begun = self._propose()
+            is_proposed = self._propose()
         except (ClusterError, RequestError, StorageError) as error:
             log.warning("cannot apply the audit devices of the configuration yet", extra={"reason": str(error)})
-            is_begun = False
-        if not is_begun:
-            self._settle_later()
+            is_proposed = False
+        if not is_proposed:
+            self._reconcile_later()
 
     def _propose(self) -> bool:
         """Propose the changes, and use the new devices at once; return whether that succeeded."""
@@ -149,21 +151,21 @@ class DeclaredAudit:
             else:
                 log.info("applied a declared audit device", extra={"device": device.path})
         devices = table.all()
-        vault.store.commit(transaction, self._settled)
+        vault.store.commit(transaction, self._on_result)
         vault.audit_broker.use(devices)
         vault.publish(Event.RULES_CHANGED)
         return True
 
-    def _settled(self, result: ProposalResult) -> None:
+    def _on_result(self, result: ProposalResult) -> None:
         if result not in (ProposalResult.COMMITTED, ProposalResult.NOTHING):
-            self._settle_later()
+            self._reconcile_later()
 
-    def _settle_later(self) -> None:
+    def _reconcile_later(self) -> None:
         self._vault.spawn(self._retry())
 
     async def _retry(self) -> None:
         await asyncio.sleep(RETRY_SECONDS)
-        self.settle()
+        self.reconcile()
 
     def _compare(self) -> None:
         """Warn if this node would change the devices as the leader."""

@@ -1,7 +1,7 @@
 """Development mode: one initialised, unsealed node in memory, with a key/value engine at secret/.
 
-It uses the same requests as an operator, without shortcuts into the vault. For experiments on a local machine only: the root
-token is printed, and all data is lost when the process ends.
+It uses the same requests as an operator, without shortcuts into the core. For experiments on a local machine only: the root
+token is printed, and all data is lost when the process exits.
 """
 
 import contextlib
@@ -81,8 +81,8 @@ async def prepare(vault: Handler, options: DevOptions) -> DevVault:
     Raises:
         DevFailed: one of the requests was rejected.
     """
-    made = await _send(vault, "sys/init", {"secret_shares": 1, "secret_threshold": 1})
-    key, token = made["keys_base64"][0], made["root_token"]
+    created = await _send(vault, "sys/init", {"secret_shares": 1, "secret_threshold": 1})
+    key, token = created["keys_base64"][0], created["root_token"]
     await _send(vault, "sys/unseal", {"key": key})
     if options.root_token_id:
         wanted = {"id": options.root_token_id, "policies": ["root"], "no_parent": True, "display_name": "root"}
@@ -96,14 +96,14 @@ async def prepare(vault: Handler, options: DevOptions) -> DevVault:
     return DevVault(key, token)
 
 
-def store(made: DevVault, options: DevOptions, api_address: str) -> str:
+def store(created: DevVault, options: DevOptions, api_address: str) -> str:
     """Write the root token to the places where the command line and other programs look for it; return errors as a note."""
     files = {}
     if options.stores_token:
-        files[os.path.expanduser(f"~/{TOKEN_FILE}")] = made.root_token  # noqa: PTH111  (Path's raises for a user without a home)
+        files[os.path.expanduser(f"~/{TOKEN_FILE}")] = created.root_token  # noqa: PTH111  (Path's raises for a user without a home)
     if options.cluster_file:
         authority = str(Path(options.tls_directory) / AUTHORITY_FILE) if options.has_tls else ""
-        cluster = {"nodes": [{"api_address": api_address}], "ca_cert_path": authority, "root_token": made.root_token}
+        cluster = {"nodes": [{"api_address": api_address}], "ca_cert_path": authority, "root_token": created.root_token}
         files[options.cluster_file] = msgspec.json.encode(cluster).decode()
     failed = []
     for file, content in files.items():
@@ -121,7 +121,7 @@ def _write_private(file: str, content: str) -> None:
         opened.write(content)
 
 
-def notice(made: DevVault, options: DevOptions, api_address: str) -> str:
+def notice(created: DevVault, options: DevOptions, api_address: str) -> str:
     """Return the message for the start of development mode."""
     authority = f"\n    export VAULT_CACERT='{Path(options.tls_directory) / AUTHORITY_FILE}'" if options.has_tls else ""
     engine = f"A kv-v{options.kv_version} engine is mounted at secret/.\n" if options.kv_version else ""
@@ -133,8 +133,8 @@ In another shell:
 
     export VAULT_ADDR='{api_address}'{authority}
 
-Unseal Key: {made.unseal_key}
-Root Token: {made.root_token}
+Unseal Key: {created.unseal_key}
+Root Token: {created.root_token}
 
 {engine}"""
 

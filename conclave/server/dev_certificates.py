@@ -31,7 +31,7 @@ def certificates(directory: str, names: Sequence[str]) -> Iterator[Path]:
     """Create the three files, and yield their directory.
 
     Args:
-        directory: their place; "" for a temporary directory that is removed at the end.
+        directory: their directory; "" for a temporary directory that is removed at the end.
         names: additional host names and addresses for the certificate, besides the host name and loopback.
 
     Raises:
@@ -41,12 +41,12 @@ def certificates(directory: str, names: Sequence[str]) -> Iterator[Path]:
     with contextlib.ExitStack() as stack:
         place = Path(directory or stack.enter_context(tempfile.TemporaryDirectory(prefix="conclave-dev-")))
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for name, content in _made((*_NAMES, socket.gethostname(), *names)).items():
+        for name, content in _generate((*_NAMES, socket.gethostname(), *names)).items():
             _write(place / name, content)
         yield place
 
 
-def _made(names: Sequence[str]) -> dict[str, bytes]:
+def _generate(names: Sequence[str]) -> dict[str, bytes]:
     now = dt.datetime.now(dt.UTC)
     authority_key, key = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
     authority_name = _name("Conclave development authority")

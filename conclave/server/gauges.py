@@ -22,16 +22,16 @@ from conclave.telemetry.metrics import Metrics
 if TYPE_CHECKING:
     from conclave.core.node.vault import Vault
 
-LOOK_SECONDS: Final = 1.0
-PIECE_LEASES: Final = 500
+POLL_SECONDS: Final = 1.0
+BATCH_LEASES: Final = 500
 """Leases counted between two requests: well under a millisecond."""
 IRREVOCABLE_MAX: Final = 10_000
 """Limit of the counted leases whose revocation fails."""
-REST_PART: Final = 20
+PAUSE_FACTOR: Final = 20
 """The pause, as a multiple of the time that the count took."""
 
 
-class Measuring:
+class Gauges:
     """Updates the metrics of one node.
 
     Args:
@@ -113,7 +113,7 @@ class Measuring:
         return count
 
     def start(self) -> None:
-        """Start, after this node has become active. It ends with that state."""
+        """Update the leader's metrics for as long as this node stays active."""
         self._vault.spawn(self._run(self._vault.active_since_ns))
 
     async def _run(self, since_ns: int | None) -> None:
@@ -130,8 +130,8 @@ class Measuring:
                 except StorageError as error:
                     self._vault.failure(error)
                 took_seconds = time.monotonic() - began_seconds
-                count_again_seconds = began_seconds + REST_PART * took_seconds
-            await asyncio.sleep(LOOK_SECONDS)
+                count_again_seconds = began_seconds + PAUSE_FACTOR * took_seconds
+            await asyncio.sleep(POLL_SECONDS)
         if self._vault.active_since_ns is None:
             self._metrics.num_leases.set(0)
             self._metrics.num_irrevocable_leases.set(0)
@@ -151,9 +151,9 @@ class Measuring:
         count, cursor = 0, b""
         while self._vault.keys is not None:
             table_id = area_id(self._vault.keys.barrier, TABLE_EXPIRY)
-            keys = self._vault.store.reading().keys(table_id, cursor, PIECE_LEASES)
+            keys = self._vault.store.reading().keys(table_id, cursor, BATCH_LEASES)
             count += len(keys)
-            if len(keys) < PIECE_LEASES:
+            if len(keys) < BATCH_LEASES:
                 break
             cursor = keys[-1] + b"\0"
             await asyncio.sleep(0)

@@ -1,7 +1,7 @@
-"""Running a server as a process: its log, banner, PID file and signals, and what the service manager is told.
+"""Runs a server as a process: its log, banner, PID file, signals, and notifications for the service manager.
 
 `startup.py` comes before this, and `assembly.py` has the server itself. A node that cannot start prints one line that
-names the cause, and ends with exit code 1.
+names the cause, and exits with code 1.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ from conclave.workers.pool.fork_server import ForkServer
 log = logging.getLogger(__name__)
 
 END_SECONDS_MAX: Final = 1.0
-"""How long a stopped server may take to end threads. A lookup of a name that no DNS server answers takes half a minute."""
+"""How long a stopped server may wait for its threads. A DNS lookup without a response takes half a minute."""
 
 
 def serve(options: Options, signals: Signals) -> int:
@@ -90,7 +90,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
         DevFailed: development mode could not be prepared.
     """
     config, loop, stopped = loaded.config, asyncio.get_running_loop(), asyncio.Event()
-    signals.obey(loop, {signal.SIGTERM: stopped.set, signal.SIGINT: stopped.set})
+    signals.handle(loop, {signal.SIGTERM: stopped.set, signal.SIGINT: stopped.set})
     where = node_addresses(config)
     try:
         logs.configure(
@@ -123,7 +123,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
             reloader = Reloader(config, lambda: _configuration(options).config, server.reloads())
             server.system.reload_configuration = reloader.reload
             reload = _reload(server, manager, reloader)
-            signals.obey(loop, {signal.SIGHUP: reload, signal.SIGUSR1: lambda: _log_metrics(server.metrics)})
+            signals.handle(loop, {signal.SIGHUP: reload, signal.SIGUSR1: lambda: _log_metrics(server.metrics)})
             manager.ready()
             await stopped.wait()
             log.info("stopping")
@@ -137,7 +137,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
 
 
 def end_within(seconds: float) -> None:
-    """End this process after this time, if it has not ended by then; for when all its work is done.
+    """Force this process to exit after this time; call it once all work is done.
 
     Threads that look up a name cannot be cancelled, and Python waits for them.
     """
@@ -157,7 +157,7 @@ def log_rotation(config: ServerConfig, options: Options) -> Rotation:
 
 
 def _reload(server: "Server", manager: Notifier, reloader: Reloader) -> Action:
-    """Return what SIGHUP does."""
+    """Return the handler of SIGHUP."""
 
     async def reload() -> None:
         manager.reloading()
@@ -174,9 +174,9 @@ def _log_metrics(metrics: Metrics) -> None:
 
 
 async def _prepare_dev(server: Server, options: DevOptions) -> None:
-    made = await dev.prepare(server.vault, options)
+    created = await dev.prepare(server.vault, options)
     address = server.where.api
-    show(dev.notice(made, options, address) + dev.store(made, options, address))
+    show(dev.notice(created, options, address) + dev.store(created, options, address))
 
 
 @contextlib.contextmanager

@@ -25,7 +25,7 @@ Action: TypeAlias = Callable[[], object]
 
 
 class Signals:
-    """Holds signals that would end the process, until the server can handle them."""
+    """Holds signals that would kill the process, until the server can handle them."""
 
     def __init__(self) -> None:
         self._early: set[int] = set()
@@ -35,7 +35,7 @@ class Signals:
     def _keep(self, number: int, _frame: FrameType | None) -> None:
         self._early.add(number)
 
-    def obey(self, loop: "asyncio.AbstractEventLoop", actions: Mapping[signal.Signals, Action]) -> None:
+    def handle(self, loop: "asyncio.AbstractEventLoop", actions: Mapping[signal.Signals, Action]) -> None:
         """Handle these signals in the event loop from now on, including those that were held."""
         for number, action in actions.items():
             loop.add_signal_handler(number, action)
@@ -46,17 +46,17 @@ class Signals:
         """Call this at once for a signal, between two steps of the main thread, even if its event loop hangs."""
         signal.signal(number, lambda _number, frame: action(frame))
         if number in self._early:
-            action(sys._getframe())  # noqa: SLF001  (made for this, whatever its name)
+            action(sys._getframe())  # noqa: SLF001  (documented, despite its name)
 
     @staticmethod
     def ignore(*numbers: signal.Signals) -> None:
-        """Ignore these signals until the process ends. A handler is not enough: Python removes it while it exits."""
+        """Ignore these signals until the process exits. A handler is not enough: Python removes it while it exits."""
         for number in numbers:
             signal.signal(number, signal.SIG_IGN)
 
 
 def show(text: str) -> None:
-    """Print a message before the log starts. A closed reader must not end the server."""
+    """Print a message before the log starts. A closed reader must not stop the server."""
     with contextlib.suppress(OSError):
         print(text, flush=True)  # noqa: T201  (there is no log yet)
 

@@ -1,11 +1,11 @@
-"""Getting a cluster back that has lost its quorum for good, on the data of one survivor whose node is stopped.
+"""Recovers a cluster that has lost its quorum permanently, from the data of one stopped survivor.
 
-Two ways in, both ending in `cluster.recovery`, which says what happens and why it is safe:
+There are two ways. Both use `cluster/membership/recovery.py`, which explains the procedure and why it is safe.
 
 * `conclave operator raft recover -path=DATA` shows what this survivor holds and what would be lost, and with `-apply` makes
   it the only member.
-* A `peers.json` in the data directory, as Vault takes it, does the same when the node starts, and is renamed after that. It
-  may name this node alone: several survivors that each go on from their own log would not have the same past.
+* A `peers.json` in the data directory, as in Vault, does the same when the node starts, and is renamed after that. It
+  may name this node alone: several survivors that each continue their own log would diverge.
 """
 
 import textwrap
@@ -22,10 +22,10 @@ from conclave.storage.state.store import StateStore
 from conclave.storage.wal.store import LogStore
 
 PEERS_FILES: Final = ("peers.json", "raft/peers.json")
-"""Where in the data directory that file may lie; the second is Vault's place."""
+"""Paths of that file in the data directory; the second is Vault's."""
 USED_SUFFIX: Final = ".used"
 SHOWN_COLUMNS: Final = 118
-"""How long a line may be: as long as those of the advice below it."""
+"""The maximum length of a line; that of the advice below it."""
 ADVICE: Final = """
 Nothing has been changed. If a majority of these members is gone for good:
 
@@ -48,26 +48,26 @@ class _Peer(Struct):
 
 
 def recover_stores(log: LogStore, state: StateStore, *, is_dry: bool) -> str:
-    """Make this survivor the only member, or only look; return what to tell its operator.
+    """Make this survivor the only member, or only inspect it; return the report for its operator.
 
     Raises:
-        RecoveryRejected: it can be no survivor.
+        RecoveryRejected: the cluster cannot be recovered from this node.
         StorageError: its data is corrupt, or could not be written.
         ValueError: its records are corrupt, or a newer version wrote them.
     """
     overlay = Overlay(state)
     survivor = examine(log, overlay)
     if is_dry:
-        return describe(survivor) + "\n" + foretell(survivor) + ADVICE
+        return describe(survivor) + "\n" + describe_outcome(survivor) + ADVICE
     _apply(log, overlay, survivor)
     return describe(survivor) + DONE
 
 
 def use_peers_file(directory: Path, log: LogStore, state: StateStore) -> bool:
-    """Do what a peers.json in the data directory asks for, and rename it; return whether there was one.
+    """Apply a peers.json in the data directory, and rename it; return whether there was one.
 
     Raises:
-        RecoveryRejected: it asks for something that is not done; the text says what to do instead.
+        RecoveryRejected: its content is not supported; the message says what to do instead.
         OSError: it cannot be read or renamed.
         StorageError, ValueError: as for `recover_stores`.
     """
@@ -92,7 +92,7 @@ def use_peers_file(directory: Path, log: LogStore, state: StateStore) -> bool:
 
 
 def describe(survivor: Survivor) -> str:
-    """Return what a survivor holds, for its operator."""
+    """Describe a survivor's log and membership for its operator."""
     identity = survivor.identity
     rows = [
         ("Node ID", identity.node_id),
@@ -111,7 +111,7 @@ def describe(survivor: Survivor) -> str:
     return "\n".join(lines) + "\n"
 
 
-def foretell(survivor: Survivor) -> str:
+def describe_outcome(survivor: Survivor) -> str:
     """Return what a recovery keeps, commits and loses, as exactly as this survivor can know.
 
     After its commit index it knows nothing of the others. They may hold more entries, or other ones of a later term instead

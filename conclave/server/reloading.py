@@ -58,11 +58,11 @@ class Reloader:
         self._load = load
         self._steps = {"log": _reload_logs, **steps}
         self._used = dict.fromkeys(self._steps, config)  # the configuration in use, by subsystem
-        self._turn = asyncio.Lock()  # a signal may arrive during the previous reload
+        self._lock = asyncio.Lock()  # a signal may arrive during the previous reload
 
     async def reload_all(self) -> None:
         """Reload every subsystem, and log the results."""
-        async with self._turn:
+        async with self._lock:
             config = await self._read()
             failed = [name for name in self._steps if not await self._is_done(name, config or self._used[name])]
             if not failed:
@@ -76,14 +76,14 @@ class Reloader:
         """
         if subsystem not in self._steps:
             raise InvalidRequest(f"{subsystem!r} cannot be reloaded; these can: {', '.join(sorted(self._steps))}")
-        async with self._turn:
+        async with self._lock:
             try:
                 await self._use(subsystem, await asyncio.to_thread(self._load))
             except _FAULTS as error:
                 raise InvalidRequest(f"{subsystem} cannot be reloaded: {error}") from error
 
     async def _read(self) -> ServerConfig | None:
-        """Return the present configuration; None if it cannot be read, so that each subsystem keeps its own."""
+        """Return the current configuration; None if it cannot be read, so that each subsystem keeps its own."""
         try:
             config = await asyncio.to_thread(self._load)
         except _FAULTS as error:
@@ -102,7 +102,7 @@ class Reloader:
         try:
             await self._use(name, config)
         except _FAULTS as error:
-            log.error("cannot reload", extra={"subsystem": name, "reason": str(error)})  # noqa: TRY400  (its text is all)
+            log.error("cannot reload", extra={"subsystem": name, "reason": str(error)})  # noqa: TRY400  (the message is enough)
             return False
         return True
 

@@ -22,7 +22,7 @@ from conclave.sdk.errors import RequestError
 log = logging.getLogger(__name__)
 
 ACTIVE: Final = "vault-active"
-LOOK_SECONDS: Final = 0.1
+POLL_SECONDS: Final = 0.1
 """How often the node's own state is checked."""
 CHECK_SECONDS: Final = 15.0
 """How often the labels are read without a change of state. This repairs a late patch, or one from a deposed leader."""
@@ -103,7 +103,7 @@ class PodLabels:
                 await self._task  # a patch in flight must not overtake the last one
                 await self._show(last)
         except TimeoutError:
-            self._note("the API server did not answer in time")
+            self._note("the API server did not respond in time")
         await self._cluster.aclose()
         self._task = None
 
@@ -124,7 +124,7 @@ class PodLabels:
                 shown = self._condition()
                 await self._show(shown)
                 due = clock() + (RETRY_SECONDS if self._failure else CHECK_SECONDS)
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
 
     async def _show(self, condition: str) -> None:
         try:

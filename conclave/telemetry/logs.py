@@ -24,6 +24,8 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Final, Protocol, TextIO
 
+from typing_extensions import override
+
 from conclave.formats.redaction import redacted
 from conclave.telemetry.log_files import LogFile, Rotation
 
@@ -82,7 +84,7 @@ class JsonFormatter(logging.Formatter):
         return json.dumps(fields, ensure_ascii=False, separators=(",", ":"), default=str)
 
 
-class Place(Protocol):
+class Destination(Protocol):
     """A destination of log lines. Its methods run in one thread, and may block."""
 
     def write(self, text: str) -> object:
@@ -100,25 +102,26 @@ class Place(Protocol):
         """
 
 
-class Stream:
+class Stream(Destination):
     """A stream that is always open: standard error."""
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
 
+    @override
     def write(self, text: str) -> None:
-        """See `Place`."""
         self._stream.write(text)
         self._stream.flush()
 
+    @override
     def reopen(self) -> None:
-        """See `Place`; there is nothing to do."""
+        pass
 
 
 class Output(logging.Handler):
     """Writes lines to one destination, in a thread of its own."""
 
-    def __init__(self, formatter: logging.Formatter, place: Place) -> None:
+    def __init__(self, formatter: logging.Formatter, place: Destination) -> None:
         super().__init__()
         self.setFormatter(formatter)
         self._place = place
@@ -187,7 +190,7 @@ def configure(level: str, form: str, file: str = "", rotation: Rotation | None =
     Raises:
         OSError: the file cannot be opened.
     """
-    places: list[Place] = [Stream(sys.stderr)]
+    places: list[Destination] = [Stream(sys.stderr)]
     if file:
         places.append(LogFile(Path(file), rotation))
     for place in places:

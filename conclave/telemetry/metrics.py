@@ -11,6 +11,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
+from typing_extensions import override
+
 from conclave.storage.timings import Timing
 
 SAMPLES: Final = 512
@@ -184,7 +186,7 @@ class Summary:
 
 
 class FollowedSummary(Summary):
-    """A summary of durations that are measured elsewhere, read on demand."""
+    """A summary of durations that are measured by another package, read on demand."""
 
     __slots__ = ("_read",)
 
@@ -209,11 +211,13 @@ class FollowedSummary(Summary):
 class Times(Protocol):
     """Receives durations."""
 
+    __slots__ = ()
+
     def observe(self, duration: float) -> None:
         """Add one sample."""
 
 
-class LoginTimes:
+class LoginTimes(Times):
     """Receives the durations of one login route: they count for the route, and for all logins."""
 
     __slots__ = ("_all", "_route")
@@ -222,8 +226,8 @@ class LoginTimes:
         self._route = route
         self._all = all_logins
 
+    @override
     def observe(self, duration: float) -> None:
-        """See `Times`."""
         self._route.observe(duration)
         self._all.observe(duration)
 
@@ -302,14 +306,14 @@ class Metrics:
         self.audit_request = Summary("audit.log_request", "Time for recording a request on all devices.")
         self.audit_response = Summary("audit.log_response", "Time for recording a response on all devices.")
         self.audit_request_failure = Counter("audit.log_request_failure", "Requests that a device failed to record.")
-        self.audit_response_failure = Counter("audit.log_response_failure", "Answers that a device failed to record.")
+        self.audit_response_failure = Counter("audit.log_response_failure", "Responses that a device failed to record.")
         self.raft_last_contact = Summary(
             "raft.leader.lastContact", "Time since the leader's last contact with each member; measured every second."
         )
-        self.barrier_get = FollowedSummary("barrier.get", "Reads of sealed records; one in 64 is timed.")
-        self.barrier_put = FollowedSummary("barrier.put", "Writes of sealed records; one in 64 is timed.")
-        self.barrier_delete = FollowedSummary("barrier.delete", "Deletions of sealed records; one in 64 is timed.")
-        self.barrier_list = FollowedSummary("barrier.list", "Listings of sealed records; one in 64 is timed.")
+        self.barrier_get = FollowedSummary("barrier.get", "Reads of encrypted records; one in 64 is timed.")
+        self.barrier_put = FollowedSummary("barrier.put", "Writes of encrypted records; one in 64 is timed.")
+        self.barrier_delete = FollowedSummary("barrier.delete", "Deletions of encrypted records; one in 64 is timed.")
+        self.barrier_list = FollowedSummary("barrier.list", "Listings of encrypted records; one in 64 is timed.")
         self.raft_leader = Counter("raft.state.leader", "Times that this node has become the leader.")
         self.raft_follower = Counter("raft.state.follower", "Times that this node has begun to follow a leader.")
         self.follower_silence = LabelledGauge(
@@ -335,7 +339,9 @@ class Metrics:
         self.num_tasks = Gauge("runtime.num_goroutines", "Tasks of the event loop, and threads.")
         self.workers = Gauge("runtime.workers", "Processes that take connections of clients.")
         self.workers.set(1)
-        self.worker_restarts = Counter("runtime.worker_restarts", "Worker processes that have ended and were replaced.")
+        self.worker_restarts = Counter(
+            "runtime.worker_restarts", "Worker processes that have exited and were replaced."
+        )
         self.gc_runs = Gauge("runtime.total_gc_runs", "Garbage collections since the start of the process.")
         self.gc_total_pause_ns = Gauge("runtime.total_gc_pause_ns", "Total duration of all garbage collections.")
         self.gc_pause_ns = Summary(

@@ -38,7 +38,7 @@ _RESIDENT, _DATA = 1, 5
 
 
 def settle_memory() -> None:
-    """Collect once, exclude all present objects from later collections, and collect rarely."""
+    """Collect once, exclude all existing objects from later collections, and collect rarely."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
@@ -92,7 +92,7 @@ def _resident_bytes() -> float:
 
 
 def _pages(column: int) -> float:
-    """Return one column of Linux's memory statistics for this process, in bytes; 0 on external systems."""
+    """Return one column of Linux's memory statistics for this process, in bytes; 0 on other operating systems."""
     try:
         return int(_MEMORY.read_text().split()[column]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:

@@ -41,7 +41,7 @@ def log_stacks(running: FrameType | None) -> None:
 def stacks(running: FrameType | None) -> Iterator[tuple[str, Iterable[_Place]]]:
     """Yield threads, then tasks, each with its stack."""
     names = {thread.ident: thread.name for thread in threading.enumerate()}
-    for identity, frame in sys._current_frames().items():  # noqa: SLF001  (made for this, whatever its name)
+    for identity, frame in sys._current_frames().items():  # noqa: SLF001  (documented, despite its name)
         is_here = identity == threading.get_ident()
         yield f"thread {names.get(identity, identity)}", _called(running if is_here else frame)
     counts = Counter(tuple(_awaited(task.get_coro())) for task in asyncio.all_tasks())

@@ -1,7 +1,7 @@
 """Reports the server's state to systemd (`Type=notify`): ready, reloading, stopping, and a status text.
 
 systemd sets the path of a socket in `NOTIFY_SOCKET`; without it, nothing is sent. With `WatchdogSec=` in the unit, the event
-loop also sends regular signs of life, so systemd restarts a hanging server. Source: the page sd_notify(3).
+loop also sends regular keep-alive pings, so systemd restarts a hanging server. Source: the page sd_notify(3).
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from typing import Final
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 1.0
 """How often to check for a new status."""
 SEND_SECONDS_MAX: Final = 0.04
 """systemd reads at once, or queues hundreds of messages; the event loop waits meanwhile."""
@@ -50,10 +50,10 @@ class Notifier:
         self._send("STOPPING=1", "STATUS=stopping")
 
     async def follow(self) -> None:
-        """Report each change of the status, and send signs of life if requested, until cancelled."""
+        """Report each change of the status, and send keep-alive pings if requested, until cancelled."""
         if not self._address:
             return
-        pause_seconds = min(LOOK_SECONDS, self._watchdog_seconds / 2 or LOOK_SECONDS)
+        pause_seconds = min(POLL_SECONDS, self._watchdog_seconds / 2 or POLL_SECONDS)
         while True:
             if self._watchdog_seconds:
                 self._send("WATCHDOG=1")

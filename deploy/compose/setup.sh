@@ -1,5 +1,5 @@
 #!/bin/sh
-# Make one cluster of three nodes, and unseal what is sealed. Safe to be run again: it does what is left to do.
+# Join three nodes into a cluster, and unseal them. It can be run again: finished steps are skipped.
 set -eu
 umask 077
 keys=/conclave/keys/init.json
@@ -14,17 +14,17 @@ WARNING
 
 use() { export VAULT_ADDR="http://$1:8200"; }
 
-await() { # until the node answers: `status` says 1 as long as it does not
+await() { # until the node responds: `status` exits with 1 as long as it does not
     use "$1"
     tries=0
     while conclave status >/dev/null 2>&1; [ $? = 1 ]; do
         tries=$((tries + 1))
-        [ "$tries" -lt 120 ] || { echo "$1 does not answer" >&2; exit 1; }
+        [ "$tries" -lt 120 ] || { echo "$1 does not respond" >&2; exit 1; }
         sleep 0.5
     done
 }
 
-unseal() { # and wait until it serves: a new member's state arrives behind the answer
+unseal() { # and wait until it serves: a new member's state arrives after the response
     use "$1"
     conclave status >/dev/null 2>&1 || conclave operator unseal "$key" >/dev/null
     tries=0

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Run a command of Conclave, with or without the program's name in front. As in Vault's image, a server also reads
-# VAULT_LOCAL_CONFIG and, without -config, the folder /vault/config; and -dev listens on every interface.
+# VAULT_LOCAL_CONFIG and, without -config, the directory /vault/config; and -dev listens on every interface.
 set -eu
 program=vault
 case "${1:-}" in

@@ -1,4 +1,4 @@
-"""What follows from what is said."""
+"""The addresses that are derived from a configuration."""
 
 import pytest
 

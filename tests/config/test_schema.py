@@ -1,4 +1,4 @@
-"""What files and environment variables say, and what is said about them."""
+"""Configuration from files and environment variables, with its warnings and errors."""
 
 import re
 from collections.abc import Callable
@@ -203,7 +203,7 @@ def test_nothing_is_said_of_a_key_whose_value_asks_for_what_is_so_anyway(loading
             3,
             "cluster_addr: 'https://a:70000' is not a URL like https://10.0.0.1:8200",
         ),
-        (MINIMAL + "cluster_name = []", 3, "cluster_name: expected a text"),
+        (MINIMAL + "cluster_name = []", 3, "cluster_name: expected a string"),
         (MINIMAL + 'listener "udp" {}', 3, 'listener "udp" is not supported: use "tcp" or "unix"'),
         (
             MINIMAL + 'listener "unix" { socket_mode = "rw" }',

@@ -1,4 +1,4 @@
-"""What editors, shells and external systems do to text on its way."""
+"""What editors, shells and other operating systems do to text on its way."""
 
 import json
 from contextlib import suppress

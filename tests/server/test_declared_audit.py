@@ -49,7 +49,7 @@ def test_new_changed_and_gone_blocks_are_told_apart_and_other_devices_left_alone
 @on_loop
 async def test_the_first_request_after_the_change_is_recorded(tmp_path: Path) -> None:
     async with started_vault() as fake:
-        audit_of(fake, [declared("file", tmp_path)]).settle()
+        audit_of(fake, [declared("file", tmp_path)]).reconcile()
 
         await fake.read("sys/mounts")
 
@@ -63,7 +63,7 @@ async def test_the_first_request_after_the_change_is_recorded(tmp_path: Path) ->
 async def test_a_device_goes_with_its_block(tmp_path: Path) -> None:
     async with started_vault() as fake:
         audit = audit_of(fake, [declared("one", tmp_path), declared("two", tmp_path)])
-        audit.settle()
+        audit.reconcile()
 
         audit.declare([declared("two", tmp_path)])
 
@@ -75,7 +75,7 @@ async def test_a_device_goes_with_its_block(tmp_path: Path) -> None:
 @on_loop
 async def test_a_declared_device_cannot_be_removed_by_a_request(tmp_path: Path) -> None:
     async with started_vault() as fake:
-        audit_of(fake, [declared("file", tmp_path)]).settle()
+        audit_of(fake, [declared("file", tmp_path)]).reconcile()
 
         rejected = await fake.start(request_for(Operation.DELETE, "sys/audit/file", token=fake.root))
 
@@ -90,7 +90,7 @@ async def test_a_standby_changes_nothing_and_warns_of_the_difference(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with started_vault() as leader, started_standby(leader) as standby:
-        audit_of(standby, [declared("file", tmp_path)]).settle()
+        audit_of(standby, [declared("file", tmp_path)]).reconcile()
 
         assert "the audit blocks of this node differ" in caplog.text
         assert isinstance(listed := await leader.read("sys/audit"), Response)
@@ -102,7 +102,7 @@ async def test_what_cannot_be_proposed_now_is_proposed_later(tmp_path: Path, mon
     monkeypatch.setattr("conclave.server.declared_audit.RETRY_SECONDS", 0.0)
     async with started_vault() as fake:
         freeze = fake.vault.store.freeze()
-        audit_of(fake, [declared("file", tmp_path)]).settle()
+        audit_of(fake, [declared("file", tmp_path)]).reconcile()
         assert not fake.vault.audit_broker.has_devices
 
         fake.vault.store.thaw(freeze)

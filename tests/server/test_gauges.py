@@ -3,29 +3,29 @@
 import pytest
 
 from conclave.core.leases.jobs import FAILING_ATTEMPTS, Job, JobKind, Jobs
-from conclave.server.gauges import Measuring
+from conclave.server.gauges import Gauges
 from conclave.telemetry.metrics import Metrics
 from tests.support.fakes import on_loop, started_vault, until
 
 
 @on_loop
 async def test_leases_are_counted_over_several_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.server.gauges.PIECE_LEASES", 2)
+    monkeypatch.setattr("conclave.server.gauges.BATCH_LEASES", 2)
     async with started_vault() as fake:
-        before = await Measuring(fake.vault, Metrics()).count_leases()
+        before = await Gauges(fake.vault, Metrics()).count_leases()
         for _ in range(5):
             await fake.write("auth/token/create", {"ttl": "1h"})
 
-        assert await Measuring(fake.vault, Metrics()).count_leases() == before + 5
+        assert await Gauges(fake.vault, Metrics()).count_leases() == before + 5
 
 
 @on_loop
 async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.server.gauges.LOOK_SECONDS", 0.0)
-    monkeypatch.setattr("conclave.server.gauges.REST_PART", 0)
+    monkeypatch.setattr("conclave.server.gauges.POLL_SECONDS", 0.0)
+    monkeypatch.setattr("conclave.server.gauges.PAUSE_FACTOR", 0)
     async with started_vault() as fake:
         metrics = Metrics()
-        Measuring(fake.vault, metrics).start()
+        Gauges(fake.vault, metrics).start()
         await fake.write("auth/token/create", {"ttl": "1h"})
         await until(lambda: metrics.num_leases.value == 1)
 
@@ -36,7 +36,7 @@ async def test_the_gauge_follows_while_the_node_leads_and_is_zero_after(monkeypa
 
 @on_loop
 async def test_leases_that_fail_to_end_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.server.gauges.LOOK_SECONDS", 0.0)
+    monkeypatch.setattr("conclave.server.gauges.POLL_SECONDS", 0.0)
     async with started_vault() as fake:
         metrics = Metrics()
         view = fake.view()
@@ -44,6 +44,6 @@ async def test_leases_that_fail_to_end_are_counted(monkeypatch: pytest.MonkeyPat
         Jobs(view).failed(job, "connection refused", 3600)
         await fake.commit(view)
 
-        Measuring(fake.vault, metrics).start()
+        Gauges(fake.vault, metrics).start()
 
         await until(lambda: metrics.num_irrevocable_leases.value == 1)

@@ -1,4 +1,4 @@
-"""What listeners are made from, and where others reach a node."""
+"""The settings of listeners, and a node's advertised addresses."""
 
 import datetime as dt
 from pathlib import Path

@@ -178,7 +178,7 @@ def test_what_an_operator_asks_for_is_logged_at_any_level(monkeypatch: pytest.Mo
     say(logging.getLogger("conclave.test"), "asked for", response=1)
     flush()
 
-    assert stream.getvalue().endswith("[INFO]  test: asked for: answer=1\n")
+    assert stream.getvalue().endswith("[INFO]  test: asked for: response=1\n")
 
 
 @pytest.mark.parametrize("form", ["standard", "json"])

@@ -1,4 +1,4 @@
-"""The collector is watched for as long as it is asked to be; threads that wait for the interpreter get it soon."""
+"""The collector is measured until it is stopped; threads that wait for the interpreter get it soon."""
 
 import gc
 import subprocess

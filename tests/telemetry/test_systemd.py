@@ -1,4 +1,4 @@
-"""What the service manager hears, on a socket as it would make one."""
+"""Notifications for the service manager, on a socket like its own."""
 
 import asyncio
 import contextlib

@@ -1,6 +1,6 @@
-"""Encrypts texts, each with its own public key, in a child process.
+"""Encrypts strings, each with its own public key, in a child process.
 
-A key is a client's input, and can ask for any number of signature checks. The library holds the interpreter's lock during
+A key is a client's input, and can require any number of signature checks. The library holds the interpreter's lock during
 these, so a thread would not protect the event loop. A process can be limited in time and memory.
 """
 
@@ -31,15 +31,15 @@ class Encrypted(Struct, array_like=True, frozen=True):
     message: bytes
 
 
-def encrypt(keys: Sequence[str], texts: Sequence[str]) -> list[Encrypted]:
-    """Encrypt each text with the key at the same position. This blocks: call it in a thread.
+def encrypt(keys: Sequence[str], plaintexts: Sequence[str]) -> list[Encrypted]:
+    """Encrypt each plaintext with the key at the same position. This blocks: call it in a thread.
 
     Raises:
         PgpError: a key cannot be used; if there are several, the message has its position.
         OSError: the process cannot be run.
     """
     pairs = []
-    for number, (key, text) in enumerate(zip(keys, texts, strict=True), 1):
+    for number, (key, text) in enumerate(zip(keys, plaintexts, strict=True), 1):
         if len(key) > KEY_CHARACTERS_MAX:
             raise _at(number, len(keys), TOO_COMPLEX)
         try:
@@ -53,10 +53,10 @@ def encrypt(keys: Sequence[str], texts: Sequence[str]) -> list[Encrypted]:
     return [result for result in results if isinstance(result, Encrypted)]
 
 
-def _run(question: bytes) -> list[Encrypted | str]:
+def _run(request: bytes) -> list[Encrypted | str]:
     command = [sys.executable, "-P", str(_CHILD)]
     try:
-        done = subprocess.run(command, input=question, capture_output=True, timeout=SECONDS_MAX, check=False)  # noqa: S603  (our own program)
+        done = subprocess.run(command, input=request, capture_output=True, timeout=SECONDS_MAX, check=False)  # noqa: S603  (our own program)
     except subprocess.TimeoutExpired:
         raise PgpError(TOO_COMPLEX) from None
     if done.returncode < 0:  # the library aborts when it reaches the limit of memory

@@ -15,7 +15,7 @@ _ARMOR_HEADER: Final = re.compile(r"^[ \t]*\w+:.*$", re.MULTILINE)
 _CHECKSUM: Final = re.compile(r"=[A-Za-z0-9+/]{4}\Z")
 _PUBLIC_KEY_TAGS: Final = (b"\x98", b"\x99", b"\x9a", b"\xc6")
 _SECRET_KEY_TAGS: Final = (b"\x94", b"\x95", b"\x96", b"\xc5")
-"""The first byte of a key's first packet, in the legacy formats and the present one (section 4.2)."""
+"""The first byte of a key's first packet, in the legacy formats and the current one (section 4.2)."""
 
 
 class PgpError(ValueError):

@@ -3,21 +3,13 @@
     template = Template.parse('{{printf "v-%s-%s" .RoleName (random 8)}}', functions={"random": random_letters})
     template.render(Record({"RoleName": "app"}))
 
-* `lexer`      converts text to tokens
-* `nodes`      the parts of a template
-* `parser`     converts tokens to nodes
-* `values`     truth, comparison and output of values
-* `formatting` `printf` and its verbs
-* `functions`  the functions that every template has, and how others are declared
-* `budget`     the limits on steps and characters
-* `execution`  applies nodes to data
-* `times`      times in Go's layouts
+Start with `execution.py`, which applies the nodes from `parser.py` to data. `functions.py` shows how to declare a function.
 
 Data are Python's: dict (Go's map[string]interface {}), list, str, bytes, int, float, bool and None. A `Record` is a dict with
 fixed fields, like a Go struct: a name that it lacks is an error, while a missing key of a map prints as `<no value>`. A
 `Receiver` has methods.
 
-Not supported: complex numbers and channels. A budget limits the work, so every template ends.
+Not supported: complex numbers and channels. A budget limits the work, so every template terminates.
 
 Source: the documentation of Go's packages text/template and fmt.
 """

@@ -17,8 +17,8 @@ class Budget(Struct, frozen=True):
     """The limits of one template.
 
     Attributes:
-        tokens: of its text: words, signs, and the texts between actions.
-        steps: nodes, operands and turns of loops; a step takes a few microseconds.
+        tokens: of its text: words, signs, and the text between actions.
+        steps: nodes, operands and loop iterations; a step takes a few microseconds.
         value_characters: of its text, of its output, and of each value.
         characters: of the output, and all arguments and results together.
     """
@@ -59,7 +59,7 @@ class Meter:
             raise Exhausted(f"a value or the result has more than {self._budget.value_characters} characters")
 
     def count(self, value: object) -> None:
-        """Count the characters of a text; other values have none."""
+        """Count the characters of a string; other values have none."""
         if isinstance(value, (str, bytes)):
             self.reserve(len(value))
             self._characters -= len(value)

@@ -22,11 +22,11 @@ _NONE_GIVEN: Final = object()
 
 
 class _Broken(Exception):
-    """`break` was met."""
+    """Raised by `break`."""
 
 
 class _Continued(Exception):
-    """`continue` was met."""
+    """Raised by `continue`."""
 
 
 @dataclass(frozen=True)
@@ -51,7 +51,7 @@ class Template:
         is_strict: bool = False,
         budget: Budget = SERVER_BUDGET,
     ) -> "Template":
-        """Parse a text.
+        """Parse a template.
 
         Args:
             text: the template.

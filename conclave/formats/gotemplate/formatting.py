@@ -34,7 +34,7 @@ class _Form(Struct, frozen=True):
 
 
 def sprintf(template: str, arguments: Sequence[Any]) -> str:
-    """Return the text that Go's `fmt.Sprintf` makes."""
+    """Return the result of Go's `fmt.Sprintf`."""
     return joined("", _pieces(template, arguments))
 
 
@@ -87,7 +87,7 @@ def _pieces(template: str, arguments: Sequence[Any]) -> Iterator[str]:
 
 
 def sprint(arguments: Sequence[Any]) -> str:
-    """Return the text of `print`: a space only between two values neither of which is a text."""
+    """Return the text of `print`: a space only between two values neither of which is a string."""
     return joined("", _spaced(arguments))
 
 
@@ -202,7 +202,7 @@ def _text(value: str | bytes, form: _Form) -> str:
 
 
 def _quoted(text: str, quote: str) -> str:
-    """Return a Go literal of a text."""
+    """Return a Go literal of a string."""
     spend(len(text) // _CHARACTERS_PER_STEP)
     escapes = {"\\": "\\\\", quote: "\\" + quote, "\a": "\\a", "\b": "\\b", "\f": "\\f", "\n": "\\n", "\r": "\\r"}
     escapes |= {"\t": "\\t", "\v": "\\v"}

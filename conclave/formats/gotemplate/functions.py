@@ -58,7 +58,7 @@ class Declared(Struct, frozen=True):
 
 
 _DECLARED: Final[dict[CodeType | None, Declared]] = {}
-"""By the code of a function: functions are often made for a single rendering, but the program's code does not grow."""
+"""By the code of a function: functions are often created for a single rendering, but the program's code does not grow."""
 
 
 def declare(functions: Mapping[str, Callable[..., Any]]) -> dict[str, Declared]:
@@ -116,7 +116,7 @@ def unfit(problem: str) -> ValueError:
 
 
 def replace(old: str, new: str, text: str) -> str:
-    """Replace each `old` in a text. Not built in, but part of the functions of both the server and the agent."""
+    """Replace each `old` in a string. Not built in, but part of the functions of both the server and the agent."""
     reserve(len(text) + text.count(old) * (len(new) - len(old)))
     return text.replace(old, new)
 

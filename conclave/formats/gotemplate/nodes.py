@@ -22,7 +22,7 @@ class Nil(Struct, frozen=True):
 
 
 class Constant(Struct, frozen=True):
-    """A number, boolean or text."""
+    """A number, boolean or string."""
 
     at: int
     source: str

@@ -20,7 +20,7 @@ T = TypeVar("T")
 DEPTH_MAX: Final = 100
 """The maximum depth of nested blocks and parentheses."""
 PARSED_MAX: Final = 64
-"""How many parsed templates are kept: the same few make all names of accounts."""
+"""How many parsed templates are kept: the same few generate all usernames."""
 _ENDS: Final = frozenset({"end", "else"})
 
 
@@ -32,7 +32,7 @@ class Parsed(Struct):
 
 @lru_cache(PARSED_MAX)
 def parse(name: str, text: str, functions: frozenset[str], delimiters: tuple[str, str], budget: Budget) -> Parsed:
-    """Parse a text. The result is shared: nobody may change it.
+    """Parse a template. The result is shared: nobody may change it.
 
     Raises:
         TemplateError: with the line of the error.

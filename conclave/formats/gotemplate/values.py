@@ -54,12 +54,12 @@ _EXPONENT_MAX: Final = 6
 
 
 def bytes_of(text: str) -> bytes:
-    """Return the bytes of a text. Go's strings may hold any bytes; those outside UTF-8 are surrogates here."""
+    """Return the bytes of a string. Go's strings may hold any bytes; those outside UTF-8 are surrogates here."""
     return text.encode(errors="surrogateescape")
 
 
 def text_of(data: bytes) -> str:
-    """Return any bytes as a text; the reverse of `bytes_of`."""
+    """Return any bytes as a string; the reverse of `bytes_of`."""
     return data.decode(errors="surrogateescape")
 
 
@@ -101,10 +101,10 @@ def printed(value: object) -> str:
     return str(value)
 
 
-def joined(separator: str, texts: Iterable[str]) -> str:
-    """Join texts within the budget, which is checked as they are produced."""
+def joined(separator: str, strings: Iterable[str]) -> str:
+    """Join strings within the budget, which is checked as they are produced."""
     parts, length = [], -len(separator)
-    for text in texts:
+    for text in strings:
         length += len(separator) + len(text)
         spend(1)
         reserve(length)
@@ -160,7 +160,7 @@ def is_equal(first: object, second: object) -> bool:
 
 
 def is_less(first: Any, second: Any) -> bool:
-    """Tell whether a number or text comes before another.
+    """Tell whether a number or string comes before another.
 
     Raises:
         ValueError: they cannot be compared.

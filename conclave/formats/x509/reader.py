@@ -1,6 +1,6 @@
 """Reads certificates and signing requests as devices and other authorities write them, also if that is not strict DER. Pure.
 
-`cryptography` reads strict input directly, and all other input after `x509_repair`. Signatures are verified over the original
+`cryptography` reads strict input directly, and all other input after `repair.py`. Signatures are verified over the original
 bytes, and those are kept. Everything is parsed at once, so that later code meets no parsing errors.
 
 An extension with an unreadable value becomes an `UnrecognizedExtension`, unless it limits the use of a certificate.
@@ -167,7 +167,7 @@ class Request:
 
 
 def read_certificates(content: bytes, source: str) -> list[Certificate]:
-    """Return the certificates of a PEM text; arguments as for `pem.certificates`.
+    """Return the certificates of PEM text; arguments as for `pem.certificates`.
 
     Raises:
         ValueError: there is none, or one is malformed.

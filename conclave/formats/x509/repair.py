@@ -28,7 +28,7 @@ BOOLEAN, INTEGER, BITS, OCTETS, OID, UTF8, PRINTABLE, T61, TIME = 0x01, 0x02, 0x
 SEQUENCE, SET, FIRST = 0x30, 0x31, 0xA0  # FIRST: the constructed field [0]
 _EXTENSIONS, _X400_ADDRESS, _DIRECTORY_NAME, _EDI_NAME, _ADDRESS = 0xA3, 0xA3, 0xA4, 0xA5, 0x87
 _TRUE, _FALSE, _ZERO = b"\x01\x01\xff", b"\x01\x01\x00", b"\x02\x01\x00"
-_TEXTS: Final = (UTF8, 0x12, PRINTABLE, T61, 0x16, 0x1A, 0x1C, 0x1E)
+_STRING_TAGS: Final = (UTF8, 0x12, PRINTABLE, T61, 0x16, 0x1A, 0x1C, 0x1E)
 _PSS: Final = bytes.fromhex("06092a864886f70d01010a")
 _DEFAULT_TRAILER: Final = bytes.fromhex("a303020101")
 _EXTENSION_REQUESTS: Final = (bytes.fromhex("06092a864886f70d01090e"), bytes.fromhex("060a2b06010401823702010e"))
@@ -138,7 +138,7 @@ def request_parts(der: bytes) -> Parts:
                 requests.setdefault(oid.encoded, []).extend(values.members(SET)[:1])
     lists = next((requests[oid] for oid in _EXTENSION_REQUESTS if oid in requests), [])
     extensions = _distinct([each for listed in lists for each in _extensions(listed)])
-    start, end = _ZERO + _name(subject, only_texts=True) + key.encoded, _algorithm(algorithm) + signature.encoded
+    start, end = _ZERO + _name(subject, only_strings=True) + key.encoded, _algorithm(algorithm) + signature.encoded
 
     def assemble(kept: Iterable[Extension]) -> bytes:
         listed = b"".join(each.encoded for each in kept)
@@ -192,10 +192,13 @@ def _time(time: Element) -> bytes:
         raise ValueError("a time is out of range") from None
 
 
-def _name(name: Element, *, only_texts: bool = False) -> bytes:
+def _name(name: Element, *, only_strings: bool = False) -> bytes:
     parts = name.members(most=NAME_PARTS_MAX)
     pairs = ([_leading(attribute, 2) for attribute in each.members(SET, FIELDS_MAX)] for each in parts)
-    sets = (sorted({_attribute(*pair) for pair in each if pair[1].tag in _TEXTS or not only_texts}) for each in pairs)
+    sets = (
+        sorted({_attribute(*pair) for pair in each if pair[1].tag in _STRING_TAGS or not only_strings})
+        for each in pairs
+    )
     return encode(SEQUENCE, *(encode(SET, *attributes) for attributes in sets if attributes))
 
 

@@ -27,7 +27,7 @@ def agent_config(notes: Annotations, token_file: str, *, is_init: bool) -> Json:
     Args:
         notes: of the pod.
         token_file: the path of its service account token; empty if it has none.
-        is_init: whether the agent ends after it has written the files.
+        is_init: whether the agent exits after it has written the files.
     """
     sinks = [f"{HOME}/.vault-token"]
     if notes.flag("agent-inject-token"):
@@ -64,7 +64,7 @@ def server_settings(notes: Annotations) -> Json:
 
 
 def secret_names(notes: Annotations) -> list[str]:
-    """Return the NAME of each file that the annotations ask for."""
+    """Return the NAME of each file that the annotations request."""
     starts = ("agent-inject-secret-", "agent-inject-template-file-")
     names = {name for start in starts for name in notes.suffixes(start) if notes.text(start + name)}
     inline = [name for name in notes.suffixes("agent-inject-template-") if not name.startswith("file-")]

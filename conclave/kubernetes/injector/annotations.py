@@ -40,7 +40,7 @@ _QUANTITY: Final = re.compile(r"\+?(\d{1,20}(\.\d{0,20})?|\.\d{1,20})([KMGTPE]i|
 
 
 class InvalidPod(Exception):
-    """A pod asks for an agent, but cannot get one. The message tells its author why."""
+    """A pod requests an agent, but cannot get one. The message tells its author why."""
 
 
 def invalid(name: str, expected: str) -> InvalidPod:

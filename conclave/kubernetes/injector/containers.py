@@ -15,7 +15,7 @@ INIT: Final = "vault-agent-init"
 SIDECAR: Final = "vault-agent"
 CONFIG_DIRECTORY: Final = "/vault/configs"
 INIT_HOME: Final = "/vault/init-home"
-"""Where the sidecar finds the init container's token, to revoke it. Earlier, the leases in the first files would end."""
+"""Where the sidecar finds the init container's token, to revoke it. Doing so earlier would revoke the first leases."""
 CONFIG_BYTES_MAX: Final = 90 * 1024
 """Linux limits a variable to 128 KiB, and base64 adds a third."""
 PATCH_OPERATIONS_MAX: Final = 64
@@ -71,7 +71,7 @@ def sidecar(agent: Agent) -> Json:
 
 
 def _revokes_after_agent(notes: Annotations) -> bool:
-    """A native sidecar outlives its preStop hook, and would log in again. It gets SIGTERM after the application has ended."""
+    """A native sidecar outlives its preStop hook, and would log in again. It gets SIGTERM after the application exits."""
     return notes.flag("agent-revoke-on-shutdown") and notes.flag("agent-native-sidecar")
 
 
@@ -134,7 +134,7 @@ def _encoded(config: Json) -> str:
 
 def _environment(agent: Agent, variables: dict[str, str]) -> list[Json]:
     notes = agent.notes
-    texts = {
+    literals = {
         "HOME": HOME,
         "VAULT_LOG_LEVEL": notes.choice("log-level", ("trace", "debug", "info", "warn", "warning", "err", "error")),
         "VAULT_LOG_FORMAT": notes.choice("log-format", ("standard", "json")),
@@ -148,7 +148,7 @@ def _environment(agent: Agent, variables: dict[str, str]) -> list[Json]:
     found: list[Json] = [
         {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}} for name, path in _POD_FIELDS.items()
     ]
-    found += [{"name": name, "value": value} for name, value in filled(texts).items()]
+    found += [{"name": name, "value": value} for name, value in filled(literals).items()]
     if notes.text("auth-type") == "aws":  # EKS has put the role's settings into the application's containers only
         inherited = {each["name"]: each for app in agent.spec["containers"] for each in app.get("env", ())}
         found += [each for name, each in inherited.items() if name.startswith("AWS_")]

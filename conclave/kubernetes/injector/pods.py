@@ -198,8 +198,8 @@ def _with_volumes(own: list[Json], added: list[Json]) -> list[Json]:
     """Add the agent's volumes. A volume of the pod with the same name must match, so that no secret ends up on a disk."""
     by_name = {each["name"]: each for each in own}
     for volume in added:
-        present = by_name.setdefault(volume["name"], volume)
+        existing = by_name.setdefault(volume["name"], volume)
         (kind,) = volume.keys() - {"name"}
-        if not (isinstance(present.get(kind), dict) and volume[kind].items() <= present[kind].items()):
+        if not (isinstance(existing.get(kind), dict) and volume[kind].items() <= existing[kind].items()):
             raise InvalidPod(f"the volume name {volume['name']} is reserved for the agent")
     return list(by_name.values())

@@ -48,7 +48,7 @@ class Settings(Struct, frozen=True, rename="kebab"):
 
 
 def read_settings(flags: Mapping[str, str], defaults: Mapping[str, str]) -> Settings:
-    """Return the settings for these texts.
+    """Return the settings for these strings.
 
     Raises:
         CannotStart: one is missing or invalid.

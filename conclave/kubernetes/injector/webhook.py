@@ -52,7 +52,7 @@ class _Review(Struct, rename="camel"):
 
 
 class Webhook:
-    """Answers the API server's reviews of new pods."""
+    """Serves the API server's reviews of new pods."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -71,7 +71,7 @@ class Webhook:
         return Starlette(routes=routes)
 
     def review(self, body: bytes) -> bytes:
-        """Answer an AdmissionReview.
+        """Respond to an AdmissionReview.
 
         Raises:
             msgspec.DecodeError: the body is not the review of a pod.
@@ -79,13 +79,13 @@ class Webhook:
         review = msgspec.json.decode(body, type=_Review)
         request = review.request
         try:
-            answer = {"allowed": True, **self._changes(request)}
+            verdict = {"allowed": True, **self._changes(request)}
         except InvalidPod as error:
             self._rejected.add(request.namespace)
             log.warning("rejected a pod", extra={"namespace": request.namespace, "reason": str(error)})
             status = {"code": 400, "message": f"error validating agent configuration: {error}"}
-            answer = {"allowed": False, "status": status}
-        response = {"uid": request.uid, **answer}
+            verdict = {"allowed": False, "status": status}
+        response = {"uid": request.uid, **verdict}
         return msgspec.json.encode({"apiVersion": review.api_version, "kind": "AdmissionReview", "response": response})
 
     def _changes(self, request: _Admission) -> Json:

@@ -21,7 +21,7 @@ EXIT_INCOMPLETE: Final = 4
 """The configuration or the storage cannot be opened, so other checks were impossible."""
 
 Check: TypeAlias = Callable[[ServerConfig, str], Iterator[Result]]
-"""Gets the configuration and its own name, and yields one result for each thing that it has looked at."""
+"""Gets the configuration and its own name, and yields one result for each item that it has checked."""
 
 _CHECKS: Final[Mapping[str, Mapping[str, Check]]] = {
     "Check Operating System": {

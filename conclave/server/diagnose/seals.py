@@ -1,4 +1,4 @@
-"""Checks that a node's key services work, that they open its data, and that it can initialise itself with them."""
+"""Checks that a node's key services work, that they decrypt its unseal key, and that it can initialise itself with them."""
 
 import asyncio
 import os
@@ -51,6 +51,6 @@ async def _results(config: ServerConfig, stored: SealConfig | None, name: str) -
     except SealFailed as error:
         return [*results, Result(name, Status.FAIL, str(error))]
     if stored is not None and seals.is_migration(stored):
-        message = f'the data has seal "{stored.type}", and the configuration asks for a migration to "{seals.type}"'
+        message = f'the data has seal "{stored.type}", and the configuration requests a migration to "{seals.type}"'
         results.append(Result(name, Status.WARN, message, "Unseal with `conclave operator unseal -migrate`."))
     return results or [Result(name, Status.SKIPPED, "this node is unsealed with key shares")]

@@ -67,7 +67,7 @@ def known_state(config: ServerConfig) -> Stored:
 def backend(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check that the data directory can be used, and its state be read."""
     if not isinstance(config.storage, RaftStorage):
-        yield Result(name, Status.WARN, "all data is lost when the server ends", 'Use storage "raft".')
+        yield Result(name, Status.WARN, "all data is lost when the server stops", 'Use storage "raft".')
         return
     directory = Path(config.storage.path)
     problems = (write_problem(each, creates_directories=True) for each in (directory / "log", directory / "state"))

@@ -87,7 +87,7 @@ async def initialize(
     sources, marker = Sources(environment), incomplete_marker(config)
     blocks = await asyncio.to_thread(checked, config.initialize, sources)
     with _failing_as("initialize"):
-        token = await _found(lifecycle, marker)
+        token = await _bootstrap(lifecycle, marker)
     try:
         await _run(blocks, sources, lifecycle.vault, token)
     finally:
@@ -136,18 +136,18 @@ def _checked_request(fields: Mapping[str, Any], sources: Sources) -> dict[str, A
     return ready
 
 
-async def _found(lifecycle: Lifecycle, marker: Path | None) -> str:
-    """Found the cluster, and return the root token once this node serves."""
+async def _bootstrap(lifecycle: Lifecycle, marker: Path | None) -> str:
+    """Bootstrap the cluster, and return the root token once this node serves."""
     _mark(marker, is_incomplete=True)
     try:
-        made = await lifecycle.initialize(0, 0)
+        created = await lifecycle.initialize(0, 0)
     except RequestError:
         _mark(marker, is_incomplete=False)
         raise
     async with asyncio.timeout(ACTIVE_SECONDS_MAX):
-        while not lifecycle.vault.is_active:  # noqa: ASYNC110  (the vault's callbacks belong to its own parts)
+        while not lifecycle.vault.is_active:  # noqa: ASYNC110  (once per cluster, so not worth a subscription)
             await asyncio.sleep(_POLL_SECONDS)
-    return made.root_token
+    return created.root_token
 
 
 async def _run(blocks: Sequence[Initialize], sources: Sources, vault: Handler, token: str) -> None:
@@ -194,9 +194,9 @@ def _request(fields: Mapping[str, Any], root_token: str) -> Request:
     has_body = method in (b"POST", b"PATCH")
     query = "" if has_body else urlencode({name: converted(value, "string") for name, value in data.items()})
     path = "/v1/" + quote(converted(fields["path"], "string").lstrip("/"))
-    terms, remote = translate.request_headers_of(headers), ("127.0.0.1", 0)
+    request_headers, remote = translate.request_headers_of(headers), ("127.0.0.1", 0)
     request = translate.request_of(
-        method, path.encode(), query.encode(), terms, request_id=new_request_id(), remote=remote
+        method, path.encode(), query.encode(), request_headers, request_id=new_request_id(), remote=remote
     )
     translate.take_body(request, msgspec.json.encode(data) if has_body else b"")
     return request

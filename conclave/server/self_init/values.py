@@ -1,4 +1,4 @@
-"""Evaluates the values of `initialize` blocks: an object with `eval_source` stands for a value from elsewhere.
+"""Evaluates the values of `initialize` blocks: an object with `eval_source` refers to an external value.
 
 Variables and files are read first, so that a missing one is noticed before anything is initialised. Other sources depend on
 earlier requests. Values are often passwords, so no message contains one.
@@ -90,9 +90,9 @@ class Sources:
 
     def _late(self, source: dict[str, Any]) -> Any:
         kind = source[_SOURCE]
-        return converted(self._fork_server(source) if kind == "template" else self._field(source), source["eval_type"])
+        return converted(self._template(source) if kind == "template" else self._field(source), source["eval_type"])
 
-    def _fork_server(self, source: dict[str, Any]) -> str:
+    def _template(self, source: dict[str, Any]) -> str:
         data = converted(source.get("data", {}), "map") | {"requests": self.requests, "responses": self.responses}
         try:
             return account_text(_text(source, "template"), data, time.time_ns(), os.urandom)
@@ -113,7 +113,7 @@ class Sources:
 
 
 def converted(value: Any, type_name: str) -> Any:
-    """Convert a value to one of the types of `eval_type`; numbers and booleans may be text, and the reverse.
+    """Convert a value to one of the types of `eval_type`; numbers and booleans may be strings, and the reverse.
 
     Raises:
         BadValue: that is impossible.

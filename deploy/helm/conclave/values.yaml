@@ -15,7 +15,7 @@ global:
   imagePullSecrets: []
   tlsDisable: true # false turns on TLS for listeners, probes, joining and agents; see server.tls
   externalVaultAddr: "" # use this server, and install none
-  checkUpgrades: true # compare with the objects in the cluster, and refuse an upgrade that would fail halfway
+  checkUpgrades: true # compare with the objects in the cluster, and reject an upgrade that would fail halfway
   openshift: false # leave user ids to the cluster, and use server.route instead of server.ingress
   serverTelemetry:
     prometheusOperator: false # turns on serverTelemetry.serviceMonitor and .prometheusRules

@@ -369,7 +369,7 @@ def test_a_request_that_no_device_records_is_rejected(worker, tmp_path, monkeypa
 def declare_device(worker, file):
     device = AuditDevice("declared/", "file", "", {"file_path": str(file)}, b"", is_declared=True)
     worker.fake.replica.holds = True
-    worker.call(DeclaredAudit(worker.fake.vault, [device], os.urandom).settle)
+    worker.call(DeclaredAudit(worker.fake.vault, [device], os.urandom).reconcile)
 
 
 def test_a_declared_device_records_reads_before_its_entry_is_committed(worker, tmp_path):

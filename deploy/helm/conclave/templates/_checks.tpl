@@ -153,7 +153,7 @@ it would replace {{ .metadata.namespace }}/{{ .metadata.name }} without its data
 {{- end }}
 {{- end }}
 
-{{/* Every member uses the leader's audit device, and refuses all requests if it cannot write there. Argument: the root. */}}
+{{/* Every member uses the leader's audit device, and rejects all requests if it cannot write there. Argument: the root. */}}
 {{- define "conclave.auditFaults" -}}
 {{- $audit := .Values.server.auditStorage }}
 {{- if and (include "conclave.hasDefaultConfig" .) (include "conclave.switch" (list $audit.enabled false)) }}

@@ -29,7 +29,7 @@
 {{- include (ternary "conclave.jsonConfig" "conclave.hclConfig" (hasPrefix "{" $text)) (list . $text) }}
 {{- end }}
 
-{{/* JSON is not adapted, so values that need a change of the text are refused. */}}
+{{/* JSON is not adapted, so values that need a change of the text are rejected. */}}
 {{- define "conclave.jsonConfig" -}}
 {{- $root := first . }}
 {{- $config := mustFromJson (last .) }}

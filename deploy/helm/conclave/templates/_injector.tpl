@@ -44,13 +44,13 @@
 {{- end }}
 
 {{/* The name of the webhook for a caBundle. The injector and cert-manager write that field, too, and server-side apply
-     refuses to change what others have written. A webhook with another name is a new entry, which has no such conflict. */}}
+     rejects changes to fields that others own. A webhook with another name is a new entry, which has no such conflict. */}}
 {{- define "conclave.webhookName" -}}
 {{ with . }}ca-{{ sha256sum . | trunc 8 }}.{{ end }}vault.hashicorp.com
 {{- end }}
 
-{{/* JSON with the webhook's name and caBundle. An upgrade that changes the source of the certificate keeps the present
-     bundle, because the old pods answer until the new ones are ready. */}}
+{{/* JSON with the webhook's name and caBundle. An upgrade that changes the source of the certificate keeps the current
+     bundle, because the old pods serve until the new ones are ready. */}}
 {{- define "conclave.webhookTrust" -}}
 {{- $certs := .Values.injector.certs }}
 {{- $secret := $certs.secretName | default "" }}
@@ -68,11 +68,11 @@
   {{- $wouldConflict := and $bundle (eq $name .name) }}
   {{- if and .caBundle (or $staysInUse $wouldConflict) }}
     {{- $given := b64dec $bundle }}
-    {{- $present := b64dec .caBundle }}
-    {{- if contains $given $present }}
+    {{- $current := b64dec .caBundle }}
+    {{- if contains $given $current }}
       {{- $bundle = .caBundle }}
     {{- else }}
-      {{- $bundle = print (trim $given) "\n" $present | b64enc }}
+      {{- $bundle = print (trim $given) "\n" $current | b64enc }}
     {{- end }}
     {{- if $certs.caBundle }}{{ $name = include "conclave.webhookName" $bundle }}{{ end }}
   {{- end }}

@@ -48,7 +48,7 @@
 {{ include "conclave.fullname" . }}-internal.{{ include "conclave.namespace" . }}.svc
 {{- end }}
 
-{{/* The API address of each server pod, as a JSON list. Certificates made for Vault's chart have the short names. */}}
+{{/* The API address of each server pod, as a JSON list. Certificates issued for Vault's chart have the short names. */}}
 {{- define "conclave.members" -}}
 {{- $name := include "conclave.fullname" . }}
 {{- $domain := print $name "-internal" }}

@@ -24,22 +24,22 @@ exec vault server -dev {{ .Values.server.extraArgs }}
   {{- if include "conclave.hasStorage" . }}{{ $_ := set $fields "VAULT_RAFT_NODE_ID" "metadata.name" }}{{ end }}
 {{- end }}
 {{- $host := "$(POD_IP)" }}
-{{- $texts := dict "HOME" "/home/vault" "VAULT_ADDR" (print $scheme "://127.0.0.1:8200") "VAULT_LOG_LEVEL" $server.logLevel "VAULT_LOG_FORMAT" $server.logFormat }}
+{{- $literals := dict "HOME" "/home/vault" "VAULT_ADDR" (print $scheme "://127.0.0.1:8200") "VAULT_LOG_LEVEL" $server.logLevel "VAULT_LOG_FORMAT" $server.logFormat }}
 {{- if include "conclave.managesTls" . }}
   {{- $host = print "$(HOSTNAME)." (include "conclave.podDomain" .) }}
-  {{- $_ := set $texts "VAULT_CACERT" "/vault/server-tls/ca.crt" }}
+  {{- $_ := set $literals "VAULT_CACERT" "/vault/server-tls/ca.crt" }}
 {{- end }}
-{{- $_ := set $texts "VAULT_API_ADDR" ($server.ha.apiAddr | default (printf "%s://%s:8200" $scheme $host) | trimAll `"`) }}
-{{- $_ := set $texts "VAULT_CLUSTER_ADDR" ($server.ha.clusterAddr | default (printf "https://$(HOSTNAME).%s-internal:8201" (include "conclave.fullname" .))) }}
+{{- $_ := set $literals "VAULT_API_ADDR" ($server.ha.apiAddr | default (printf "%s://%s:8200" $scheme $host) | trimAll `"`) }}
+{{- $_ := set $literals "VAULT_CLUSTER_ADDR" ($server.ha.clusterAddr | default (printf "https://$(HOSTNAME).%s-internal:8201" (include "conclave.fullname" .))) }}
 {{- if eq (include "conclave.mode" .) "dev" }}
-  {{- $texts = merge $texts (dict "VAULT_DEV_ROOT_TOKEN_ID" $server.dev.devRootToken "VAULT_DEV_LISTEN_ADDRESS" "[::]:8200") }}
+  {{- $literals = merge $literals (dict "VAULT_DEV_ROOT_TOKEN_ID" $server.dev.devRootToken "VAULT_DEV_LISTEN_ADDRESS" "[::]:8200") }}
 {{- end }}
 {{- $extra := include "conclave.extraEnvironment" $server }}
-{{- range fromYamlArray $extra }}{{ $_ := unset $fields .name }}{{ $_ := unset $texts .name }}{{ end }}
+{{- range fromYamlArray $extra }}{{ $_ := unset $fields .name }}{{ $_ := unset $literals .name }}{{ end }}
 {{- range $name, $path := $fields }}
 - {name: {{ $name }}, valueFrom: {fieldRef: {fieldPath: {{ $path }}}}}
 {{- end }}
-{{- range $name, $text := $texts }}
+{{- range $name, $text := $literals }}
 {{- if $text }}
 - name: {{ $name }}
   value: {{ quote $text }}

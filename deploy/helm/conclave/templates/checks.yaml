@@ -1,4 +1,4 @@
-{{- /* Helm applies the other objects even if Kubernetes refuses one. So this file, which has no object of its own, refuses
+{{- /* Helm applies the other objects even if Kubernetes rejects one. So this file, which has no object of its own, rejects
        a release before anything is applied. _checks.tpl has the rules. */}}
 {{- $faults := list }}
 {{- range list "server-statefulset" "server-service" "server-headless-service" "server-ha-active-service" "server-ha-standby-service"

@@ -1,5 +1,5 @@
 {{- if include "conclave.mode" . }}
-{{- /* Every member must answer. Exit code 2 means that it is sealed. */}}
+{{- /* Every member must respond. Exit code 2 means that it is sealed. */}}
 {{- $script := `for member; do vault status -address="$member" || [ $? = 2 ]; done` }}
 {{- $command := concat (list "/bin/sh" "-ec" $script "test") (include "conclave.members" . | fromJsonArray) }}
 {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}

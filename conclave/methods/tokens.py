@@ -149,17 +149,17 @@ class TokenMethod(Engine):
     type = "token"
     preparable = frozenset({"create", "create_orphan", "create_by_role"})
 
-    @operation("create", update=Create)
+    @operation("create", update=Create, returns_auth="new")
     def create(self, ctx: VaultContext, body: Create) -> renewal.Confirmation:
         """Create a token."""
         return _create_once_free(ctx, body, is_orphan=body.no_parent, path="auth/token/create")
 
-    @operation("create-orphan", update=Create)
+    @operation("create-orphan", update=Create, returns_auth="new")
     def create_orphan(self, ctx: VaultContext, body: Create) -> renewal.Confirmation:
         """Create a token without a parent."""
         return _create_once_free(ctx, body, is_orphan=True, path="auth/token/create-orphan")
 
-    @operation("create/{role_name}", update=Create)
+    @operation("create/{role_name}", update=Create, returns_auth="new")
     def create_by_role(self, ctx: VaultContext, role_name: str, body: Create) -> renewal.Confirmation:
         """Create a token by a role."""
         role = ctx.storage.get(f"role/{role_name}", TokenRole)
@@ -192,7 +192,7 @@ class TokenMethod(Engine):
         """Look up a token by its accessor."""
         return _describe(ctx, _by_accessor(ctx, body.accessor), "")
 
-    @operation("renew", update=Renew)
+    @operation("renew", update=Renew, returns_auth="renewed")
     def renew(self, ctx: VaultContext, body: Renew) -> renewal.Confirmation:
         """Renew a token."""
         if not body.token:
@@ -202,12 +202,12 @@ class TokenMethod(Engine):
             raise InvalidRequest("token not found")
         return renewal.renew(ctx, record, clean_value(body.token), body.increment)
 
-    @operation("renew-self", update=RenewSelf)
+    @operation("renew-self", update=RenewSelf, returns_auth="renewed")
     def renew_self(self, ctx: VaultContext, body: RenewSelf) -> renewal.Confirmation:
         """Renew the client's own token."""
         return renewal.renew(ctx, _used(ctx), ctx.request.token, body.increment)
 
-    @operation("renew-accessor", update=RenewAccessor)
+    @operation("renew-accessor", update=RenewAccessor, returns_auth="renewed")
     def renew_accessor(self, ctx: VaultContext, body: RenewAccessor) -> renewal.Confirmation:
         """Renew a token by its accessor."""
         return renewal.renew(ctx, _by_accessor(ctx, body.accessor), "", body.increment)

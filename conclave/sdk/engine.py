@@ -36,7 +36,7 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
-from typing import Any, ClassVar, Final, Protocol, TypeAlias, TypeVar, overload
+from typing import Any, ClassVar, Final, Literal, Protocol, TypeAlias, TypeVar, overload
 
 import msgspec
 from msgspec import Struct
@@ -373,8 +373,11 @@ class MountContext(Context, Protocol):
         """
 
 
+AuthKind: TypeAlias = Literal["", "new", "renewed"]
+
+
 class Declaration(Struct, frozen=True):
-    """The declaration of one operation of one path."""
+    """The declaration of one operation of one path; `operation` explains the options."""
 
     pattern: str
     operation: Operation
@@ -386,6 +389,9 @@ class Declaration(Struct, frozen=True):
     sudo: bool = False
     while_sealed: bool = False  # also available on a sealed or detached node; the addressed node always handles it
     is_local: bool = False  # about the addressed node: never forwarded
+    needs_quorum: bool = True
+    applies_locally: bool = False
+    returns_auth: AuthKind = ""
     body_bytes_max: int = 0  # limit of the body's size; 0: depends on the fields
     summary: str = ""
 
@@ -409,6 +415,9 @@ def operation(
     sudo: bool = False,
     while_sealed: bool = False,
     is_local: bool = False,
+    needs_quorum: bool = True,
+    applies_locally: bool = False,
+    returns_auth: AuthKind = "",
     body_bytes_max: int = 0,
 ) -> Callable[[Handler], Handler]:
     """Declare a method as the handler of one or more operations of a path.
@@ -430,6 +439,11 @@ def operation(
         sudo: whether the policy must also grant `sudo`.
         while_sealed: whether a sealed node serves it, too.
         is_local: whether it concerns the addressed node (seal, health), so that it is never forwarded.
+        needs_quorum: False if a node that is cut off serves this local operation from its last known state.
+        applies_locally: whether a standby applies this write before it responds. That is for settings that a node uses
+            without a read barrier.
+        returns_auth: whether its `Response.auth` is a new or a renewed token, for the counts of tokens and clients. Logins
+            are counted without this.
         body_bytes_max: the limit of the body's size. A standby rejects larger ones instead of forwarding them.
 
     Raises:
@@ -460,6 +474,9 @@ def operation(
                 sudo=sudo,
                 while_sealed=while_sealed,
                 is_local=is_local,
+                needs_quorum=needs_quorum,
+                applies_locally=applies_locally,
+                returns_auth=returns_auth,
                 body_bytes_max=body_bytes_max,
                 summary=summary,
             )
@@ -518,6 +535,10 @@ class Engine:
     """Whether failed logins lock a user of this auth method: true if it implements `login_alias`."""
     plugins: ClassVar[tuple[str, ...]] = ()
     """The names of its database plugins, for the catalog. It then implements `reload_plugin`."""
+    sets_any_header: ClassVar[bool] = False
+    """Whether its responses may have headers that the mount's `allowed_response_headers` does not list."""
+    prefers_specific_patterns: ClassVar[bool] = False
+    """Whether the matching pattern with the most literal characters applies, instead of the first in the source."""
     _routes: ClassVar[list[tuple[re.Pattern[str], dict[Operation, Declaration]]]]
 
     def __init_subclass__(cls) -> None:
@@ -530,7 +551,8 @@ class Engine:
             for member in vars(base).values():
                 for declared in getattr(member, _DECLARATIONS, ()):
                     routes.setdefault(declared.pattern, {})[declared.operation] = declared
-        cls._routes = [(_compile(pattern), by_operation) for pattern, by_operation in routes.items()]
+        patterns = sorted(routes, key=_generality) if cls.prefers_specific_patterns else routes
+        cls._routes = [(_compile(pattern), routes[pattern]) for pattern in patterns]
 
     @classmethod
     def declarations(cls) -> Iterator[Declaration]:
@@ -646,6 +668,10 @@ class Engine:
         """
         del ctx, alias
         return True
+
+
+def _generality(pattern: str) -> tuple[int, int, str]:
+    return -len(_PLACEHOLDER.sub("", pattern)), pattern.count("...}"), pattern
 
 
 def _compile(pattern: str) -> re.Pattern[str]:

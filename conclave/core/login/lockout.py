@@ -19,12 +19,14 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.routing.mounts import LockoutSettings
+from conclave.core.context.request_context import RequestContext
+from conclave.core.routing.mounts import LockoutSettings, Mount, MountTable
 from conclave.core.state.shared_table import SharedTable
+from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.crypto.primitives import hash_text
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
 
 NAMES_MAX: Final = 100_000
 """Limit of counted names; the mount with the most loses the one with its oldest failure."""
@@ -78,6 +80,13 @@ class _Failures(Struct):
     last_ns: int
 
 
+def claimed_name(context: RequestContext) -> str:
+    """Return the user name in a login for which failures are counted; for other requests, an empty string."""
+    if context.plan.is_authenticated or not context.engine.has_lockout:
+        return ""
+    return context.engine.login_alias(context, context.location.relative_path)
+
+
 class Lockouts:
     """Failed logins by mount and user name.
 
@@ -92,6 +101,32 @@ class Lockouts:
         self._configured = dict(configured or {})
         self._is_disabled = is_disabled
         self._failures = SharedTable[str, _Failures](NAMES_MAX)
+
+    def check(self, claimed: str, context: RequestContext) -> None:
+        """Raise `PermissionDenied` if the `claimed_name` of a login is locked."""
+        for name in (claimed, claimed + NAME_UNKNOWN) if claimed else ():
+            is_locked = self.is_locked(
+                context.mount.accessor, name, context.now_ns, self._rules_of(context.location.mount)
+            )
+            if is_locked and (name == claimed or not context.engine.knows_login(context, claimed)):
+                raise PermissionDenied("permission denied")
+
+    def count(self, claimed: str, context: RequestContext, *, has_failed: bool) -> None:
+        """Count the result of a login for its `claimed_name`."""
+        if claimed and has_failed:
+            name = claimed if context.engine.knows_login(context, claimed) else claimed + NAME_UNKNOWN
+            self.failed(context.mount.accessor, name, context.now_ns, self._rules_of(context.location.mount))
+        elif claimed:
+            self.succeeded(context.mount.accessor, claimed)
+
+    def locked_names(self, view: StateView) -> dict[str, list[str]]:
+        """Return the sorted locked names of a namespace, by the accessor of their mount."""
+        mounts = {mount.accessor: mount for mount in MountTable(view.area(AREA_MOUNTS)).all()}
+        locked = self.locked(view.now_ns, lambda accessor: self._rules_of(mounts.get(accessor)))
+        return {accessor: names for accessor, names in locked.items() if accessor in mounts}
+
+    def _rules_of(self, mount: Mount | None) -> LockoutSettings:
+        return DEFAULTS if mount is None else self.rules(mount.type, mount.lockout)
 
     def rules(self, method_type: str, tuning: LockoutSettings | None = None) -> LockoutSettings:
         """Return the complete settings for a mount of this type with this tuning."""

@@ -21,7 +21,6 @@ from conclave.sdk.errors import (
     Unavailable,
 )
 
-SEAL_PATH: Final = "sys/seal"
 CUT_OFF: Final = "this node cannot reach a majority of the cluster, and can only be sealed until it does"
 NOT_WITH_A_USE_LIMIT: Final = (
     "an operation on one node needs a token without a use limit, because only the leader counts uses"
@@ -59,7 +58,7 @@ class LocalOperations:
         try:
             await node.replica.read_barrier()
         except (NoQuorum, NotLeader):
-            if request.path != SEAL_PATH:
+            if plan.declaration is None or plan.declaration.needs_quorum:
                 raise Unavailable(CUT_OFF) from None
         view = node.view(node.serving_keys(), node.store.reading())
         plan = node.pipeline.planner.plan(request, view)

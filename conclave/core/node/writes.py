@@ -15,7 +15,6 @@ from conclave.core.local_node import VAULT_IS_SEALED, LocalNode
 from conclave.core.node.execution import Execution
 from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Reply
 from conclave.core.node.runner import STOPPING, Runner
-from conclave.core.quotas.rate_limits import QUOTAS_PREFIX
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.sdk.engine import Feature, Operation, Request, Response
 from conclave.sdk.errors import (
@@ -87,8 +86,7 @@ class Writes:
             if len(request.body) > FIELDS_BYTES_MAX:
                 node.pipeline.reject_long(request, node.view(node.serving_keys(), node.store.reading()))
             outcome = await self._forwarder.forward(request, retry_here=lambda: node.is_active)
-            if request.path.startswith(QUOTAS_PREFIX) and isinstance(outcome, Response):
-                # Requests are counted before any barrier, so this node must know the change before its client does.
+            if plan.declaration is not None and plan.declaration.applies_locally and isinstance(outcome, Response):
                 with suppress(NoQuorum, NotLeader):
                     await node.replica.read_barrier()
         except Exception as error:  # noqa: BLE001  # the edge of a request

@@ -9,7 +9,7 @@ from conclave.core.context.request_context import Runtime
 from conclave.core.login import issue
 from conclave.core.login.mfa import SecondFactors, is_enforced
 from conclave.core.request import activity, namespace_routing, wrapping
-from conclave.core.routing.mounts import IDENTITY_PATH, TOKEN_PATH, Mount
+from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import (
     Auth,
@@ -34,17 +34,17 @@ class Completion:
 
     def complete(self, response: Response, plan: Plan, request: Request, view: StateView) -> Response:
         """Complete a response: create the token of a login, and wrap the response on request."""
-        mount = plan.location.mount
-        if response.headers and plan.info is not None and plan.info.path != IDENTITY_PATH:  # OAuth prescribes some
+        mount, returns_auth = plan.location.mount, plan.declaration.returns_auth if plan.declaration else ""
+        if response.headers and plan.info is not None and plan.engine is not None and not plan.engine.sets_any_header:
             allowed = plan.info.response_headers
             if response.status == HTTPStatus.TOO_MANY_REQUESTS:
                 allowed |= {"retry-after"}
             response.headers = {name: text for name, text in response.headers.items() if name.lower() in allowed}
         if response.login is not None:
             self._complete_login(response, response.login, plan, request, view)
-        elif response.auth is not None and mount is not None and mount.path == TOKEN_PATH:
+        elif response.auth is not None and mount is not None and returns_auth:
             activity.note_client(view, mount, response.auth)
-            if plan.location.relative_path.startswith("create"):
+            if returns_auth == "new":
                 self._count_token(response.auth, mount, view)
         with_mount_type(response, plan)
         if plan.is_local or not request.wrap_ttl_seconds or not wrapping.is_wrappable(response):

@@ -22,14 +22,14 @@ from conclave.core.context.caches import Caches
 from conclave.core.context.node_context import NodeContext
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
-from conclave.core.login.lockout import DEFAULTS, NAME_UNKNOWN, Lockouts
+from conclave.core.login.lockout import Lockouts, claimed_name
 from conclave.core.login.mfa import is_enforced
 from conclave.core.request.authorization import Authorizer, NeedsLeader
 from conclave.core.request.completion import Completion, has_content, with_mount_type
 from conclave.core.request.planning import Planner
 from conclave.core.request.request_audit import Audit
-from conclave.core.routing.mounts import LockoutSettings, Mount, MountTable
-from conclave.core.state.view import AREA_MOUNTS, Limits, StateView
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.view import Limits, StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import (
     CALL_SECONDS_MAX,
@@ -43,7 +43,6 @@ from conclave.sdk.engine import (
 )
 from conclave.sdk.errors import (
     InvalidCredentials,
-    PermissionDenied,
     RequestError,
     TooLarge,
     Unavailable,
@@ -149,27 +148,25 @@ class Pipeline:
         assert plan.engine is not None, "a plan without an engine has a rejection"
         assert plan.declaration is not None, "a plan without a handler has a rejection"
         context = RequestContext(plan, request, view, token, self.caches, self.runtime, attempt)
-        claimed = "" if plan.is_authenticated or self.lockouts.is_empty else self._claimed_name(plan, context)
-        if claimed:
-            self._reject_locked(claimed, context)
+        claimed = claimed_name(context) if not self.lockouts.is_empty else ""
+        self.lockouts.check(claimed, context)
         times, began_seconds = plan.times, time.perf_counter()
         try:
             result = _call(plan.engine, plan.declaration, plan.arguments, request, context)
             if not isinstance(result, Response):
                 times = None  # the coroutine measures the time
-                later = self._perform_later(result, context, self._claimed_name(plan, context))
+                later = self._perform_later(result, context, claimed_name(context))
                 return _timed(later, plan.times, began_seconds)
             response = self.completion.complete(_warned(result, context.warnings), plan, request, view)
         except InvalidCredentials:
-            self._count_login(self._claimed_name(plan, context), context, has_failed=True)
+            self.lockouts.count(claimed_name(context), context, has_failed=True)
             raise
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
         finally:
             if times is not None:
                 times.observe((time.perf_counter() - began_seconds) * 1e3)
-        if claimed:
-            self._count_login(claimed, context, has_failed=False)
+        self.lockouts.count(claimed, context, has_failed=False)
         return response
 
     def prepare(
@@ -194,7 +191,7 @@ class Pipeline:
             raise NeedsLeader
         if result.login is not None and is_enforced(view):
             raise NeedsLeader
-        claimed = self._claimed_name(plan, context)
+        claimed = claimed_name(context)
         response = self.completion.complete(_warned(result, context.warnings), plan, request, view)
         return response, (context.mount.accessor, claimed) if claimed else None
 
@@ -212,12 +209,12 @@ class Pipeline:
                 raise
             raise Unavailable(f"the external system cannot be reached: {error}") from None
         except InvalidCredentials:
-            self._reject_locked(claimed, context)
-            self._count_login(claimed, context, has_failed=True)
+            self.lockouts.check(claimed, context)
+            self.lockouts.count(claimed, context, has_failed=True)
             raise
         # Many guesses may have started before the first one failed: a result does not count if the name is locked by then.
-        self._reject_locked(claimed, context)
-        self._count_login(claimed, context, has_failed=False)
+        self.lockouts.check(claimed, context)
+        self.lockouts.count(claimed, context, has_failed=False)
         if not isinstance(response, Response):
             return await self.runtime.atomically(context, response, is_last=True)
         if context.attempt is not None and context.attempt.is_concluded:
@@ -226,42 +223,6 @@ class Pipeline:
             return with_mount_type(_warned(response, context.warnings), context.plan)
         # The response may depend on uncommitted changes. A step waits for these, and completes the response.
         return await self.runtime.atomically(context, lambda _: response, is_last=True)
-
-    @staticmethod
-    def _claimed_name(plan: Plan, context: RequestContext) -> str:
-        """Return the user name in a login for which failures are counted; else ""."""
-        if plan.is_authenticated or plan.engine is None or not plan.engine.has_lockout:
-            return ""
-        return plan.engine.login_alias(context, plan.location.relative_path)
-
-    def _reject_locked(self, claimed: str, context: RequestContext) -> None:
-        accessor = context.mount.accessor
-        for name in (claimed, claimed + NAME_UNKNOWN) if claimed else ():
-            if not self.lockouts.has_failures(accessor, name):
-                continue
-            rules = self._lockout_rules(context.plan.location.mount)
-            is_locked = self.lockouts.is_locked(accessor, name, context.now_ns, rules)
-            if is_locked and (name == claimed or not _is_known(claimed, context)):
-                raise PermissionDenied("permission denied")
-
-    def _count_login(self, claimed: str, context: RequestContext, *, has_failed: bool) -> None:
-        if not claimed:
-            return
-        if has_failed:
-            name = claimed if _is_known(claimed, context) else claimed + NAME_UNKNOWN
-            rules = self._lockout_rules(context.plan.location.mount)
-            self.lockouts.failed(context.mount.accessor, name, context.now_ns, rules)
-        else:
-            self.lockouts.succeeded(context.mount.accessor, claimed)
-
-    def _lockout_rules(self, mount: Mount | None) -> LockoutSettings:
-        return DEFAULTS if mount is None else self.lockouts.rules(mount.type, mount.lockout)
-
-    def locked_names(self, view: StateView) -> dict[str, list[str]]:
-        """Return the locked names of a namespace by their mount's accessor, sorted."""
-        mounts = {mount.accessor: mount for mount in MountTable(view.area(AREA_MOUNTS)).all()}
-        locked = self.lockouts.locked(view.now_ns, lambda accessor: self._lockout_rules(mounts.get(accessor)))
-        return {accessor: names for accessor, names in locked.items() if accessor in mounts}
 
     def perform_step(self, step: Step, context: RequestContext, view: StateView, *, is_last: bool) -> Response:
         """Run one atomic step of a coroutine in a transaction of its own.
@@ -282,13 +243,11 @@ class Pipeline:
         inner.warnings = context.warnings  # of the whole request
         try:
             response = step(inner)
-            return (
-                self.completion.complete(_warned(response, inner.warnings), plan, request, view)
-                if is_last
-                else response
-            )
+            if is_last:
+                response = self.completion.complete(_warned(response, inner.warnings), plan, request, view)
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
+        return response
 
     # -- beside that path --
 
@@ -342,11 +301,6 @@ def _seconds_for(context: RequestContext) -> float | None:
     """Return the time limit of a handler before its last step; None for one that works within the vault."""
     engine = context.plan.engine
     return CALL_SECONDS_MAX if engine is not None and engine.calls_outside else None
-
-
-def _is_known(claimed: str, context: RequestContext) -> bool:
-    assert context.plan.engine is not None, "a login has an engine"
-    return context.plan.engine.knows_login(context, claimed)
 
 
 def _check_size(declared: Declaration, body: bytes) -> None:

@@ -40,6 +40,7 @@ class Identity(
     """Entities and groups, the users of the vault."""
 
     type = "identity"
+    sets_any_header = True  # OAuth prescribes some.
     swept = tickets.DIRECTORY
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:

@@ -49,7 +49,7 @@ class System(
     HealthOperations,
     KeyringOperations,
     MountOperations,
-    ExplainOperations,  # before the policies, whose paths take any name
+    ExplainOperations,
     PolicyOperations,
     LeaseOperations,
     ToolOperations,
@@ -70,7 +70,7 @@ class System(
     AbsentOperations,
     ActivityOperations,
     BillingOperations,
-    NamespaceOperations,  # its paths take any name, and the paths of later classes are tried first
+    NamespaceOperations,
     NamespaceSealOperations,
     NamespaceLockOperations,
 ):
@@ -84,6 +84,7 @@ class System(
     """
 
     type = "system"
+    prefers_specific_patterns = True  # So the order of the bases does not matter.
 
     def __init__(
         self,

@@ -98,7 +98,7 @@ class QuotaOperations(Engine):
             }
         )
 
-    @operation("quotas/config", update=QuotaConfig)
+    @operation("quotas/config", update=QuotaConfig, applies_locally=True)
     def write_quota_config(self, ctx: VaultContext, body: QuotaConfig) -> Response:
         """Configure all rate limits."""
         Settings(ctx.view.area(AREA_SETTINGS)).quotas = QuotaSettings(
@@ -131,7 +131,7 @@ class QuotaOperations(Engine):
             del described["group_by"]
         return Response(described)
 
-    @operation("quotas/rate-limit/{name}", update=RateLimitWrite)
+    @operation("quotas/rate-limit/{name}", update=RateLimitWrite, applies_locally=True)
     def write_rate_limit(self, ctx: VaultContext, name: str, body: RateLimitWrite) -> Response:
         """Create or change a limit; its count starts again."""
         if not 0 < body.rate <= RATE_MAX or not math.isfinite(body.rate):
@@ -156,7 +156,7 @@ class QuotaOperations(Engine):
         _table(ctx).put(limit)
         return Response()
 
-    @operation("quotas/rate-limit/{name}", delete=True)
+    @operation("quotas/rate-limit/{name}", delete=True, applies_locally=True)
     def delete_rate_limit(self, ctx: VaultContext, name: str) -> Response:
         """Remove a limit."""
         _table(ctx).remove(name)
@@ -182,7 +182,7 @@ class QuotaOperations(Engine):
         more = {"counter": quotas.count(quota), "inheritable": is_inheritable(quota), "type": "lease-count"}
         return Response(structs.asdict(quota) | more)
 
-    @operation("quotas/lease-count/{name}", update=LeaseQuotaWrite)
+    @operation("quotas/lease-count/{name}", update=LeaseQuotaWrite, applies_locally=True)
     def write_lease_quota(self, ctx: VaultContext, name: str, body: LeaseQuotaWrite) -> Response:
         """Create or replace a lease-count quota; existing leases count."""
         if not 0 < body.max_leases <= LEASES_MAX:
@@ -200,7 +200,7 @@ class QuotaOperations(Engine):
         leases.count_step()
         return Response()
 
-    @operation("quotas/lease-count/{name}", delete=True)
+    @operation("quotas/lease-count/{name}", delete=True, applies_locally=True)
     def delete_lease_quota(self, ctx: VaultContext, name: str) -> Response:
         """Remove a lease-count quota."""
         leases = leases_of(ctx.view)

@@ -92,7 +92,7 @@ class SealOperations(Engine):
             await self.lifecycle.unseal(body.key, is_migration=body.migrate)
         return self.seal_status(ctx)
 
-    @operation("seal", update=True, sudo=True, is_local=True)
+    @operation("seal", update=True, sudo=True, is_local=True, needs_quorum=False)
     async def seal(self, ctx: Context) -> Response:
         """Seal this node; leadership goes to another node first."""
         del ctx

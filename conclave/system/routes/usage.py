@@ -55,7 +55,7 @@ class UsageOperations(Engine):
     @operation("locked-users", read=WhichLocked, writes=True)
     def locked_users(self, ctx: VaultContext, body: WhichLocked) -> Response:
         """List the locked users."""
-        locked = self.lifecycle.vault.pipeline.locked_names(ctx.view)
+        locked = self.lifecycle.vault.pipeline.lockouts.locked_names(ctx.view)
         accessors: list[dict[str, Any]] = [
             {"mount_accessor": accessor, "counts": len(names), "alias_identifiers": names}
             for accessor, names in locked.items()

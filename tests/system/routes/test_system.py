@@ -1,6 +1,9 @@
 """The engine of `sys/` is mixed from many classes: nothing in one of them may hide anything in another."""
 
+import re
 from collections import Counter
+
+import pytest
 
 from conclave.sdk.engine import Engine
 from conclave.system.routes import System
@@ -26,6 +29,20 @@ def test_every_declared_handler_is_the_one_that_was_declared() -> None:
     for part in PARTS:
         for each in part.declarations():
             assert getattr(System, each.handler_name) is vars(part)[each.handler_name], each
+
+
+@pytest.mark.parametrize("rest", ["a", "a/b"])
+def test_no_pattern_hides_another(rest):
+    def example(pattern):
+        return re.sub(r"\{\w+\}", "a", re.sub(r"\{\w+\.\.\.\}", rest, pattern))
+
+    hidden = [
+        each
+        for each in System.declarations()
+        if System.match(example(each.pattern), each.operation).declaration != each
+    ]
+
+    assert hidden == []
 
 
 def test_every_operation_says_what_it_does() -> None:

@@ -1,4 +1,4 @@
-"""HMAC_DRBG with SHA-256 (NIST SP 800-90A, section 10.1.2), for clients that ask for random bytes from it. Pure."""
+"""HMAC_DRBG with SHA-256 (NIST SP 800-90A, section 10.1.2), for clients that request random bytes from it. Pure."""
 
 import hmac
 from typing import Final

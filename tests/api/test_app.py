@@ -30,7 +30,7 @@ def test_a_page_has_the_headers_of_the_interface_in_place_of_ours(serve: Callabl
 
 
 @pytest.mark.parametrize("path", [b"/v1/sys/metrics", b"/", b"/uix"])
-def test_other_answers_do_not_have_them(serve: Callable[..., Any], path: bytes) -> None:
+def test_other_responses_do_not_have_them(serve: Callable[..., Any], path: bytes) -> None:
     assert b"x-own" not in ask(serve, PAGE.replace(b"/ui/vault", path))
 
 

@@ -61,7 +61,7 @@ def test_broken_http_gets_a_clean_end(serve: Callable[..., Any], caplog: pytest.
     assert not [record for record in caplog.records if record.exc_info]
 
 
-def test_broken_bytes_behind_a_request_do_not_answer_in_its_place(serve: Callable[..., Any]) -> None:
+def test_broken_bytes_behind_a_request_do_not_respond_in_its_place(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> bytes:
         served.vault.is_late = True
         async with served.connect() as client:

@@ -55,7 +55,7 @@ def cooperatively(*turns: Callable[[Outgoing, asyncio.AbstractEventLoop], None])
     asyncio.run(play())
 
 
-def test_the_responses_of_a_turn_leave_when_it_ends_in_their_order() -> None:
+def test_the_responses_of_an_iteration_leave_when_it_ends_in_their_order() -> None:
     written: list[tuple[str, bytes]] = []
     a, b = Wire("a", written), Wire("b", written)
 
@@ -79,7 +79,7 @@ def test_the_responses_of_a_turn_leave_when_it_ends_in_their_order() -> None:
     cooperatively(busy, busy_again, look)
 
 
-def test_a_response_leaves_at_once_where_turns_have_one_each() -> None:
+def test_a_response_leaves_at_once_where_iterations_have_one_each() -> None:
     written: list[tuple[str, bytes]] = []
     a = Wire("a", written)
 
@@ -101,7 +101,7 @@ def test_a_response_leaves_at_once_where_turns_have_one_each() -> None:
     assert len(written) == 7
 
 
-def test_much_leaves_before_the_turn_ends() -> None:
+def test_much_leaves_before_the_iteration_ends() -> None:
     written: list[tuple[str, bytes]] = []
     a = Wire("a", written)
 
@@ -142,7 +142,9 @@ def test_a_connection_that_fails_costs_the_others_nothing() -> None:
     assert broken.is_aborted
 
 
-def test_answers_of_both_lanes_on_one_connection_keep_their_order(serve: Callable[..., Any]) -> None:
+def test_responses_of_the_direct_path_and_the_bridge_on_one_connection_keep_their_order(
+    serve: Callable[..., Any],
+) -> None:
     async def scenario(served: Any) -> list[bytes]:
         async with served.connect() as client:
             client.send(b"".join(kind % b"%d" % n for n, kind in enumerate([READ, READ, SLOW, READ, SLOW, SLOW, READ])))
@@ -152,7 +154,7 @@ def test_answers_of_both_lanes_on_one_connection_keep_their_order(serve: Callabl
         assert b'"path":"secret/data/%d"' % number in response
 
 
-def test_what_was_answered_is_sent_before_the_connection_closes(serve: Callable[..., Any]) -> None:
+def test_what_was_served_is_sent_before_the_connection_closes(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> None:
         async with served.connect() as client:
             client.send(READ % b"0" + READ % b"1" + LAST % b"2")
@@ -161,7 +163,7 @@ def test_what_was_answered_is_sent_before_the_connection_closes(serve: Callable[
     serve(scenario)
 
 
-def test_what_was_answered_is_sent_before_a_half_closed_connection_closes(serve: Callable[..., Any]) -> None:
+def test_what_was_served_is_sent_before_a_half_closed_connection_closes(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> None:
         async with served.connect() as client:
             served.vault.holds = True
@@ -194,7 +196,7 @@ def test_a_client_that_closes_its_half_and_reads_late_gets_every_response(serve:
     serve(scenario)
 
 
-def test_what_is_answered_in_the_turn_in_which_a_client_closes_its_half_is_sent(serve: Callable[..., Any]) -> None:
+def test_what_is_served_in_the_iteration_in_which_a_client_closes_its_half_is_sent(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> None:
         async with served.connect() as busy, served.connect() as client:
             for _ in range(2):  # turns have several answers from now on
@@ -208,7 +210,7 @@ def test_what_is_answered_in_the_turn_in_which_a_client_closes_its_half_is_sent(
     serve(scenario)
 
 
-def test_what_was_answered_is_sent_when_the_server_stops_in_the_same_turn(serve: Callable[..., Any]) -> None:
+def test_what_was_served_is_sent_when_the_server_stops_in_the_same_iteration(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> list[bytes]:
         served.vault.holds = True
         async with served.connect() as one, served.connect() as other:

@@ -86,9 +86,7 @@ WAYS: dict[str, Callable[[bytes], bytes]] = {
 
 @pytest.mark.parametrize("name", CORPUS)
 @pytest.mark.parametrize("way", WAYS)
-def test_a_request_is_answered_alike_whatever_a_proxy_makes_of_it(
-    serve: Callable[..., Any], name: str, way: str
-) -> None:
+def test_a_request_is_served_alike_whatever_a_proxy_makes_of_it(serve: Callable[..., Any], name: str, way: str) -> None:
     async def scenario(served: Any) -> tuple[bytes, bytes]:
         responses = []
         for data in (CORPUS[name], WAYS[way](CORPUS[name])):
@@ -104,7 +102,7 @@ def test_a_request_is_answered_alike_whatever_a_proxy_makes_of_it(
 
 
 @pytest.mark.parametrize("name", CORPUS)
-def test_a_late_answer_is_the_same_response(serve: Callable[..., Any], name: str) -> None:
+def test_a_late_response_is_the_same(serve: Callable[..., Any], name: str) -> None:
     async def scenario(served: Any) -> list[bytes]:
         responses = []
         for is_late in (False, True):
@@ -134,7 +132,7 @@ def test_one_connection_takes_requests_of_every_kind(serve: Callable[..., Any]) 
     assert {response[:15] for response in responses} == {b"HTTP/1.1 200 OK"}
 
 
-def test_pipelined_requests_are_answered_in_order(serve: Callable[..., Any]) -> None:
+def test_pipelined_requests_are_served_in_order(serve: Callable[..., Any]) -> None:
     names = ["a", "b", "c", "d"]
     requests = [b"LIST /v1/kv/%b HTTP/1.1\r\nHost: a\r\n\r\n" % name.encode() for name in names]
     data = b"".join(chunked(request) if number % 2 else request for number, request in enumerate(requests))
@@ -200,7 +198,7 @@ def test_a_bound_below_0_is_none_and_0_is_the_default(
     assert serve(scenario, max_request_size=configured).startswith(b"HTTP/1.1 %d " % status)
 
 
-def test_a_half_closed_client_gets_its_late_answer(serve: Callable[..., Any]) -> None:
+def test_a_half_closed_client_gets_its_late_response(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> bytes:
         served.vault.holds = True
         async with served.connect() as client:

@@ -23,7 +23,7 @@ def test_the_banner_names_every_listener_and_where_data_is() -> None:
     assert text.startswith("==> Conclave server configuration:\n")
     assert "             Api Address: http://127.0.0.1:8200\n" in text
     assert '              Listener 2: tcp (addr: "127.0.0.1:8300", tls: "enabled")' in text
-    assert "             Data Directory: /data" in text
+    assert "          Data Directory: /data" in text
 
 
 def test_the_sanitized_configuration_has_vaults_shape() -> None:

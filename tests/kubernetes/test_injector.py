@@ -122,7 +122,7 @@ def injector(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Injector]:
     assert (process.returncode, "Traceback" in log) == (0, False), log
 
 
-def test_a_review_is_answered_in_its_version_and_counted(injector: Injector) -> None:
+def test_a_review_is_served_in_its_version_and_counted(injector: Injector) -> None:
     review = review_of(annotated_pod()) | {"apiVersion": "admission.k8s.io/v1beta1"}
 
     with injector.client() as client:

@@ -25,7 +25,7 @@ NO_ENCRYPTION_KEY: Final = (
 
 
 def main() -> None:
-    """Answer one question."""
+    """Serve one request."""
     pairs = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=list[tuple[bytes, bytes]])
     policy = pysequoia.Policy.from_sequoia_config_file(Path(__file__).with_name("policy.toml"))
     os.environ["RUST_BACKTRACE"] = os.environ["RUST_LIB_BACKTRACE"] = "0"

@@ -63,7 +63,7 @@ def test_what_a_function_rejects_is_an_error_with_its_name() -> None:
         raise ValueError("no such file")
 
     with pytest.raises(TemplateError, match="error calling reject: no such file"):
-        Template.parse("{{refuse}}", {"refuse": reject}).render({})
+        Template.parse("{{reject}}", {"reject": reject}).render({})
 
 
 def test_other_delimiters_enclose_actions() -> None:

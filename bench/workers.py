@@ -124,7 +124,7 @@ def _entry_microseconds() -> tuple[float, float]:
     for index, data in enumerate(entries, start=1):
         feed.applied(index, data)
         if index % CONNECTIONS_PER_WORKER == 0:
-            feed.show_lease(0.0, index)
+            feed.show_read_lease(0.0, index)
     published, status = time.process_time(), mirror.page.read()
     assert status is not None, "nothing else writes the page"
     while not mirror.follow(status):

@@ -1,1 +1,13 @@
-"""The vault: request pipeline, mounts, tokens, policies, leases. It uses no sockets, LMDB calls or Raft messages."""
+"""The server's own state, and the path of a request. It uses no sockets, LMDB calls or Raft messages.
+
+Each package imports only those below it:
+
+* `node`: accepts requests; serves reads, and executes or forwards writes
+* `background`: the leader's work outside requests
+* `request`: the steps of one request, from authorization to wrapping
+* `login`, `context`: from a login to a token; the `ctx` of handlers
+* `leases`, `audit`, `tokens`, `policy`, `identity`, `quotas`, `seal`: the records of these topics, and their rules
+* `state`, `routing`, `threads`: the replicated state; mounts and namespaces; threads for computations
+
+Start with `node/dispatch.py`, then `request/pipeline.py`.
+"""

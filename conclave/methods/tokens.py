@@ -10,9 +10,9 @@ from typing import Annotated, Any, Final, cast
 
 from msgspec import Meta, Struct
 
-from conclave.core.context import system_context
+from conclave.core.context import caller
+from conclave.core.context.caller import VaultContext
 from conclave.core.context.permissions import RESPONSE_WRAPPING, rights_of
-from conclave.core.context.system_context import VaultContext
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import (
     clear_token,
@@ -360,7 +360,7 @@ def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role
     parent = _used(ctx)
     _check_parent(parent)
     token_type = _check_fields(body, role)
-    has_sudo = system_context.has_sudo(ctx)
+    has_sudo = caller.has_sudo(ctx)
     is_from_above = parent.namespace_id != ctx.view.namespace.id
     if is_from_above and not has_sudo:
         raise InvalidRequest("root or sudo privileges required to directly generate a token in a child namespace")

@@ -166,7 +166,7 @@ class Server:
         if fork_server is not None:
             assert isinstance(self._state_store, LmdbState), "only LMDB can be shared"
             self._pool = Pool(worker_count(config), fork_server, self.vault, self.listeners, self._state_store)
-            self.node.on_read_lease = self._pool.feed.show_lease
+            self.node.on_read_lease = self._pool.feed.show_read_lease
 
     async def start(self) -> None:
         """Start every part; if one fails, stop those before it.

@@ -19,10 +19,10 @@ from conclave.workers.ipc.ring import MEMORY_BYTES
 from conclave.workers.pool.feed import Feed
 from conclave.workers.pool.host import Host
 from conclave.workers.pool.validation import Validation
+from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.runtime import WorkerRuntime
 from conclave.workers.worker.serving import Serving
-from conclave.workers.worker.view import LocalState
 from tests.clients import Client, client
 from tests.support.fakes import request_for, until
 
@@ -98,7 +98,7 @@ class Worker(Client):
         self._show_lease()
 
     def _show_lease(self):
-        self.feed.show_lease(
+        self.feed.show_read_lease(
             float("inf") if self.fake.replica.has_read_lease() else 0.0, self.fake.overlay.applied_index
         )
 

@@ -32,7 +32,7 @@ async def read_during_a_commit(worker, token, path, fields, *, keeps_lease=True)
     fake.replica.holds = True
     fake.start(request_for(Operation.UPDATE, path, fields, token=fake.root))
     await until(lambda: fake.replica.waiting)
-    worker.feed.show_lease(FOREVER, fake.replica.index)
+    worker.feed.show_read_lease(FOREVER, fake.replica.index)
 
     worker.serving.handle(request_for(Operation.READ, PATH, token=token), response.set_result)
     fake.replica.is_leased = keeps_lease
@@ -57,8 +57,8 @@ def test_a_read_waits_for_the_committed_revocation_of_its_token(worker):
 
 
 def test_a_read_needs_a_barrier_if_the_entry_does_not_arrive(worker, monkeypatch):
-    show_lease = partial(worker.feed.show_lease, FOREVER, worker.fake.replica.index + 1)
-    monkeypatch.setattr(worker, "_show_lease", show_lease)
+    show_read_lease = partial(worker.feed.show_read_lease, FOREVER, worker.fake.replica.index + 1)
+    monkeypatch.setattr(worker, "_show_lease", show_read_lease)
 
     worker.read(PATH)
 

@@ -6,7 +6,7 @@
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
 
 The runner knows when the first job of each queue is due, initially from the state, then from the feed. It stops when this
-node loses leadership; the next leader continues from the state, and reverts operations that were begun but never answered.
+node loses leadership; the next leader continues from the state, and rolls back pending leases.
 """
 
 import asyncio
@@ -71,9 +71,9 @@ UNREACHABLE_SECONDS: Final = (1, 2, 4, 5)
 SLEEP_SECONDS_MAX: Final = 60.0
 FROZEN_SECONDS: Final = 1.0
 PENDING_MAX: Final = 64
-"""Unanswered leases whose reversal one step schedules."""
+"""Pending leases whose rollback one step schedules."""
 FINISHED_MAX: Final = 64
-"""Leases that a revocation by prefix reverts at the same time."""
+"""Leases that a revocation by prefix revokes at the same time."""
 CLEARING_SECONDS: Final = 0.01
 """Pause while a revocation by prefix waits for the leases to be marked."""
 READ_AHEAD: Final = 96
@@ -114,7 +114,7 @@ class _Queue:
         return seconds
 
     def reached(self) -> None:
-        """Record that its system answers."""
+        """Record that its system is reachable."""
         self.failures = self.closed_until_ns = 0
 
     @property
@@ -140,7 +140,7 @@ class JobRunner:
         self._running_by_mount: Counter[str] = Counter()
         self._expected: dict[str, tuple[asyncio.Task[Any] | None, float]] = {}  # by lease: who has begun it, and when
         self._has_pending = True
-        self._has_left = False  # an ended mount may have open resources
+        self._has_unused_resources = False  # a disabled mount may have open resources
         self._crowded: list[_Queue] = []  # queues with due jobs that could not start yet
 
     # -- leadership --
@@ -166,7 +166,7 @@ class JobRunner:
         for unsubscribe in self._unsubscribe:
             unsubscribe()
         self._unsubscribe = []
-        # What a request has begun is the next leader's to undo: it must not be made after that.
+        # The next leader rolls pending leases back, so their accounts must not be created after that.
         for task in (self._task, *self._running.values(), *(task for task, _ in self._expected.values())):
             if task is not None:
                 task.cancel()
@@ -184,37 +184,37 @@ class JobRunner:
         self._wake.set()
 
     def _mounts_changed(self, _index: int, _key: bytes) -> None:
-        self._has_left = True
+        self._has_unused_resources = True
         self._wake.set()
 
-    def _close_what_is_over(self) -> None:
+    def _close_unused_resources(self) -> None:
         """Close the resources of removed mounts, and of those in sealed namespaces."""
-        if self._has_left and (opened := self._resources.mounts()):
+        if self._has_unused_resources and (opened := self._resources.mounts()):
             view = self._view()
             for mount_uuid in opened:
                 owner = view_of_mount(view, mount_uuid)
                 if owner.is_sealed or self._mount(mount_uuid, owner) is None:
                     self._resources.close(mount_uuid)
-        self._has_left = False
+        self._has_unused_resources = False
 
-    # -- services for engines (Helper) --
+    # -- for engines --
 
     def expect(self, lease_id: str) -> None:
-        """Hear that the request of this task has begun a lease, and will say what became of it (`settle`)."""
+        """Register a pending lease of this task's request, until it calls `settle`."""
         self._expected[lease_id] = asyncio.current_task(), self._node.store.monotonic_seconds()
 
     def settle(self, lease_ids: Collection[str], handed_out: str) -> None:
-        """Hear that a request is over which has begun these leases; what it has not handed out is undone."""
+        """Finish the pending leases of a request; all but the one that the client got are rolled back."""
         for lease_id in lease_ids:
             self._expected.pop(lease_id, None)
         if {*lease_ids} != {handed_out}:
             self._has_pending = True
             self._wake.set()
 
-    async def undo(self, lease_ids: Sequence[str], seconds: float) -> None:
-        """Revert the leases of a failed request now, as far as possible within this time.
+    async def roll_back(self, lease_ids: Sequence[str], seconds: float) -> None:
+        """Roll back the leases of a failed request now, as far as possible within this time.
 
-        The rest is reverted later, and everything again once no earlier operation can still be in progress.
+        The rest is rolled back later, and everything again once no earlier operation can still be in progress.
         """
         with contextlib.suppress(TimeoutError, ClusterError, RequestError, StorageError):
             async with asyncio.timeout(seconds):
@@ -227,7 +227,8 @@ class JobRunner:
         """Return something that is open; see `MountContext.resource`.
 
         Raises:
-            Unavailable: this process was frozen, and the next leader may have undone what the request is about to make.
+            Unavailable: this process was frozen, and the next leader may have rolled back what the request is about to
+                create.
         """
         task, latest = asyncio.current_task(), self._node.store.monotonic_seconds() - CALL_SECONDS_MAX
         if any(began < latest for holder, began in self._expected.values() if holder is task):
@@ -262,7 +263,7 @@ class JobRunner:
                     is_new = False
                 while self._has_pending:
                     await self._plan_pending()
-                self._close_what_is_over()
+                self._close_unused_resources()
                 pause_seconds = self._begin_due()
                 if not self._running:
                     self._throttle.caught_up()
@@ -287,7 +288,7 @@ class JobRunner:
             await asyncio.sleep(0)
 
     async def _plan_pending(self) -> None:
-        """Schedule the reversal of leases that no request will answer."""
+        """Schedule the rollback of pending leases whose requests are gone."""
         view = self._writing()
         pending = view.area(AREA_PENDING_LEASES)
         cursor = b""
@@ -306,7 +307,7 @@ class JobRunner:
 
     def _begin_due(self) -> float:
         """Begin the tasks that are due, up to the limit; return the time until the next one."""
-        if self._node.store.is_frozen:  # a snapshot is being restored, and nothing could be written down
+        if self._node.store.is_frozen:  # a snapshot is being restored, and nothing could be committed
             return FROZEN_SECONDS
         now_ns = self._node.store.now_ns()
         share = self._throttle.share(MOUNT_RUNNING_MAX, now_ns)
@@ -334,12 +335,12 @@ class JobRunner:
                 later = (due_ns for due_ns, _ in rows if due_ns > now_ns)
                 queue.due_ns = min(queue.due_ns, next(later, queue.due_ns))
                 return
-        room = 1 if queue.failures else MOUNT_RUNNING_MAX
+        running_max = 1 if queue.failures else MOUNT_RUNNING_MAX
         while queue.ready:
             job = jobs.at(queue.ready[0])
             if job is not None and job.due_ns <= now_ns and job.path not in self._running:
                 is_full = self._running_by_mount[job.mount_uuid] >= MOUNT_RUNNING_MAX
-                if is_full or queue.running >= room or len(self._running) >= RUNNING_MAX:
+                if is_full or queue.running >= running_max or len(self._running) >= RUNNING_MAX:
                     self._crowded.append(queue)
                     return
                 if not share:  # the others start after the waiting reads
@@ -371,7 +372,7 @@ class JobRunner:
         return task
 
     async def finish(self, job: Job) -> str:
-        """Run a job now, regardless of its system's pause; return the reason of a failure, or an empty text."""
+        """Run a job now, regardless of its system's pause; return the reason of a failure, or an empty string."""
         running = self._running.get(job.path)
         if running is None:
             found = Jobs(self._view()).at(job.path)
@@ -381,7 +382,7 @@ class JobRunner:
         return await asyncio.shield(running)
 
     async def finish_below(self, namespace_id: str, prefix: str, until_ns: int) -> tuple[list[tuple[str, str]], int]:
-        """Revert the leases of secrets below a prefix that were issued before a certain time.
+        """Revoke the leases of secrets below a prefix that were issued before a certain time.
 
         Returns:
             the failed leases, each with the reason, and the number of all.
@@ -390,24 +391,24 @@ class JobRunner:
         while True:
             view = self._view().of(namespace_id)
             below = [] if view is None else leases_of(view).secrets(prefix, until_ns, FINISHED_MAX)
-            ending = [lease for lease in below if lease.is_revoking]
-            errors = await asyncio.gather(*(self.finish(secret_leases.job_of(lease)) for lease in ending))
-            failed = [(lease.id, error) for lease, error in zip(ending, errors, strict=True) if error]
-            count += len(ending)
+            revoking = [lease for lease in below if lease.is_revoking]
+            errors = await asyncio.gather(*(self.finish(secret_leases.job_of(lease)) for lease in revoking))
+            failed = [(lease.id, error) for lease, error in zip(revoking, errors, strict=True) if error]
+            count += len(revoking)
             if failed or not below:
                 return failed, count
-            if not ending:
+            if not revoking:
                 await asyncio.sleep(CLEARING_SECONDS)  # the background work revokes them step by step
 
     # -- one job --
 
     async def _do(self, job: Job, queue: _Queue) -> str:
-        """Run a job; return the reason of a failure, or an empty text."""
+        """Run a job; return the reason of a failure, or an empty string."""
         try:
             async with asyncio.timeout(CALL_SECONDS_MAX):
                 await self._attempt(job)
         except ClusterError as error:  # it is done again: by the next leader, or when less is in flight
-            log.info("a job could not be written down", extra={"reason": str(error)})
+            log.info("a job could not be committed", extra={"reason": str(error)})
             queue.unreachable(self._node.store.now_ns())
             return NOT_WRITTEN
         except Sealed:  # it waits, without writes
@@ -471,11 +472,11 @@ class JobRunner:
         elif job.kind is JobKind.PENDING:
             record = _record_of(job, view)
             assert record is not None, "a pending lease's job holds its record"
-            is_wanted = Jobs(view).remove(job)  # else somebody has forced its end
+            is_wanted = Jobs(view).remove(job)  # else its revocation was forced
             settles_ns = record.settles_ns
-            if job.attempts:  # the system was away: what it had received before, it may carry out only now
+            if job.attempts:  # The system was unreachable, and may run an earlier call only now.
                 settles_ns = view.now_ns + secret_leases.SETTLE_SECONDS * NANOSECONDS
-            if is_wanted and view.now_ns < settles_ns:  # an order may still be on its way
+            if is_wanted and view.now_ns < settles_ns:  # An earlier call may still be in progress.
                 Jobs(view).plan(msgspec.structs.replace(job, due_ns=settles_ns, attempts=0, error=""))
         elif Jobs(view).at(job.path) == job:  # else it has planned itself again
             Jobs(view).remove(job)
@@ -561,7 +562,7 @@ class JobRunner:
         return self.context(mount, view)
 
     def mounts(self, view: StateView) -> Mapping[str, Mount]:
-        """Return the mounts by their ids, including closing ones."""
+        """Return the mounts by their ids, including disabled ones with pending jobs."""
         return {**view.router.by_uuid} | {mount.uuid: mount for mount in disabled_mounts(view)}
 
     @staticmethod

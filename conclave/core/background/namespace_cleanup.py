@@ -73,5 +73,5 @@ def _work(view: StateView, limit: int) -> bool:
         or disabled_mounts_step(view, DISABLED_MOUNTS_MAX)
         or empty_step(view, limit)
         or (view.namespace.is_deleting and deletion_step(view, limit))
-        or view.transaction.has_changes  # a closing mount has dropped tasks
+        or view.transaction.has_changes  # a disabled mount has dropped tasks
     )

@@ -3,7 +3,7 @@
 A deletion marks the record, which ends all access at once. Each later step finds its work in the state, so any leader can
 continue:
 
-    1. All leases end, and the mounts are disabled. Jobs remove the accounts in external systems.
+    1. All leases are revoked, and the mounts are disabled. Jobs remove the accounts in external systems.
     2. When no lease is left, the built-in mounts and the areas are deleted, and then the record and the quotas.
 
 A sealed namespace is abandoned: its leases cannot be read, so its accounts remain.

@@ -1,11 +1,11 @@
-"""Background work of the active node: revoking expired leases, and removing the remains of ended tokens and mounts.
+"""Background work of the active node: expiry of leases, and cleanup after revoked tokens and disabled mounts.
 
-* expired leases are revoked on time; children of ended tokens and directories to delete are removed
+* expired leases are revoked on time; children of revoked tokens and directories to delete are removed
 * expired records of engines are removed (`core/background/sweeper.py`)
 * namespaces with such work are visited, and deleted ones are emptied (`core/background/namespace_cleanup.py`)
 * the members of external groups are indexed after an upgrade (`core/background/member_indexing.py`)
 * leases are counted after a change of the lease-count quotas
-* the keyring is rotated before a key has sealed too many records
+* the keyring is rotated before a key has encrypted too many records
 * records staged by an interrupted restore of a snapshot are dropped; during a restore, all background work pauses
 
 Each piece of work is a limited step with an entry of its own, so requests are served in between. A new leader continues where
@@ -69,13 +69,12 @@ SLEEP_SECONDS_MAX: Final = 60.0
 RETRY_SECONDS: Final = 1.0
 """Pause after a step that could not be committed."""
 SKIPPED_MAX: Final = 256
-"""Failed items that a duty skips before it pauses; each is tried again in the next round."""
+"""Failed items that a cleanup step skips before it pauses; each is tried again in the next round."""
 _TIME_BYTES: Final = slice(16, 24)  # of the key in an ordered table
 
 
 Work: TypeAlias = Callable[[StateView, Keys, int, int], int]
-"""One step of a duty, with limits for the records to process and the failed items to skip; returns the amount of work
-done."""
+"""Gets the limits of records to process and of failed items to skip; returns the amount of work done."""
 
 
 class _CleanupStep:
@@ -118,7 +117,7 @@ class Background:
 
     def __init__(self, node: LocalNode) -> None:
         self._node = node
-        self.on_expired: Callable[[int], None] = lambda count: None  # noqa: ARG005  (told how many leases were ended)
+        self.on_expired: Callable[[int], None] = lambda count: None  # noqa: ARG005  (gets the number of expired leases)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
@@ -136,7 +135,7 @@ class Background:
             _CleanupStep(self._expire, EXPIRED_MAX),
             _CleanupStep(_clear, CLEARED_MAX),
             _CleanupStep(_count_leases, COUNTED_MAX),
-            _CleanupStep(_close, DISABLED_MOUNTS_MAX),
+            _CleanupStep(_finish_disabled_mounts, DISABLED_MOUNTS_MAX),
             _CleanupStep(_empty, EMPTIED_MAX),
             _CleanupStep(_rotate, 1),
             _CleanupStep(_note_version, 1),
@@ -204,7 +203,7 @@ class Background:
         while True:
             self._wake.clear()
             try:
-                while await self.step():  # noqa: ASYNC110  (not polling: a turn for the requests that came meanwhile)
+                while await self.step():  # noqa: ASYNC110  (not polling: it yields to waiting requests)
                     await asyncio.sleep(self._throttle.pause_seconds)
                 self._throttle.caught_up()
                 pause_seconds = self._pause_seconds()
@@ -216,7 +215,7 @@ class Background:
             except Exception:  # the edge of the loop: expiry must continue whatever happens to one record
                 log.exception("background work failed")
                 pause_seconds = RETRY_SECONDS
-            # Not wait_for: before Python 3.12, it loses a cancellation that arrives in the same turn as the event.
+            # Not wait_for: before Python 3.12, it loses a cancellation that arrives in the same iteration as the event.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_seconds):
                     await self._wake.wait()
@@ -238,7 +237,7 @@ class Background:
             if step.has_given_up:
                 continue
             try:
-                done = await self._piece(step, keys)
+                done = await self._run_step(step, keys)
             except StorageError as error:
                 step.failed(error)
                 return True
@@ -251,12 +250,12 @@ class Background:
         return False
 
     def _next_steps(self) -> tuple[_CleanupStep, ...]:
-        """Return the duties by priority. Slowed expiry comes last in every second step, or it would block the others."""
+        """Return the steps by priority. Slowed expiry comes last every second time, or it would block the others."""
         self._is_expiry_last = self._throttle.pause_seconds > 0 and not self._is_expiry_last
         return (*self._steps[1:], self._steps[0]) if self._is_expiry_last else self._steps
 
-    async def _piece(self, step: _CleanupStep, keys: Keys) -> bool | None:
-        """Do one step of a duty; return whether there may be more work, None if nothing was due."""
+    async def _run_step(self, step: _CleanupStep, keys: Keys) -> bool | None:
+        """Run a cleanup step once; return whether there may be more work, None if nothing was due."""
         node = self._node
         transaction = node.store.writing()
         view = node.pipeline.view(transaction, keys.barrier, node.store.now_ns())
@@ -311,7 +310,7 @@ def _count_leases(view: StateView, _keys: Keys, size: int, skip: int) -> int:
     return 0 if skip else leases_of(view).count_step(size)
 
 
-def _close(view: StateView, _keys: Keys, size: int, skip: int) -> int:
+def _finish_disabled_mounts(view: StateView, _keys: Keys, size: int, skip: int) -> int:
     return disabled_mounts_step(view, size, skip)
 
 

@@ -61,12 +61,12 @@ class Scrubber:
         looked_at = size_bytes = 0
         reader = overlay.open_reader()
         try:
-            for key, sealed in reader.pairs(self._after):
+            for key, encrypted in reader.pairs(self._after):
                 if key not in CLEAR_KEYS:
-                    node.keys.barrier.decrypt_record(key, sealed)
+                    node.keys.barrier.decrypt_record(key, encrypted)
                 self._after = key
                 looked_at += 1
-                size_bytes += len(sealed)
+                size_bytes += len(encrypted)
                 if looked_at == STEP_RECORDS or size_bytes >= STEP_BYTES:
                     return True
         finally:

@@ -2,7 +2,7 @@
 
 An engine declares the directory of such records (`Engine.swept`), and removes expired ones (`Engine.sweep`). This module
 visits all mounts and records in limited steps. Its position is only in memory: a new leader starts again. The pause after a
-round grows with the duration of the round, so sweeping uses a small part of a node's time in a vault of any size.
+round grows with the duration of the round, so sweeping uses a small part of a node's time with any amount of data.
 """
 
 from typing import Final, NamedTuple
@@ -76,10 +76,10 @@ class Sweeper:
 
     def _find_in_namespaces(self, view: StateView, cursor: bytes) -> int:
         """Find the next such mounts below the root namespace; only namespaces with such records are opened."""
-        homes = view.area(AREA_MOUNT_INDEX)
-        uuids, self._index_cursor = homes.directory.list_piece(SWEPT, cursor, limit=MOUNTS_MAX)
+        index = view.area(AREA_MOUNT_INDEX)
+        uuids, self._index_cursor = index.directory.list_piece(SWEPT, cursor, limit=MOUNTS_MAX)
         for uuid in uuids:
-            directory = homes.get(SWEPT + uuid)
+            directory = index.get(SWEPT + uuid)
             if directory and view.mount_storage(uuid).exists(directory.decode()):
                 self._add(view, view_of_mount(view, uuid).router.by_uuid.get(uuid))
         return 1 + len(uuids)

@@ -140,7 +140,7 @@ class Caches:
         return self._routes.router(view)
 
     def rights(self, view: StateView, entity_id: str) -> EntityRights:
-        """Return the present state of an entity, for its tokens."""
+        """Return the current state of an entity, for its tokens."""
         if not entity_id:
             return NOBODY
         if not self.usable(view, AREA_IDENTITY):
@@ -158,7 +158,7 @@ class Caches:
         return policies_of(record, self.rights_of_token(view, record))
 
     def rights_of_token(self, view: StateView, record: TokenRecord) -> EntityRights:
-        """Return the present state of a token's entity, which is in the token's namespace."""
+        """Return the current state of a token's entity, which is in the token's namespace."""
         if record.namespace_id != view.namespace.id:
             view = view.above(record.namespace_id)
         return self.rights(view, record.entity_id)

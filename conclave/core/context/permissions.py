@@ -29,7 +29,7 @@ _WRAPPING_POLICY: Final = Policy(
 
 
 def rights_of(view: StateView, entity_id: str) -> EntityRights:
-    """Return the present state of an entity, for its tokens."""
+    """Return the current state of an entity, for its tokens."""
     if not entity_id:
         return NOBODY
     return Identities(view.area(AREA_IDENTITY), view.random, view.now_ns).rights(entity_id)
@@ -42,7 +42,7 @@ def policies_of(record: TokenRecord, rights: EntityRights) -> tuple[str, ...]:
     return tuple(sorted({*record.policies, *rights.policies}))
 
 
-def check_bearer(record: TokenRecord, remote_address: str, rights: EntityRights) -> None:
+def check_token_use(record: TokenRecord, remote_address: str, rights: EntityRights) -> None:
     """Reject a valid token from a forbidden address, or of a disabled entity.
 
     Raises:
@@ -64,7 +64,7 @@ class AclInputs(Struct, frozen=True):
     filled: tuple[str | None, ...] = ()
 
     def compile(self, now_ns: int) -> Acl:
-        """Return the present permissions."""
+        """Return the current permissions."""
         return Acl.compile(self.policies, dict(zip(_templates(self.policies), self.filled, strict=True)).get, now_ns)
 
 
@@ -73,7 +73,7 @@ def _templates(policies: Iterable[Policy]) -> list[str]:
 
 
 def acl_inputs_of(view: StateView, policies: tuple[str, ...], entity_id: str) -> AclInputs:
-    """Return the input of the permissions that these policies give an entity, in the present state.
+    """Return the input of the permissions that these policies give an entity, in the current state.
 
     Raises:
         PermissionDenied: a value of the entity is not allowed in a policy's path.
@@ -84,15 +84,15 @@ def acl_inputs_of(view: StateView, policies: tuple[str, ...], entity_id: str) ->
     templates = _templates(found)
     if not templates:
         return AclInputs(found)
-    person = template_entity_of(view, entity_id)
+    entity = template_entity_of(view, entity_id)
     try:
-        return AclInputs(found, fill_all(templates, person))
+        return AclInputs(found, fill_all(templates, entity))
     except ForbiddenValue as error:
         raise PermissionDenied(f"1 error occurred:\n\t* error parsing templated policy: {error}\n\n") from None
 
 
 def acl_of(view: StateView, record: TokenRecord, rights: EntityRights) -> Acl:
-    """Return the present permissions of a token in the namespace of `view`, for this state of its entity."""
+    """Return the current permissions of a token in the namespace of `view`, for this state of its entity."""
     owner = view.above(record.namespace_id)
     acl = acl_inputs_of(owner, policies_of(record, rights), record.entity_id).compile(view.now_ns)
     return acl_within(acl, owner.namespace, view.namespace)

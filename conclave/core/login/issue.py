@@ -70,7 +70,7 @@ def complete_login(
         login: the result of the auth method.
         path: of the request: "auth/userpass/login/bob".
         remote_address: where it came from.
-        rights_of: returns the present state of an entity in this transaction.
+        rights_of: returns the current state of an entity in this transaction.
         is_direct: whether every member can find a direct token.
 
     Raises:
@@ -126,7 +126,7 @@ def _display_name(mount_path: str, name: str) -> str:
 def _longest(parameters: TokenParameters, mount: MountInfo) -> int:
     """Return the maximum age for renewals by nodes of earlier versions; 0 for a token with only a period.
 
-    This version asks the auth method at each renewal; during an upgrade, an earlier version may lead.
+    This version calls the auth method at each renewal; during an upgrade, an earlier version may lead.
     """
     if parameters.period_seconds:
         return parameters.explicit_max_ttl_seconds
@@ -167,7 +167,7 @@ def kept_names(names: Sequence[str] | None) -> list[str] | None:
 
 
 def _known_logins(storage: Records) -> _KnownLogins:
-    """Return the cache of the identities' present generation; it is dropped with that record."""
+    """Return the cache of the identities' current generation; it is dropped with that record."""
     known = storage.directory.derived(GENERATION, lambda _: _KnownLogins())
     return {} if known is None else known
 

@@ -42,7 +42,7 @@ DEFAULTS: Final = LockoutSettings(5, 900, 900, is_disabled=False)
 
 
 class LockoutFields(Struct):
-    """The fields of `user_lockout_config`; None keeps the present value, 0 resets it to that of the configuration."""
+    """The fields of `user_lockout_config`; None keeps the current value, 0 resets it to that of the configuration."""
 
     lockout_threshold: Annotated[int | None, Meta(description="Number of failed logins that lock a user.")] = None
     lockout_duration: Annotated[Seconds | None, Meta(description="Duration of the lockout.")] = None

@@ -63,13 +63,13 @@ class _BadCode(Exception):
 
 
 def is_enforced(view: StateView) -> bool:
-    """Whether the vault has any enforcement."""
+    """Whether there is any enforcement."""
     return bool(_records(view).enforcements())
 
 
-def parse_codes(texts: Iterable[str]) -> Codes:
-    """Parse texts of the form `METHOD:CODE`; one text may have several, with commas between them."""
-    parts = (part.partition(":") for part in ",".join(texts).split(",", RECORDS_MAX))
+def parse_codes(values: Iterable[str]) -> Codes:
+    """Parse strings of the form `METHOD:CODE`; one string may have several, with commas between them."""
+    parts = (part.partition(":") for part in ",".join(values).split(",", RECORDS_MAX))
     return [(clean_value(method), code) for method, _, code in parts if method]
 
 
@@ -84,7 +84,7 @@ class SecondFactors:
         """Confirm a login and apply the enforcements.
 
         Returns:
-            None if it may have its token; otherwise an `auth` block that asks for codes, and a warning.
+            None if it may have its token; otherwise an `auth` block that demands codes, and a warning.
 
         Raises:
             PermissionDenied: the codes in the header do not suffice, or the login has no valid entity.

@@ -1,15 +1,15 @@
 """Renewal of tokens: their origin must confirm it, then a new expiry is calculated.
 
-    made through `auth/token/`   its role must still exist; the role's present period and explicit maximum
+    from `auth/token/`           its role must still exist; the role's current period and explicit maximum
                                  apply
     created by a login           the auth method confirms it (`Engine.renewal`): the user or role must still exist, and
-                                 its present lifetimes and policies apply
+                                 its current lifetimes and policies apply
 
 Each renewal sets the entity's external groups at the token's mount again: to those that the method reports, or else to those
-whose present aliases have the names from the login.
+whose current aliases have the names from the login.
 
-A method that asks an external system uses a coroutine; afterwards, the token is looked up again, because it may have
-ended. The token's record contains all necessary data: the path of its login identifies the mount, and its metadata the
+A method that calls an external system uses a coroutine; afterwards, the token is looked up again, because it may have
+been revoked. The token's record contains all necessary data: the path of its login identifies the mount, and its metadata the
 user or role.
 Source: Vault's page "Tokens"; messages measured on a real server.
 """
@@ -151,7 +151,7 @@ def _follow_groups(
 
 
 def _own_parameters(ctx: RequestContext, record: TokenRecord) -> TokenParameters:
-    """Return the present settings of a token created through `auth/token/`."""
+    """Return the current settings of a token created through `auth/token/`."""
     if not record.role:
         return TokenParameters(ttl_seconds=record.last_ttl_seconds, period_seconds=record.period_seconds)
     role = ctx.storage.get(f"role/{record.role}", TokenRole)

@@ -1,4 +1,5 @@
 """The core of one node: accepts requests, and serves them here or forwards them to the leader.
 
-Start with `vault.py`. `execution.py` runs writes on the leader; `forwarding.py` sends them there.
+Start with `dispatch.py`. A write goes on to `writes.py`, and then to `execution.py` or `forwarding.py`; a read goes to
+`reads.py`. `vault.py` creates these parts, and starts and stops them.
 """

@@ -147,7 +147,7 @@ class Execution(Executor, Runtime):
             transaction: the changes.
             settled: called with the result.
             attempt: of the request.
-            outcome: for the forwarding node, in case it asks another leader.
+            outcome: for the forwarding node, in case it queries another leader.
         """
         commit, request_id = self._node.store.commit, attempt.request_id
         if attempt.is_confidential and isinstance(outcome, Response) and outcome != Response():
@@ -157,9 +157,9 @@ class Execution(Executor, Runtime):
                 commit(transaction, settled)
                 return
             try:
-                commit(transaction, settled, request_id=request_id, response=self._sealed(request_id, outcome))
+                commit(transaction, settled, request_id=request_id, response=self._encrypted(request_id, outcome))
             except LimitExceeded:  # a long response must not prevent an operation that would work without a standby
-                lost = self._sealed(request_id, Unavailable(RESPONSE_LOST))
+                lost = self._encrypted(request_id, Unavailable(RESPONSE_LOST))
                 commit(transaction, settled, request_id=request_id, response=lost)
         except Overloaded as error:
             raise Unavailable(OVERLOADED) from error
@@ -168,7 +168,7 @@ class Execution(Executor, Runtime):
         except StorageError as error:
             raise Unavailable(f"this node cannot write: {error}") from error
 
-    def _sealed(self, request_id: bytes, outcome: Outcome) -> bytes:
+    def _encrypted(self, request_id: bytes, outcome: Outcome) -> bytes:
         return self._node.serving_keys().encrypt_outcome(request_id, outcomes.encode(outcome))
 
     def _settled(self, outcome: Outcome, attempt: Attempt, done: Settled, result: ProposalResult) -> None:
@@ -217,13 +217,13 @@ class Execution(Executor, Runtime):
     # -- coroutines --
 
     async def _execute_later(self, work: Later, attempt: Attempt, transaction: Transaction, done: Settled) -> None:
-        """Run a coroutine to its end; if its client does not get the response, revert its work in external systems."""
+        """Run a coroutine to its end; if its client does not get the response, roll back its work in external systems."""
         began_seconds = self._node.store.monotonic_seconds()
         try:
             outcome = await self._outcome_of(work, attempt, transaction)
             if attempt.lease_ids and isinstance(outcome, RequestError):
                 left_seconds = CALL_SECONDS_MAX - (self._node.store.monotonic_seconds() - began_seconds)
-                await self._jobs.undo(attempt.lease_ids, min(ROLLBACK_SECONDS_MAX, left_seconds))
+                await self._jobs.roll_back(attempt.lease_ids, min(ROLLBACK_SECONDS_MAX, left_seconds))
         except asyncio.CancelledError:
             done(Reply.UNKNOWN)
             raise

@@ -1,11 +1,11 @@
-"""Forwarding: requests that another node must answer are sent to the leader once, and never blindly repeated.
+"""Forwarding: requests that another node must serve are sent to the leader once, and never blindly repeated.
 
 A standby sends each request with an id. If there is no response (the leader failed, the connection broke), the outcome is
 unknown, and the log decides. The next leader has applied every committed entry. Either it finds the id among the recent
 outcomes and returns the recorded response, or it reports that the request did not happen, and rejects this id from then
-on, so that a delayed copy cannot be executed. Only then is the request sent again. A leader may also answer that it
+on, so that a delayed copy cannot be executed. Only then is the request sent again. A leader may also reply that it
 does not know: if it does not remember outcomes that far back (after a restart or a snapshot), which it sees from the
-index in the question; if it is sealed and cannot read the outcome; or if it gave up waiting for the request's entry,
+index in the RPC; if it is sealed and cannot read the outcome; or if it gave up waiting for the request's entry,
 which may still be committed.
 
 A frame contains the term of the intended leader (`Peers.call_leader`), so a deposed leader never processes it. See
@@ -46,7 +46,7 @@ REMEMBERED_MAX: Final = 65_536
 """Limit of ids that a leader has reported as not happened, and of unknown ones."""
 
 NO_LEADER: Final = "local node not active but active cluster node not found"
-RESPONSE_TOO_LARGE: Final = "the response is too large to come through a standby; ask the active node"
+RESPONSE_TOO_LARGE: Final = "the response is too large to come through a standby; send the request to the active node"
 LOST_IN_THE_MIDST: Final = "leadership was lost during this request; check its effects before you repeat it"
 UNKNOWN_OUTCOME: Final = (
     "the outcome of this request is unknown: the cluster did not settle it in time; read before you repeat it"
@@ -54,7 +54,7 @@ UNKNOWN_OUTCOME: Final = (
 
 
 class RpcKind(IntEnum):
-    """The kind of a question to the leader."""
+    """The kind of an RPC to the leader."""
 
     EXECUTE = 0
     OUTCOME = 1
@@ -74,12 +74,12 @@ class RpcRequest(Struct, array_like=True, frozen=True):
     """One frame to the leader.
 
     Attributes:
-        after_index: the asking node's applied index before the first attempt; the request's entry can only be after it.
-        piece: of an upload, where an empty one is the end; or the encoded answer to wrap.
+        after_index: the forwarding node's applied index before the first attempt; the request's entry can only be after it.
+        piece: of an upload, where an empty one is the end; or the encoded response to wrap.
     """
 
     version: int
-    ask: RpcKind
+    kind: RpcKind
     request_id: bytes
     request: Request | None = None
     after_index: int = 0
@@ -95,7 +95,7 @@ class LeaderReply(Struct, array_like=True, frozen=True):
 
 
 VERSION: Final = 1
-_question = msgspec.msgpack.Decoder(RpcRequest)
+_rpc = msgspec.msgpack.Decoder(RpcRequest)
 _response = msgspec.msgpack.Decoder(LeaderReply)
 
 
@@ -127,7 +127,7 @@ class Executor(Protocol):
 class Takes(Protocol):
     """The interface for receiving uploads."""
 
-    async def serve(self, question: RpcRequest, asker: str) -> LeaderReply:
+    async def serve(self, rpc: RpcRequest, sender: str) -> LeaderReply:
         """Receive one piece."""
 
 
@@ -149,7 +149,7 @@ class Forwarder:
     async def forward(
         self, request: Request, *, retry_here: Callable[[], bool], response: Response | None = None
     ) -> Outcome | None:
-        """Let the leader answer `request`.
+        """Let the leader serve `request`.
 
         Args:
             request: the client's request.
@@ -165,7 +165,7 @@ class Forwarder:
         """
         if len(request.body) > FORWARDED_BYTES_MAX:
             raise TooLarge("http: request body too large")
-        asked = RpcKind.EXECUTE if response is None else RpcKind.WRAP
+        kind = RpcKind.EXECUTE if response is None else RpcKind.WRAP
         piece = b"" if response is None else outcomes.encode(response)
         request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
         deadline = self._now() + HOLD_SECONDS_MAX
@@ -175,14 +175,14 @@ class Forwarder:
             if leads and not is_uncertain:
                 return None
             if is_uncertain:
-                question = RpcRequest(VERSION, RpcKind.OUTCOME, request_id, None, after_index)
+                rpc = RpcRequest(VERSION, RpcKind.OUTCOME, request_id, None, after_index)
             else:
-                question = RpcRequest(VERSION, asked, request_id, request, after_index, piece)
+                rpc = RpcRequest(VERSION, kind, request_id, request, after_index, piece)
             try:
                 if leads:
-                    reply = await self._find(question)
+                    reply = await self._find(rpc)
                 else:
-                    reply = await self._ask(question, timeout_seconds=min(RESPONSE_SECONDS_MAX, deadline - self._now()))
+                    reply = await self._call(rpc, timeout_seconds=min(RESPONSE_SECONDS_MAX, deadline - self._now()))
             except NotLeader:
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
@@ -199,26 +199,26 @@ class Forwarder:
             await asyncio.sleep(RETRY_SECONDS)
         raise Unavailable(UNKNOWN_OUTCOME if is_uncertain else NO_LEADER)
 
-    async def _ask(self, question: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
-        body = msgspec.msgpack.encode(question)
+    async def _call(self, rpc: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
+        body = msgspec.msgpack.encode(rpc)
         return _response.decode(await self._peers.call_leader(body, timeout_seconds=timeout_seconds))
 
     # -- the leader (the node has checked that it leads the requested term) --
 
-    async def serve(self, body: bytes, asker: str) -> bytes:
-        """Answer one frame of another node."""
-        question = _question.decode(body)
-        if question.ask is RpcKind.UPLOAD:
-            return msgspec.msgpack.encode(await self.uploads.serve(question, asker))
-        if question.ask in (RpcKind.EXECUTE, RpcKind.WRAP) and question.request is not None:
-            question.request.forwarded_by = asker
-            response = await self._execute(question, question.request)
+    async def serve(self, body: bytes, sender: str) -> bytes:
+        """Serve one RPC of another node."""
+        rpc = _rpc.decode(body)
+        if rpc.kind is RpcKind.UPLOAD:
+            return msgspec.msgpack.encode(await self.uploads.serve(rpc, sender))
+        if rpc.kind in (RpcKind.EXECUTE, RpcKind.WRAP) and rpc.request is not None:
+            rpc.request.forwarded_by = sender
+            response = await self._execute(rpc, rpc.request)
         else:
-            response = await self._find(question)
+            response = await self._find(rpc)
         return msgspec.msgpack.encode(response)
 
-    async def _execute(self, question: RpcRequest, request: Request) -> LeaderReply:
-        request_id = question.request_id
+    async def _execute(self, rpc: RpcRequest, request: Request) -> LeaderReply:
+        request_id = rpc.request_id
         if request_id in self._rejected:
             return LeaderReply(VERSION, Reply.NOT_HAPPENED)
         if request_id in self._in_flight:
@@ -233,20 +233,20 @@ class Forwarder:
             if not future.done():
                 future.set_result(outcome)
 
-        if question.ask is RpcKind.WRAP:
-            response = outcomes.decode(question.piece)
+        if rpc.kind is RpcKind.WRAP:
+            response = outcomes.decode(rpc.piece)
             assert isinstance(response, Response), "a rejection is not wrapped"
             self._executor.wrap(request, response, request_id, done)
         else:
             self._executor.execute(request, request_id, done)
         return await self._wait(future)
 
-    async def _find(self, question: RpcRequest) -> LeaderReply:
+    async def _find(self, rpc: RpcRequest) -> LeaderReply:
         """Report the outcome of a request. If it would be known but is not, it has not happened, and will not."""
-        request_id = question.request_id
+        request_id = rpc.request_id
         if request_id in self._in_flight:
             return await self._wait(self._in_flight[request_id])
-        found = self._executor.outcome(request_id, question.after_index)
+        found = self._executor.outcome(request_id, rpc.after_index)
         if isinstance(found, bytes):
             return LeaderReply(VERSION, Reply.RESPONSE, found)
         if found is Reply.UNKNOWN or request_id in self._given_up:
@@ -268,7 +268,8 @@ class Forwarder:
 def _for_client(outcome: Outcome, request: Request) -> Outcome:
     """Return an outcome for the client: never unwrapped if wrapping was requested.
 
-    A leader of release 0.1.0 records a response before wrapping it; if it fails in between, its successor finds that answer.
+    A leader of release 0.1.0 records a response before wrapping it; if it fails in between, its successor finds that
+    response.
     """
     if request.wrap_ttl_seconds and isinstance(outcome, Response) and is_wrappable(outcome):
         return Unavailable(LOST_IN_THE_MIDST)

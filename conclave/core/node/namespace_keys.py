@@ -3,8 +3,8 @@
 The area `unsealed-namespaces` has a record for each unsealed namespace, with a hash of its key. A node holds a key only while
 that record exists. The key itself never enters the log:
 
-* The leader sends it to the other members before it answers the last share, so it survives a change of leader.
-* A node that lacks keys, such as after a restart, asks the other members. Meanwhile it forwards those requests.
+* The leader sends it to the other members before it responds to the last share, so it survives a change of leader.
+* A node that lacks keys, such as after a restart, fetches them from the other members. Meanwhile it forwards those requests.
 * If no node has the key any more, the namespace is sealed.
 
 Between members, keys are encrypted by the barrier as well as by TLS, so a sealed member learns nothing.
@@ -28,7 +28,7 @@ from conclave.sdk.records import Records
 from conclave.storage.errors import StorageError
 
 MESSAGE_PREFIX: Final = b"namespace keys 1:"
-"""Starts a message between members. One with keys offers them; one without asks for all keys."""
+"""Starts a message between members. One with keys offers them; one without requests all keys."""
 RESPONSE_SECONDS_MAX: Final = 3.0
 RETRY_SECONDS_MIN: Final = 0.1
 RETRY_SECONDS_MAX: Final = 10.0
@@ -90,7 +90,7 @@ class NamespaceKeys:
         await self._exchange({namespace_id: key})
 
     def fetch(self) -> None:
-        """Start to ask the other members for missing keys."""
+        """Start to fetch missing keys from the other members."""
         self._stop_fetching()
         if self._node.keys is not None:
             self._fetching = self._node.spawn(self._fetch())
@@ -113,15 +113,15 @@ class NamespaceKeys:
     async def _exchange(self, offered: Mapping[str, bytes]) -> None:
         message = MESSAGE_PREFIX + self._encrypted(offered)
         members = [peer.node_id for peer in self._node.membership.peers() if not peer.is_sealed]
-        await asyncio.gather(*(self._ask(node_id, message) for node_id in members))
+        await asyncio.gather(*(self._call(node_id, message) for node_id in members))
 
-    async def _ask(self, node_id: str, message: bytes) -> None:
-        with contextlib.suppress(ClusterError):  # the member that lacks a key asks again
+    async def _call(self, node_id: str, message: bytes) -> None:
+        with contextlib.suppress(ClusterError):  # the member that lacks a key fetches it again
             response = await self._node.peers.call_member(node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
             await self._adopt(self._decrypted(response))
 
     async def serve(self, message: bytes) -> bytes:
-        """Answer the message of another member.
+        """Handle the message of another member.
 
         Raises:
             ClusterError: this node is sealed, or not up to date.
@@ -153,8 +153,10 @@ class NamespaceKeys:
     def _encrypted(self, keys: Mapping[str, bytes]) -> bytes:
         return self._keys().barrier.encrypt_record(_LOCATION, msgspec.msgpack.encode(keys))
 
-    def _decrypted(self, sealed: bytes) -> dict[str, bytes]:
+    def _decrypted(self, encrypted: bytes) -> dict[str, bytes]:
         try:
-            return msgspec.msgpack.decode(self._keys().barrier.decrypt_record(_LOCATION, sealed), type=dict[str, bytes])
+            return msgspec.msgpack.decode(
+                self._keys().barrier.decrypt_record(_LOCATION, encrypted), type=dict[str, bytes]
+            )
         except StorageError as error:
             raise NotLeader("the members have different keyrings at the moment") from error

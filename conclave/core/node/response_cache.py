@@ -1,11 +1,11 @@
-"""Answers to forwarded requests without a log entry, kept in case the forwarding node did not get them.
+"""Responses to forwarded requests without a log entry, kept in case the forwarding node did not get them.
 
 A request that changes no record is not in the log, but may have had an effect: it entered a key share, or unlocked a user. If
-the connection breaks before its response arrives, the forwarding node asks for the outcome. The leader must not report
+the connection breaks before its response arrives, the forwarding node queries the outcome. The leader must not report
 that it did not happen, because the request would be sent again.
 
-These responses are only in the leader's memory, like the effects themselves. Answers of reads are not kept, because reads may
-be repeated.
+These responses are only in the leader's memory, like the effects themselves. Responses of reads are not kept, because
+reads may be repeated.
 """
 
 from collections import OrderedDict
@@ -16,7 +16,7 @@ KEPT_SECONDS: Final = 15.0
 """How long a response is kept: longer than a standby holds a request (`forwarding.HOLD_SECONDS_MAX`)."""
 RESPONSES_MAX: Final = 1024
 RESPONSE_BYTES_MAX: Final = 64 * 1024
-"""With `RESPONSES_MAX`, this limits the memory; requests that change no record have short answers."""
+"""With `RESPONSES_MAX`, this limits the memory; requests that change no record have short responses."""
 
 
 class ResponseCache:
@@ -46,5 +46,5 @@ class ResponseCache:
         return response if response and self._now() <= until else None
 
     def clear(self) -> None:
-        """Remove all answers."""
+        """Remove all responses."""
         self._responses.clear()

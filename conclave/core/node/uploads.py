@@ -7,8 +7,8 @@ Rules it enforces:
 
 * The leader checks and records the request like one of its own clients', with the same token, before it accepts more pieces.
 * Only one piece is in transit at a time, so the client is read as fast as the leader can store the pieces.
-* Nothing is sent twice. An unanswered piece ends the upload: nothing has happened, unless it was the last one; then only the
-  log knows the outcome.
+* Nothing is sent twice. A piece without a response aborts the upload: nothing has happened, unless it was the last one;
+  then only the log knows the outcome.
 * The number of simultaneous uploads and the pauses between pieces are limited.
 """
 
@@ -51,7 +51,7 @@ class Uploads:
 
     Args:
         peers: the connection to the leader.
-        handle: answers a request, like `Vault.handle`.
+        handle: serves a request.
     """
 
     def __init__(self, peers: Peers, handle: Handle) -> None:
@@ -71,50 +71,50 @@ class Uploads:
         upload_id = urandom(UPLOAD_ID_BYTES)
         first: Request | None = structs.replace(request, upload=None)
         async for piece in _regular(request.upload):
-            outcome = await self._ask(
+            outcome = await self._call(
                 RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first, piece=piece), PIECE_SECONDS_MAX
             )
             if outcome is not None:
                 return outcome
             first = None
-        outcome = await self._ask(RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first), END_SECONDS_MAX)
+        outcome = await self._call(RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first), END_SECONDS_MAX)
         return outcome if outcome is not None else Unavailable(UNKNOWN_OUTCOME)
 
-    async def _ask(self, question: RpcRequest, seconds_max: float) -> Outcome | None:
-        is_last = not question.piece
+    async def _call(self, rpc: RpcRequest, seconds_max: float) -> Outcome | None:
+        is_last = not rpc.piece
         try:
-            response = _decode_response(await self._peers.call_leader(_encode(question), timeout_seconds=seconds_max))
+            response = _decode_response(await self._peers.call_leader(_encode(rpc), timeout_seconds=seconds_max))
         except NotLeader:
-            raise Unavailable(BROKEN_OFF if question.request is None else NO_LEADER) from None
+            raise Unavailable(BROKEN_OFF if rpc.request is None else NO_LEADER) from None
         except Unreachable:
             raise Unavailable(UNKNOWN_OUTCOME if is_last else BROKEN_OFF) from None
         return decode(response.outcome) if response.outcome else None
 
     # -- the leader --
 
-    async def serve(self, question: RpcRequest, asker: str) -> LeaderReply:
+    async def serve(self, rpc: RpcRequest, sender: str) -> LeaderReply:
         """Receive one piece; the response contains the outcome, if it is known."""
-        upload_id, request = question.request_id, question.request
+        upload_id, request = rpc.request_id, rpc.request
         arriving = self._arriving.get(upload_id)
         if arriving is None:
             if request is None:
                 return _respond(Unavailable(BROKEN_OFF))  # it began under another leader
             if len(self._arriving) >= ARRIVING_MAX:
                 return _respond(Unavailable(TOO_MANY))
-            arriving = self._begin(upload_id, request, asker)
-        outcome = await arriving.take(question.piece)
+            arriving = self._begin(upload_id, request, sender)
+        outcome = await arriving.take(rpc.piece)
         if outcome is None:
             return LeaderReply(VERSION, Reply.RESPONSE)
         self._arriving.pop(upload_id, None)
         return _respond(outcome)
 
-    def _begin(self, upload_id: bytes, request: Request, asker: str) -> "_Arriving":
+    def _begin(self, upload_id: bytes, request: Request, sender: str) -> "_Arriving":
         loop = asyncio.get_running_loop()
         arriving = self._arriving[upload_id] = _Arriving(loop.create_future())
         arriving.outcome.add_done_callback(
             lambda _: loop.call_later(SILENCE_SECONDS_MAX, self._arriving.pop, upload_id, None)
         )
-        request.forwarded_by = asker
+        request.forwarded_by = sender
         request.upload = arriving
         self._handle(request, arriving.done)
         return arriving

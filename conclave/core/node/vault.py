@@ -238,10 +238,10 @@ class Vault(LocalNode):
             self.failure(error)
 
     async def stop(self) -> None:
-        """Seal, and end all tasks of this vault; waiting requests are rejected."""
+        """Seal, and cancel all tasks of this node; waiting requests are rejected."""
         self.is_stopping = True
         self.pacer.start_all()
-        await asyncio.sleep(0)  # A task that is cancelled before its first step would not answer its request.
+        await asyncio.sleep(0)  # A task that is cancelled before its first step would not respond to its request.
         self.background.stop()
         for task in list(self._tasks):
             task.cancel()

@@ -31,7 +31,7 @@ class ActivityConfig(Struct, array_like=True, frozen=True):
     """The settings of counting. New fields go last, with defaults."""
 
     enabled: str = "default"  # or "enable", "disable"
-    retention_months: int = RETENTION_MONTHS_DEFAULT  # before the present one
+    retention_months: int = RETENTION_MONTHS_DEFAULT  # before the current one
 
     @property
     def is_enabled(self) -> bool:

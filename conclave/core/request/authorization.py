@@ -10,7 +10,7 @@ from msgspec import structs
 
 from conclave.core.audit.records import Subject
 from conclave.core.context.caches import Caches
-from conclave.core.context.permissions import check_bearer, find_token, rejection_of_unknown
+from conclave.core.context.permissions import check_token_use, find_token, rejection_of_unknown
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
 from conclave.core.leases.revocation import note_cubbyhole, tokens_of, use_token
@@ -82,7 +82,7 @@ class Authorizer:
         `authorized` is the result of `authorize`.
 
         Raises:
-            PermissionDenied: it has ended in the meantime, or its policies no longer permit the request.
+            PermissionDenied: it has expired or was revoked in the meantime, or its policies no longer permit the request.
         """
         if not plan.is_authenticated:
             return None
@@ -94,7 +94,7 @@ class Authorizer:
             unspent = structs.replace(authorized, num_uses=0)
             if not is_valid(view.above(record.namespace_id).area(AREA_TOKENS), unspent, view.now_ns):
                 raise invalid_token()
-            self._check_bearer(request, view, record)
+            self._check_token_use(request, view, record)
         self._check_policies(plan, request, view, record)
         return record
 
@@ -108,7 +108,7 @@ class Authorizer:
         if record is None:
             return
         with contextlib.suppress(PermissionDenied):
-            self._check_bearer(request, view, record)
+            self._check_token_use(request, view, record)
             use_token(view, record)
 
     def _find_token(self, request: Request, view: StateView) -> TokenRecord | None:
@@ -129,12 +129,12 @@ class Authorizer:
             if request.path in UNWRAPPING_PATHS and not request.parameters().get("token"):
                 raise PermissionDenied(wrapping.NOTHING_GIVEN)
             raise rejection_of_unknown(view, request.token)
-        self._check_bearer(request, view, record)
+        self._check_token_use(request, view, record)
         return record
 
-    def _check_bearer(self, request: Request, view: StateView, record: TokenRecord) -> None:
+    def _check_token_use(self, request: Request, view: StateView, record: TokenRecord) -> None:
         if record.entity_id or record.bound_cidrs:  # any other token is good in all hands
-            check_bearer(record, request.remote_address, self._caches.rights_of_token(view, record))
+            check_token_use(record, request.remote_address, self._caches.rights_of_token(view, record))
 
     def _check_policies(self, plan: Plan, request: Request, view: StateView, record: TokenRecord) -> None:
         acl = self._caches.acl(view, record)

@@ -24,7 +24,7 @@ NOT_FOUND: Final = "namespace not found"
 UNAVAILABLE: Final = "operation unavailable in namespaces"
 ONLY_IN_ROOT: Final = "operation only available in root namespace"
 IGNORING_PATHS: Final = frozenset({"sys/leader", "sys/seal-status"})
-"""Paths that ignore the header, because `status` asks for them."""
+"""Paths that ignore the header, because `status` reads them."""
 UNWRAPPING_PATHS: Final = frozenset({"sys/wrapping/rewrap", "sys/wrapping/unwrap"})
 
 _OWN_PATHS: Final = UNWRAPPING_PATHS | {f"auth/token/{verb}-self" for verb in ("lookup", "renew", "revoke")}
@@ -69,7 +69,7 @@ def locate(request: Request, root: StateView) -> tuple[Request, StateView]:
     namespace, path = table.descend(namespace, request.path)
     target = table.get(target_id(request, path)) if may_move(path) else None
     if target is not None and target.is_deleting and not path.startswith(_LEASES_PATHS):
-        target = None  # its tokens have ended, but its leases may remain
+        target = None  # its tokens are revoked, but its leases may remain
     if target is not None and (path in _OWN_PATHS or target.is_within(namespace.id)):
         if not target.is_within(namespace.id):
             check_open(root.within(namespace))

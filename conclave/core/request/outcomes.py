@@ -63,7 +63,7 @@ def encode(outcome: Outcome) -> bytes:
                 retry_after_seconds=outcome.retry_after_seconds if isinstance(outcome, errors.Unavailable) else 1,
             )
         )
-    as_text = msgspec.json.encode if outcome.is_bare else json_text  # a bare answer keeps the order of its keys
+    as_text = msgspec.json.encode if outcome.is_bare else json_text  # a bare response keeps the order of its keys
     flags = [
         outcome.is_bare,
         outcome.is_doubled,

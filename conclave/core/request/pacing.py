@@ -1,11 +1,12 @@
 """Keeps bursts of writes and background work from delaying reads and commits on the leader.
 
-Writing clients send in bursts, because one commit answers them all. If a burst ran in one turn of the event loop, reads would
-wait for all of it, and followers and workers would be idle. So each turn executes a slice of about a millisecond.
-A certificate takes several times as long as other writes, so such writes have their own queue, with smaller slices.
-Beside many reads, that queue rests after each burst. The next burst is larger then, and needs fewer commits.
+Writing clients send in bursts, because one commit releases all their responses. If a burst ran in one iteration of the
+event loop, reads would wait for all of it, and followers and workers would be idle. So each iteration executes a slice
+of about a millisecond. A certificate takes several times as long as other writes, so such writes have their own queue,
+with smaller slices. Beside many reads, that queue rests after each burst. The next burst is larger then, and needs
+fewer commits.
 
-Thousands of leases can expire at once. While the leader is busy with reads, it ends them one by one, with pauses.
+Thousands of leases can expire at once. While the leader is busy with reads, it revokes them one by one, with pauses.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 SLICE_WRITES: Final = 6
-"""The writes of one turn; beside reads, a turn has one more for each read."""
+"""The writes of one iteration; beside reads, an iteration has one more for each read."""
 SLICE_COSTLY_WRITES: Final = 1
 """With more, commits and the writes of workers wait longer, and cores become idle."""
 BACKLOG_PER_WRITE: Final = 64
@@ -26,11 +27,11 @@ READS_PER_REST: Final = 2
 """A slice adds to the rest only if there were this many reads for it, so that rare reads slow nothing down."""
 READING_NS: Final = 100_000_000
 BUSY_READS: Final = 200
-"""A leader that answers this number of reads within `READING_NS` is busy."""
+"""A leader that serves this number of reads within `READING_NS` is busy."""
 PAUSE_SECONDS: Final = 0.004
 """The pause between two shares of background work on a busy leader."""
 ITEM_NS: Final = 8_000_000
-"""A share has one more item for this much waiting, so that long turns of the event loop do not starve the work."""
+"""A share has one more item for this much waiting, so that long iterations of the event loop do not starve the work."""
 PATIENCE_NS: Final = 60 * 10**9
 """Work that has not caught up within this time runs at full speed until it has."""
 
@@ -39,10 +40,10 @@ class Pacer:
     """Decides when the writes of one process start.
 
     Args:
-        send_responses: sends finished answers, which would otherwise wait behind a costly write.
+        send_responses: sends finished responses, which would otherwise wait behind a costly write.
 
     Attributes:
-        read_count: the number of reads that it has answered.
+        read_count: the number of reads that it has served.
     """
 
     def __init__(self, send_responses: Callable[[], None]) -> None:
@@ -51,11 +52,11 @@ class Pacer:
         self._costly = _Queue(self, _CostlyPace(send_responses))
 
     def admit(self, *, is_costly: bool) -> bool:
-        """Count a write for this turn's slice; return False if it has to be deferred."""
+        """Count a write for this iteration's slice; return False if it has to be deferred."""
         return (self._costly if is_costly else self._usual).admit()
 
     def defer(self, write: Callable[[], None], *, is_costly: bool) -> None:
-        """Start a write in a later turn, after `admit` has just rejected it. It must not raise."""
+        """Start a write in a later iteration, after `admit` has just rejected it. It must not raise."""
         (self._costly if is_costly else self._usual).defer(write)
 
     def start_all(self) -> None:
@@ -94,7 +95,7 @@ class _CostlyPace:
 
 
 class _Queue:
-    """Writes of one kind, in order. A burst lasts until a turn finds no waiting write.
+    """Writes of one kind, in order. A burst lasts until an iteration finds no waiting write.
 
     Args:
         pacer: counts the reads.
@@ -105,12 +106,12 @@ class _Queue:
         self._pacer = pacer
         self._pace = pace
         self._waiting: deque[Callable[[], None]] = deque()
-        self._left: int | None = None  # of the present slice
+        self._left: int | None = None  # of the current slice
         self._counted = 0
 
     def admit(self) -> bool:
         if self._left is None:
-            self._counted = max(self._counted, self._pacer.read_count - 1)  # most reads are from earlier turns
+            self._counted = max(self._counted, self._pacer.read_count - 1)  # most reads are from earlier iterations
             self._left = self._begin_slice()
         if self._waiting or not self._left:
             return False

@@ -57,7 +57,7 @@ from conclave.telemetry.metrics import Metrics, Times
 SYSTEM_ENGINE: Final = "system"
 DEFAULT_LEASE_TTL_SECONDS: Final = 2_764_800
 """32 days: Vault's default for both lifetimes."""
-NO_RESPONSE: Final = f"the external system did not answer within {CALL_SECONDS_MAX} seconds"
+NO_RESPONSE: Final = f"the external system did not respond within {CALL_SECONDS_MAX} seconds"
 
 
 class Pipeline:
@@ -90,12 +90,12 @@ class Pipeline:
         self.completion = Completion(self.caches, self.metrics, runtime)
 
     def install_system(self, system: Engine) -> None:
-        """Add the engine of `sys/`, which needs the vault and this pipeline."""
+        """Add the engine of `sys/`, which needs the node and this pipeline."""
         self.engines[SYSTEM_ENGINE] = system
         self.planner.add_sealed_operations(system)
 
     def view(self, transaction: Transaction, barrier: Barrier, now_ns: int) -> StateView:
-        """Return the vault's records within a transaction."""
+        """Return the state within a transaction."""
         return StateView(
             transaction,
             barrier,
@@ -234,7 +234,7 @@ class Pipeline:
             is_last: whether its response is the request's, and must be completed.
 
         Raises:
-            RequestError: its token or mount has ended in the meantime, or the step rejected.
+            RequestError: its token or mount is gone, or the step rejected.
         """
         request = context.request
         plan, view = self.planner.replan(context.plan, request, view)
@@ -262,7 +262,7 @@ class Pipeline:
         )
 
     def login_role(self, plan: Plan, request: Request, view: StateView) -> str:
-        """Return the role that a login asks for; empty for other requests."""
+        """Return the role that a login names; empty for other requests."""
         if plan.is_authenticated or plan.engine is None or not plan.engine.has_roles:
             return ""
         context = RequestContext(plan, request, view, None, self.caches, self.runtime)
@@ -298,7 +298,7 @@ async def _timed(work: Coroutine[Any, Any, Response], times: Times | None, began
 
 
 def _seconds_for(context: RequestContext) -> float | None:
-    """Return the time limit of a handler before its last step; None for one that works within the vault."""
+    """Return the time limit of a handler before its last step; None for one that works without external systems."""
     engine = context.plan.engine
     return CALL_SECONDS_MAX if engine is not None and engine.calls_outside else None
 

@@ -130,7 +130,7 @@ class Planner:
         )
 
     def replan(self, before: Plan, request: Request, root: StateView) -> tuple[Plan, StateView]:
-        """Plan a coroutine's request again, with the present mounts.
+        """Plan a coroutine's request again, with the current mounts.
 
         Raises:
             RequestError: its mount no longer exists, or its namespace no longer serves requests.

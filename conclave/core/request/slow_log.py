@@ -1,8 +1,8 @@
 """Logs requests that block the event loop, with their mount and path pattern, but never the path itself.
 
-A node serves all requests, and leads the cluster, on one event loop, so no turn may take long: a handler has 5 ms
-(`sdk/engine.py`). All of the vault's work for a request counts: planning, policies, the handler, the audit log, the
-response. Each turn of a coroutine is measured separately.
+A node serves all requests, and leads the cluster, on one event loop, so nothing may block it for long: a handler has 5 ms
+(`sdk/engine.py`). All of the core's work for a request counts: planning, policies, the handler, the audit log, the
+response. A coroutine is measured from one `await` to the next.
 """
 
 import logging
@@ -17,8 +17,8 @@ T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
-TURN_SECONDS_MAX: Final = 0.005
-"""Turns above this duration are logged."""
+BLOCKING_SECONDS_MAX: Final = 0.005
+"""A request that blocks the event loop for longer is logged."""
 HARMFUL_SECONDS: Final = 0.05
 """From this duration on, other requests and heartbeats suffer, so the log level is warning."""
 QUIET_SECONDS: Final = 60.0
@@ -31,7 +31,7 @@ Place = tuple[str, str, str]
 
 
 class SlowLog:
-    """Measures turns of the event loop.
+    """Measures how long requests block the event loop.
 
     Args:
         monotonic_seconds: the clock.
@@ -46,8 +46,8 @@ class SlowLog:
         self._logged: dict[Place, float] = {}
 
     def ended(self, request: Request, began_seconds: float) -> None:
-        """Record the end of a request's turn that started at this time of `now`."""
-        if self.now() - began_seconds > TURN_SECONDS_MAX:
+        """Record the end of a request's step that started at this time of `now`."""
+        if self.now() - began_seconds > BLOCKING_SECONDS_MAX:
             self._report(request, self.now() - began_seconds)
 
     def _report(self, request: Request, seconds: float) -> None:
@@ -63,16 +63,16 @@ class SlowLog:
         log.log(level, "a request held up the event loop", extra=fields)
 
     async def watch(self, work: Coroutine[Any, Any, T], request: Request) -> T:
-        """Run a coroutine, and measure each of its turns."""
-        return await self._turns(work, request)
+        """Run a coroutine, and measure each of its steps."""
+        return await self._steps(work, request)
 
     @types.coroutine
-    def _turns(self, work: Coroutine[Any, Any, T], request: Request) -> Generator[Any, Any, T]:
-        turn: Callable[[], Any] = partial(work.send, None)
+    def _steps(self, work: Coroutine[Any, Any, T], request: Request) -> Generator[Any, Any, T]:
+        step: Callable[[], Any] = partial(work.send, None)
         while True:
             began = self.now()
             try:
-                awaited = turn()
+                awaited = step()
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]  # what the coroutine returned
             finally:
@@ -83,6 +83,6 @@ class SlowLog:
                 work.close()
                 raise
             except BaseException as error:  # noqa: BLE001  # a cancellation, too, is for the coroutine to deal with
-                turn = partial(work.throw, error)
+                step = partial(work.throw, error)
             else:
-                turn = partial(work.send, None)
+                step = partial(work.send, None)

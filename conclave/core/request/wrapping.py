@@ -1,7 +1,7 @@
 """Response wrapping: a response is stored in a token's cubbyhole, and the client gets this single-use token instead.
 
 The token's policy only allows unwrapping. As in Vault, its cubbyhole has two records: `response`, the whole response as JSON
-text, and `wrapinfo`, the time and path of its creation. Unwrapping returns the response and ends the token in one
+text, and `wrapinfo`, the time and path of its creation. Unwrapping returns the response and revokes the token in one
 atomic step, so if two clients try, one gets the response, and the other an error.
 
 Source: Vault's pages "Response wrapping" and "sys/wrapping"; messages and JSON recorded from a real server.
@@ -13,8 +13,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
+from conclave.core.context.caller import VaultContext
 from conclave.core.context.permissions import RESPONSE_WRAPPING, find_token
-from conclave.core.context.system_context import VaultContext
 from conclave.core.leases.revocation import register_token, revoke_token, tokens_of
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS, check_open
 from conclave.core.request.outcomes import json_text
@@ -150,7 +150,7 @@ def _status_of(wrapped: _Wrapped) -> int:
 
 
 def rewrap(ctx: VaultContext, text: str = "") -> Response:
-    """Move a wrapped response to a new token with the same lifetime, and end the old one.
+    """Move a wrapped response to a new token with the same lifetime, and revoke the old one.
 
     Raises:
         InvalidRequest: as for `unwrap`.
@@ -192,7 +192,7 @@ def _find(ctx: VaultContext, text: str) -> tuple[StateView, TokenRecord]:
 
 
 def _take(view: StateView, record: TokenRecord) -> str:
-    """Return the JSON text of a response, and end its token, whose cubbyhole is then deleted."""
+    """Return the JSON text of a response, and revoke its token, whose cubbyhole is then deleted."""
     stored = _cubbyholes(view).get(f"{cubbyhole_of(record.accessor)}/response")
     if stored is None:
         raise InvalidRequest(NOT_VALID)

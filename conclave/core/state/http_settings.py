@@ -55,15 +55,15 @@ class HttpRules:
         wants_certificates: whether a mounted auth method reads client certificates.
         listeners: each returns its requests in flight; listeners add themselves.
         senders: each sends the responses that its listener has collected in this event loop iteration.
-        ask_workers: updates the requests of worker processes among these; None without workers.
+        poll_workers: updates the requests of worker processes among these; None without workers.
     """
 
     __slots__ = (
-        "ask_workers",
         "audited_headers",
         "cors",
         "listeners",
         "passed_headers",
+        "poll_workers",
         "senders",
         "ui_headers",
         "wants_certificates",
@@ -77,7 +77,7 @@ class HttpRules:
         self.wants_certificates = False
         self.listeners: list[Callable[[], Iterable[InFlight]]] = []
         self.senders: list[Callable[[], None]] = []
-        self.ask_workers: Callable[[], Awaitable[None]] | None = None
+        self.poll_workers: Callable[[], Awaitable[None]] | None = None
 
     @property
     def settings(self) -> HttpSettings:

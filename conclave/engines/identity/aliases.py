@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.routing.mounts import Mount
 from conclave.engines.identity.records import Pasted, auth_mounts, identities, in_pieces, listed

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, field
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.entities import Entity
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in

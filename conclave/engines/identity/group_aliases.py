@@ -5,7 +5,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.groups import EXTERNAL, Group
 from conclave.engines.identity.aliases import check_accessor, read_response, summary, told

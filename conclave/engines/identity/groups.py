@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.attributes import ENTRIES_MAX
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import EXTERNAL, INTERNAL, Group

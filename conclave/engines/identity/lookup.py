@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import Group
 from conclave.engines.identity.entities import Entities

@@ -11,7 +11,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, cast
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.groups import Group, Groups
 from conclave.engines.identity.records import identities
 from conclave.sdk import Feature, InvalidRequest, MountContext, Response, cooperatively

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.attributes import check_name
 from conclave.core.identity.mfa import Enforcement
 from conclave.core.routing.mounts import TOKEN_PATH

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final, Literal, cast
 
 from msgspec import Meta, Struct, field
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.mfa import TOTP, Authenticator, Method
 from conclave.engines.identity.records import Pasted, caller, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Duration, Name, shown, updated

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.policy.policies import parse_time_ns
 from conclave.core.request import activity
 from conclave.core.request.activity import AREA_ACTIVITY, MONTHS, Activity, ActivityConfig, month_name, month_of

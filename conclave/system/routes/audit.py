@@ -13,7 +13,7 @@ from conclave.core.audit.broker import AuditDevice, AuditTable
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.options import check_options, is_jsonx
 from conclave.core.audit.records import Subject
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.state.view import AREA_AUDIT
 from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest

@@ -11,8 +11,8 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct
 
+from conclave.core.context.caller import VaultContext
 from conclave.core.context.request_context import RequestContext
-from conclave.core.context.system_context import VaultContext
 from conclave.core.request.activity import month_name, month_of
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.formats.timestamps import rfc3339

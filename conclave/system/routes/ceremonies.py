@@ -9,7 +9,7 @@ from typing import Annotated, Any, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.formats.text import clean_value, one_word
 from conclave.sdk.engine import Engine, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest

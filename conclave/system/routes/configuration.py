@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.state.cluster_settings import CORS_HEADERS, Cors, HeaderNames, Settings, UiHeaders
 from conclave.core.state.view import AREA_SETTINGS
 from conclave.sdk.engine import Context, Engine, Response, operation

@@ -9,8 +9,8 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from conclave.core.context.caller import VaultContext, is_known_to_caller
 from conclave.core.context.permissions import AclInputs, acl_inputs_of, find_token, policies_of, rights_of
-from conclave.core.context.system_context import VaultContext, is_known_to_caller
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.explain import Explanation, Query, explain
 from conclave.core.policy.policies import parse_policy

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.groups import GENERATION
 from conclave.core.routing.mounts import Mount, MountTable
 from conclave.core.state.view import (

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
 from conclave.formats.duration_fields import Seconds

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from conclave.core.background.job_runner import NOT_WRITTEN
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
 from conclave.core.leases.revocation import lookup_lease, revoke_lease, revoke_prefix

@@ -4,7 +4,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.login.mfa import Codes, parse_codes
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Engine, Response, operation

@@ -118,8 +118,8 @@ class MonitorOperations(Engine):
     async def in_flight_requests(self, ctx: Context) -> Response:
         """List this node's requests in progress; clients are identified by a hash."""
         rules = self.lifecycle.vault.http_rules
-        if rules.ask_workers is not None:
-            await rules.ask_workers()
+        if rules.poll_workers is not None:
+            await rules.poll_workers()
         shown = {
             each.request.id: {
                 "client_id": hash_text(each.request.token, "conclave-client") if each.request.token else "",

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core.background.job_runner import JobRunner
-from conclave.core.context.system_context import VaultContext, acl_of_caller
+from conclave.core.context.caller import VaultContext, acl_of_caller
 from conclave.core.leases.revocation import delete_aliases_later, is_clearing, revoke_mount, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned

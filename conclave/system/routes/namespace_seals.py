@@ -9,7 +9,7 @@ from typing import Annotated, Final, cast
 from msgspec import Meta, Struct
 
 from conclave.core.background import namespace_lifecycle
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
 from conclave.core.seal.unsealing import Progress, parse_share

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, cast
 from msgspec import Meta, Struct, structs
 
 from conclave.core.background import namespace_lifecycle
-from conclave.core.context.system_context import VaultContext, has_sudo
+from conclave.core.context.caller import VaultContext, has_sudo
 from conclave.core.request.namespace_routing import NOT_FOUND
 from conclave.core.routing.namespaces import PIECE_NAMES, Namespace
 from conclave.core.state.namespace_view import NAMESPACE_SEALED

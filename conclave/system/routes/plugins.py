@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, cast
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, Mount, mount_path_in
 from conclave.core.state.view import StateView

@@ -11,8 +11,8 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
+from conclave.core.context.caller import VaultContext, is_known_to_caller
 from conclave.core.context.permissions import acl_of, find_token, rights_of
-from conclave.core.context.system_context import VaultContext, is_known_to_caller
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.lint import warnings_for

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.leases.store import leases_of
 from conclave.core.quotas.lease_counts import LeaseQuota
 from conclave.core.quotas.rate_limits import RateLimit, RateLimitTable

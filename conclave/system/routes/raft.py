@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 
 from conclave.cluster.errors import RemovalRejected, SignedAddressRejected
 from conclave.cluster.replica import Peer
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.state.autopilot_rules import change_rules, read_rules
 from conclave.formats.duration_fields import Seconds

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct, field, structs
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.seal.rekey_results import store_result, stored_result
 from conclave.core.seal.unsealing import encode_share, parse_share
 from conclave.formats.text import one_word

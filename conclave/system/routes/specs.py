@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 import conclave
-from conclave.core.context.system_context import VaultContext, acl_of_caller
+from conclave.core.context.caller import VaultContext, acl_of_caller
 from conclave.core.policy.acl import Acl
 from conclave.core.request import namespace_routing
 from conclave.core.routing.mounts import Mount

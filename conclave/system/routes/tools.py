@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Raw, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.request import wrapping
 from conclave.crypto.drbg import SEED_BYTES, hmac_drbg
 from conclave.formats import base64_text

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.state import versions
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS
 from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, is_listed_accessor

@@ -34,7 +34,7 @@ from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.replica import NodeState, Peer
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.node.namespace_keys import MESSAGE_PREFIX
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys

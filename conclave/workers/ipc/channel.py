@@ -1,8 +1,8 @@
-"""Questions and replies between two processes, over a private socket pair.
+"""RPCs between two processes, over a private socket pair.
 
-The messages of one turn of the event loop leave as one frame: length (8 bytes) + a msgpack list of numbers with messages. A
-reply has the number of its question. Each connection has one open request at most, so the limit of connections bounds the
-queue.
+The messages of one iteration of the event loop leave as one frame: length (8 bytes) + a msgpack list of numbers with
+messages. A reply has the number of its request. Each connection has one open request at most, so the limit of
+connections bounds the queue.
 """
 
 import asyncio
@@ -53,8 +53,8 @@ class Channel(asyncio.Protocol):
         self._waiting: dict[int, Replied] = {}
         self._number = 0
 
-    def ask(self, message: Message, replied: Replied) -> None:
-        """Send a question; `replied` is called exactly once, with `GONE` if the other end cannot reply."""
+    def request(self, message: Message, replied: Replied) -> None:
+        """Send a request; `replied` is called exactly once, with `GONE` if the other end cannot reply."""
         if self.closed.is_set():
             replied(GONE)
             return
@@ -63,9 +63,9 @@ class Channel(asyncio.Protocol):
         self._send(self._number, message)
 
     def call(self, message: Message) -> "asyncio.Future[Reply]":
-        """Send a question, and return its future reply."""
+        """Send a request, and return its future reply."""
         future: asyncio.Future[Reply] = self._loop.create_future()
-        self.ask(message, lambda reply: None if future.done() else future.set_result(reply))
+        self.request(message, lambda reply: None if future.done() else future.set_result(reply))
         return future
 
     def tell(self, message: Message) -> None:
@@ -109,7 +109,7 @@ class Channel(asyncio.Protocol):
                 self._send(number, rejection(InternalError("internal error")))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """End every open question."""
+        """Fail every open request."""
         del exc
         self.closed.set()
         for number in list(self._waiting):

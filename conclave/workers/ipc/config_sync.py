@@ -1,6 +1,6 @@
-"""Briefings: the keys and settings that a worker needs, complete each time.
+"""Config sync: the keys and settings that a worker needs, complete each time.
 
-They have a private socket of their own. The main process sends one before it shows its generation in the lease page. A worker
+It has a private socket. The main process sends a `WorkerConfig` before it shows its generation in the lease page. A worker
 that finds a newer generation there waits for it before it reads a request. So a seal, a new certificate or a new audit device
 takes effect in all processes at the same moment.
 
@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 class VaultRules(Struct, frozen=True):
-    """The part of a briefing that comes from the vault."""
+    """The part of a worker's configuration that comes from the core."""
 
     keyring: Keyring | None  # None: relay every request
     namespace_keys: Mapping[str, bytes]
@@ -52,11 +52,11 @@ class WorkerConfig(Struct, frozen=True):
     log_level: int
 
     def __repr__(self) -> str:
-        return "Briefing()"
+        return "WorkerConfig()"
 
 
 def rules_of(vault: Vault) -> VaultRules:
-    """Return a vault's present keys and settings."""
+    """Return a node's current keys and settings."""
     devices, pipeline = vault.audit_broker.devices, vault.pipeline
     return VaultRules(
         None if vault.keys is None or devices is None else vault.keys.barrier.keyring,
@@ -71,13 +71,13 @@ def rules_of(vault: Vault) -> VaultRules:
 
 
 def encode(generation: int, config: WorkerConfig) -> bytes:
-    """Return the frame of a briefing."""
+    """Return the frame of a configuration."""
     data = pickle.dumps(config)
     return generation.to_bytes(LENGTH_BYTES) + len(data).to_bytes(LENGTH_BYTES) + data
 
 
 def receive(source: socket.socket) -> tuple[int, WorkerConfig]:
-    """Wait for the next briefing, and return it with its generation.
+    """Wait for the next configuration, and return it with its generation.
 
     Raises:
         ConnectionError: the main process has ended.

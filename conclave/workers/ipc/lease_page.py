@@ -22,13 +22,13 @@ class Status(NamedTuple):
     """The content of the page."""
 
     lease_until_seconds: float = 0.0  # by the boot clock; before this time, no other node can lead
-    commit_index: int = 0  # no client or node knows of a later commit while the lease holds
+    commit_index: int = 0  # no client or node knows of a later commit while the read lease holds
     durable_index: int = 0  # LMDB includes this entry
     start: int = 0  # position in the ring of the oldest entries that LMDB lacks
     end: int = 0  # position after the newest applied entry
     epoch: int = 0  # counts replacements of the LMDB environment
-    generation: int = 0  # counts briefings
-    clock_offset_ns: int = 0  # the vault's time minus the boot clock
+    generation: int = 0  # counts configurations
+    clock_offset_ns: int = 0  # the core's time minus the boot clock
 
 
 class Page:

@@ -25,7 +25,7 @@ class Verdict(IntEnum):
 
 
 class Reply(_Message):
-    """The response to any question."""
+    """The response to any request."""
 
     verdict: Verdict
     data: bytes = b""
@@ -39,7 +39,7 @@ REDO: Final = Reply(Verdict.REDO)
 
 
 class Relay(_Message):
-    """Answer this request. The reply has its outcome."""
+    """Serve this request. The reply has its outcome."""
 
     request: Request
     upload: int = 0  # the number of a stream
@@ -64,7 +64,7 @@ class Record(_Message):
 
 
 class Commit(_Message):
-    """Commit a prepared write if its premises hold."""
+    """Commit a prepared write if its read set is unchanged."""
 
     generation: int
     time_ns: int

@@ -1,4 +1,4 @@
-"""The premises of a prepared write: everything that its handler has read.
+"""The read set of a prepared write: everything that its handler has read.
 
 A worker collects them on the committed state. If they still hold on the leader's newest state, the handler would have done
 the same there. Source: Kung and Robinson, "On optimistic methods for concurrency control", 1981.
@@ -13,7 +13,7 @@ from msgspec import Struct
 from conclave.storage.state.overlay import Overlay
 
 TAG_BYTES: Final = 16
-"""A sealed record ends with its authentication tag, which differs for each version."""
+"""An encrypted record ends with its authentication tag, which differs for each version."""
 AREAS_MAX: Final = 4096
 """Limit of the areas whose last change is remembered."""
 
@@ -33,8 +33,8 @@ class WatchedOverlay(Overlay):
     """A worker's overlay. It has no proposals; reads that would include them are recorded instead.
 
     Attributes:
-        premises: receives these reads.
-        busy_area: an area that changes too often to be a premise as a whole, so writes must bypass its cache.
+        read_set: receives these reads.
+        busy_area: an area that changes too often to be in a read set as a whole, so writes must bypass its cache.
     """
 
     read_set: ReadSet
@@ -72,7 +72,7 @@ class WatchedOverlay(Overlay):
         return is_there
 
     def proposes_under(self, prefix: bytes) -> bool:
-        """See `Overlay`; caches ask this before they answer a writing transaction."""
+        """Like `Overlay`'s; caches call this before they serve a writing transaction."""
         if prefix == self.busy_area:
             return True
         self.read_set.areas.add(prefix)
@@ -85,7 +85,7 @@ class WatchedOverlay(Overlay):
 
 
 class ReadSetCheck:
-    """Checks premises against the main process's overlay, proposals included."""
+    """Checks read sets against the main process's overlay, proposals included."""
 
     def __init__(self, overlay: Overlay) -> None:
         self._overlay = overlay

@@ -65,7 +65,7 @@ def _reply_of(task: "asyncio.Task[bytes | None]", number: int) -> Reply:
 
 
 class Pulled:
-    """A stream that the other end offers; a `contract.Download`."""
+    """A stream that the other end offers; an SDK `Download`."""
 
     def __init__(self, channel: Channel, number: int) -> None:
         self._channel = channel

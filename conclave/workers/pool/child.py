@@ -13,7 +13,7 @@ from conclave.workers.pool.fork_server import ForkServer
 from conclave.workers.worker.process import Descriptors
 
 START_SECONDS_MAX: Final = 20.0
-"""A new template has to import the whole program."""
+"""A new fork server has to import the whole program."""
 END_POLL_SECONDS: Final = 0.005
 
 
@@ -37,7 +37,7 @@ class Child:
         self._open = contextlib.ExitStack()
 
     async def start(self, fork_server: ForkServer, memory: int) -> None:
-        """Have the process forked; it then waits for its first briefing. Call `end` in any case.
+        """Have the process forked; it then waits for its first configuration. Call `end` in any case.
 
         Raises:
             OSError: it was not started.

@@ -1,8 +1,8 @@
-"""Publishes the applied entries and the leader's lease in shared memory. The cost does not depend on the number of workers.
+"""Publishes the applied entries and the read lease in shared memory. The cost does not depend on the number of workers.
 
-The driver reports lease and commit index before any frame or answer that depends on them leaves this process
-(`Driver.on_read_lease`). So a worker that has applied the page's commit index, while the page's lease holds, has the
-newest state. Without a lease, workers ask before each read, so entries are collected until then.
+The driver reports read lease and commit index before any frame or response that depends on them leaves this process
+(`Driver.on_read_lease`). So a worker that has applied the page's commit index, while the page's read lease holds, has the
+newest state. Without it, workers wait for a barrier before each read, so entries are collected until then.
 """
 
 from collections import deque
@@ -18,7 +18,7 @@ from conclave.workers.ipc.ring import Ring
 RECORD_ENTRIES_MAX: Final = 64
 """A worker applies one record of the ring without a pause."""
 COLLECTED_BYTES_MAX: Final = 256 << 10
-"""Entries of this size are published even without a lease, so that no step takes long."""
+"""Entries of this size are published even without the read lease, so that no step takes long."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -29,10 +29,10 @@ class Feed:
     Args:
         memory: shared with the workers.
         overlay: the main process's state, without unflushed entries so far.
-        clock_offset_ns: returns the vault's time minus the boot clock.
+        clock_offset_ns: returns the core's time minus the boot clock.
 
     Attributes:
-        generation: of the newest briefing; shown by the next `publish`.
+        generation: of the newest configuration; shown by the next `publish`.
     """
 
     def __init__(self, memory: Memory, overlay: Overlay, clock_offset_ns: Callable[[], int]) -> None:
@@ -59,8 +59,8 @@ class Feed:
         self._epoch += 1
         self.publish()
 
-    def show_lease(self, until_seconds: float, commit_index: int) -> None:
-        """Publish the lease and the new entries, if workers need them."""
+    def show_read_lease(self, until_seconds: float, commit_index: int) -> None:
+        """Publish the read lease and the new entries, if workers need them."""
         shown = (until_seconds, commit_index, self._overlay.durable_index)
         before, self._shown = self._shown, shown
         if until_seconds or before[0]:

@@ -1,10 +1,10 @@
-"""The template: an idle process from which workers are forked.
+"""The fork server: an idle process from which workers are forked.
 
 It is forked from the main process after the imports, and before there are threads, open data files or unsealed keys. So
 workers share the memory of the program, start within milliseconds, and inherit nothing that a seal would have to remove.
 
-A worker is forked twice, and the main process adopts it. It then ends with the main process, but not with the template. A
-lost template is replaced by a new interpreter. Source: prctl(2).
+A worker is forked twice, and the main process adopts it. It then ends with the main process, but not with the fork server. A
+lost fork server is replaced by a new interpreter. Source: prctl(2).
 """
 
 import contextlib
@@ -52,7 +52,7 @@ class ForkServer:
         """Have a worker forked. Its process id arrives as the first message on `connections`.
 
         Raises:
-            OSError: there is no template, and none can be started.
+            OSError: there is no fork server, and none can be started.
         """
         if self._pid is not None and os.waitpid(self._pid, os.WNOHANG)[0]:
             self._pid = None
@@ -70,7 +70,7 @@ class ForkServer:
             self._pid = os.posix_spawn(sys.executable, command, os.environ, file_actions=[as_input])
 
     def close(self) -> None:
-        """End the template; the next order starts another."""
+        """Stop the fork server; the next order starts another."""
         self._orders.close()
         if self._pid is not None:
             os.kill(self._pid, signal.SIGKILL)

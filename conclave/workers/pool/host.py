@@ -24,7 +24,7 @@ class Host:
     """Serves one channel.
 
     Attributes:
-        downloads: the streamed answers of relayed requests; to be closed with the channel.
+        downloads: the streamed responses of relayed requests; to be closed with the channel.
     """
 
     def __init__(

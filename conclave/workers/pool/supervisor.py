@@ -1,4 +1,4 @@
-"""The workers of a node, in the main process: starts, briefs, watches and replaces them, and gives them connections.
+"""The workers of a node, in the main process: starts, configures, watches and replaces them, and gives them connections.
 
 The main process accepts every connection and passes it on in turn. If no worker can take it, it serves it itself. So a node
 works while its workers start, hang or fail.
@@ -52,7 +52,7 @@ class Pool:
         vault, listeners, state: the node's parts, before they start.
 
     Attributes:
-        feed: needs the driver's reports of the lease.
+        feed: needs the driver's reports of the read lease.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class Pool:
         self._children: list[Child] = []
         self._keepers: list[asyncio.Task[None]] = []
         self._config: config_sync.WorkerConfig | None = None
-        self._turn = 0
+        self._next_worker = 0
         self._is_stopping = False
         self._memory = memory_file("conclave-feed")
         os.ftruncate(self._memory, MEMORY_BYTES)
@@ -77,7 +77,7 @@ class Pool:
         vault.store.on_reloaded = self._state_reloaded
         vault.subscribe(Event.RULES_CHANGED, self.sync_config)
         vault.http_rules.listeners.append(lambda: (each for child in self._children for each in child.in_flight))
-        vault.http_rules.ask_workers = self._gather
+        vault.http_rules.poll_workers = self._gather
         vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))
         listeners.share(self)
 
@@ -102,15 +102,15 @@ class Pool:
     def sync_config(self) -> None:
         """Send keys and settings to all workers, if they have changed."""
         rules, level = config_sync.rules_of(self._vault), logging.getLogger().level
-        present = config_sync.WorkerConfig(rules, self._listeners.states(), self._state.directory, level)
-        if present != self._config:
-            self._config = present
+        current = config_sync.WorkerConfig(rules, self._listeners.states(), self._state.directory, level)
+        if current != self._config:
+            self._config = current
             self.feed.generation += 1
             self._send_config(self._children)
             self.feed.publish()
 
     def _send_config(self, children: list[Child]) -> None:
-        assert self._config is not None, "brief() comes first"
+        assert self._config is not None, "sync_config() comes first"
         frame = config_sync.encode(self.feed.generation, self._config)
         for child in children:
             if not child.config_sync.is_closing():
@@ -128,10 +128,10 @@ class Pool:
             return False
         places = len(self._children) + self._is_sharing
         for _ in range(places):
-            self._turn = (self._turn + 1) % places
-            if self._turn == len(self._children):
+            self._next_worker = (self._next_worker + 1) % places
+            if self._next_worker == len(self._children):
                 return False
-            if self._children[self._turn].take(listener, descriptor):
+            if self._children[self._next_worker].take(listener, descriptor):
                 return True
         return False
 
@@ -153,7 +153,7 @@ class Pool:
             except OSError as error:
                 # The reason is enough for an operator; log.exception would add a traceback.
                 log.error("cannot start a worker", extra={"reason": str(error) or "timeout"})  # noqa: TRY400
-                if isinstance(error, TimeoutError):  # the template hangs
+                if isinstance(error, TimeoutError):  # the fork server hangs
                     self._fork_server.close()
             finally:
                 pid, code = child.pid, await child.end()
@@ -187,7 +187,7 @@ class Pool:
             if reported.is_set():
                 return not child.channel.closed.is_set()
             child.is_ready = False
-        log.error("a worker does not answer", extra={"worker": child.pid})
+        log.error("a worker does not respond", extra={"worker": child.pid})
         return False
 
     async def _gather(self) -> None:
@@ -203,7 +203,7 @@ class Pool:
                 add_report(report, self._vault.pipeline.metrics, Timings() if keys is None else keys.barrier.timings)
                 child.in_flight = report.in_flight
 
-        child.channel.ask(Poll(), replied)
+        child.channel.request(Poll(), replied)
         return reported
 
 

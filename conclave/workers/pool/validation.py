@@ -44,7 +44,7 @@ class Validation:
             vault.store.commit_changes(prepared.puts, prepared.deletes, partial(self._settled, prepared, reply))
         except RequestError as error:
             reply(rejection(error))
-        except (ClusterError, StorageError):  # nothing was proposed; the usual path has the right answer
+        except (ClusterError, StorageError):  # nothing was proposed; the usual path has the right response
             reply(REDO)
 
     def _is_valid(self, prepared: Commit, encryption_count: int) -> bool:

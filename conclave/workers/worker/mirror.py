@@ -61,7 +61,7 @@ class Mirror:
         """Whether it has a state."""
         return self._state is not None
 
-    def has_lease(self, status: Status, now_seconds: float) -> bool:
+    def has_read_lease(self, status: Status, now_seconds: float) -> bool:
         """Tell whether this state is the newest of the cluster. The clock must be read after the page."""
         return now_seconds < status.lease_until_seconds and self.overlay.applied_index >= status.commit_index
 

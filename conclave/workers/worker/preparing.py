@@ -1,6 +1,6 @@
 """Executes a write in a worker: token, policies, handler and encryption, on the committed state.
 
-That has no effect by itself. The main process commits the result if its premises still hold
+That has no effect by itself. The main process commits the result if its read set is unchanged
 (`workers/pool/validation.py`). Otherwise, and after any rejection, it executes the request itself. Only handlers in
 `Engine.preparable` run here.
 """
@@ -16,9 +16,9 @@ from conclave.sdk.engine import Request, Response
 from conclave.storage.state.writeset import WriteSet
 from conclave.workers.ipc.messages import Commit
 from conclave.workers.ipc.read_set import ReadSet
+from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.recording import DeferredAudit
 from conclave.workers.worker.runtime import WorkerRuntime
-from conclave.workers.worker.view import LocalState
 
 SKIPS_PER_FAILURE: Final = 2
 """Writes to a path that are relayed at once after a failed preparation, so that contention wastes little work."""

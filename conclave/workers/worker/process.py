@@ -27,10 +27,10 @@ from conclave.telemetry.stack_dumps import log_stacks
 from conclave.workers.ipc import config_sync, messages
 from conclave.workers.ipc.channel import Channel, Replied
 from conclave.workers.ipc.reports import LogSender, take_report
+from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.runtime import WorkerRuntime
 from conclave.workers.worker.serving import Serving
-from conclave.workers.worker.view import LocalState
 
 log = logging.getLogger(__name__)
 
@@ -115,10 +115,10 @@ class Worker:
             log.warning("cannot accept a connection", extra={"reason": "too many open files"})
 
     def _config_arrived(self) -> None:
-        """Adopt a briefing without a request, so that an idle worker drops its keys at a seal."""
+        """Adopt a configuration without a request, so that an idle worker drops its keys at a seal."""
         readable = select.poll()
         readable.register(self._config_sync, select.POLLIN)
-        if readable.poll(0):  # a request of this turn may have taken it
+        if readable.poll(0):  # a request of this iteration may have taken it
             self._await_config(self._local.generation + 1)
 
     def _await_config(self, generation: int) -> None:
@@ -126,7 +126,7 @@ class Worker:
             while self._local.generation < generation:
                 self._use(*config_sync.receive(self._config_sync))
         except (OSError, ValueError):
-            os._exit(1)  # no request may be answered under outdated rules
+            os._exit(1)  # no request may be served under outdated rules
 
     def _use(self, generation: int, given: config_sync.WorkerConfig) -> None:
         self._local.use(generation, given.rules)

@@ -38,7 +38,7 @@ class DeferredAudit(Audit):
 
 
 class Recorder:
-    """The audit devices of one briefing."""
+    """The audit devices of one configuration."""
 
     def __init__(self, generation: int, devices: Sequence[AuditDevice]) -> None:
         self._generation = generation
@@ -50,7 +50,7 @@ class Recorder:
         return len(request.body) > LARGE_BODY_BYTES
 
     def record(self, subject: Subject, outcome: Outcome, began_ns: int, ended_ns: int) -> Record:
-        """Return the records of an admitted request.
+        """Return the records of an authorized request.
 
         Raises:
             NeedsLeader: the response is too large to hash on the event loop.

@@ -1,4 +1,4 @@
-"""The services that handlers have in a worker. Those that need the main process raise `NeedsLeader`."""
+"""The runtime of handlers in a worker. Calls that need the main process raise `NeedsLeader`."""
 
 from collections.abc import Callable
 from typing import NoReturn, TypeVar, cast
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class WorkerRuntime:
-    """A `context.Runtime` with its `mount_tools.LeaderServices`.
+    """A context's `Runtime`, and its `LeaderServices`.
 
     Attributes:
         borrowed: the copies of resources that the write in preparation has used; None during a read.
@@ -50,14 +50,14 @@ class WorkerRuntime:
         return await self._threads.run(work, requester)
 
     def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
-        """Return the copy of a resource (`resources.Copyable`); without one, ask for it for later requests."""
+        """Return the copy of a resource (`resources.Copyable`); without one, request it for later requests."""
         del make
         if self.borrowed is None:
             raise NeedsLeader
         key = (mount.uuid, name)
         copy = self._copies.get(key)
         if copy is None or copy.settings != settings:
-            self._channel.ask(Borrow(*key), lambda reply: self._keep(key, reply))
+            self._channel.request(Borrow(*key), lambda reply: self._keep(key, reply))
             raise NeedsLeader
         self.borrowed.append((*key, copy.version))
         return cast("R", copy.thing)

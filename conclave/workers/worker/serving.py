@@ -1,7 +1,7 @@
-"""Answers a worker's requests.
+"""Serves a worker's requests.
 
-    read                  ─▶ rate limit ─▶ lease or barrier ─▶ handler ─▶ audit records ─▶ answer
-    preparable write      ─▶ rate limit ─▶ handler ─▶ commit by the main process ─▶ answer
+    read                  ─▶ rate limit ─▶ read lease or barrier ─▶ handler ─▶ audit records ─▶ response
+    preparable write      ─▶ rate limit ─▶ handler ─▶ commit by the main process ─▶ response
     anything else         ─▶ the main process
 
 Rate limit, barrier, audit records and commit each take a message; a read on the leader usually needs none. No step before the
@@ -32,21 +32,21 @@ from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.workers.ipc.channel import Channel
 from conclave.workers.ipc.messages import DONE, Barrier, Count, Relay, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
+from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.preparing import Preparer
 from conclave.workers.worker.recording import DeferredAudit
 from conclave.workers.worker.runtime import WorkerRuntime
-from conclave.workers.worker.view import LocalState
 
 log = logging.getLogger(__name__)
 
 POLICY_CHECKS: Final = "sys/capabilities"
-"""The only paths below `sys/` that workers answer start with this."""
+"""The only paths below `sys/` that workers serve start with this."""
 APPLY_SECONDS: Final = 0.001
-"""How long reads wait for entries that the main process is applying. A barrier would take several of its turns."""
+"""How long reads wait for entries that the main process is applying. A barrier would take longer."""
 
 
 class _Read(NamedTuple):
-    """An admitted read whose response cannot leave at once."""
+    """An authorized read whose response cannot leave at once."""
 
     request: Request
     done: Done
@@ -75,7 +75,7 @@ class Serving:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def handle(self, request: Request, done: Done) -> None:
-        """Answer a request: `done` gets its outcome exactly once."""
+        """Serve a request: `done` gets its outcome exactly once."""
         if _is_for_main(request):
             self._relay(request, done)
         else:
@@ -118,13 +118,13 @@ class Serving:
         ):
             self._relay(request, done)
         elif local.rate_limits.has_limits and not request.is_counted and self._is_limited(plan, routed, view):
-            self._channel.ask(Count(request), partial(self._counted, request, done))
+            self._channel.request(Count(request), partial(self._counted, request, done))
         elif plan.writes and self._pacer.admit(is_costly=plan.is_costly):
             self._write(plan, request, done)
         elif plan.writes:
             write = partial(self._attempt, partial(self._write, plan), request, done)
             self._pacer.defer(write, is_costly=plan.is_costly)
-        elif local.has_lease or is_confirmed:
+        elif local.has_read_lease or is_confirmed:
             return self._read(plan, routed, view, request, done)
         else:
             self._read_later(request, done)
@@ -157,7 +157,7 @@ class Serving:
         if self._local.is_leading and self._local.catch_up():
             self._passed_barrier(waiting, DONE)
         else:
-            self._channel.ask(Barrier(), partial(self._passed_barrier, waiting))
+            self._channel.request(Barrier(), partial(self._passed_barrier, waiting))
 
     def _passed_barrier(self, waiting: list[tuple[Request, Done]], reply: Reply) -> None:
         dispatch = partial(self._dispatch, is_confirmed=True)
@@ -213,7 +213,7 @@ class Serving:
         if read.subject is None or self._local.recorder is None:
             return outcome
         record = self._local.recorder.record(read.subject, outcome, read.began_ns, self._local.now_ns())
-        self._channel.ask(record, partial(self._conclude, read.request, read.done, outcome))
+        self._channel.request(record, partial(self._conclude, read.request, read.done, outcome))
         return None
 
     # -- writes --
@@ -236,7 +236,7 @@ class Serving:
                 plan.times.observe(milliseconds)
             self._conclude(request, done, response, reply)
 
-        self._channel.ask(commit, replied)
+        self._channel.request(commit, replied)
 
     # -- the main process --
 
@@ -259,7 +259,7 @@ class Serving:
                 outcome.download = Pulled(self._channel, reply.stream)
             done(outcome)
 
-        self._channel.ask(message, replied)
+        self._channel.request(message, replied)
 
 
 def _is_for_main(request: Request) -> bool:

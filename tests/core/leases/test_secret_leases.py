@@ -478,7 +478,7 @@ def test_a_revocation_by_prefix_that_takes_long_goes_on_behind_the_response(
 def test_what_is_forced_while_it_is_being_undone_does_not_come_back(world: World) -> None:
     world.outside.rejects = {"create"}
     world.outside.gates["delete"] = asyncio.Event()
-    world.vault.fake.vault.jobs.undo = _nothing  # type: ignore[method-assign]  # the background does it
+    world.vault.fake.vault.jobs.roll_back = _nothing  # type: ignore[method-assign]  # the background does it
     world.vault.read("outside/creds/app")
     world.settle()
     assert world.outside.reached["delete"] == 1

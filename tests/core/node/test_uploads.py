@@ -52,11 +52,11 @@ class Leader(FakeReplica):
     async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
         del timeout_seconds
         number = len(self.questions)
-        question = msgspec.msgpack.decode(body, type=RpcRequest)
-        self.questions.append(question)
+        rpc = msgspec.msgpack.decode(body, type=RpcRequest)
+        self.questions.append(rpc)
         if number in self.faults:
             raise self.faults[number]
-        return msgspec.msgpack.encode(await self.uploads.serve(question, "asker"))
+        return msgspec.msgpack.encode(await self.uploads.serve(rpc, "asker"))
 
 
 async def pieces(*sizes: int) -> AsyncIterator[bytes]:
@@ -83,7 +83,7 @@ async def test_an_upload_arrives_whole_in_pieces_of_one_size() -> None:
 
     assert isinstance(outcome, Response)
     assert leader.content == bytes(3) + b"\x01" * 25 + b"\x03" * 4
-    assert [len(question.piece) for question in leader.questions] == [10, 10, 10, 2, 0]
+    assert [len(rpc.piece) for rpc in leader.questions] == [10, 10, 10, 2, 0]
 
 
 @on_loop
@@ -94,7 +94,7 @@ async def test_the_leader_is_given_the_request_and_who_passed_it_on() -> None:
 
     (request,) = leader.handled
     assert (request.path, request.token, request.forwarded_by) == ("sys/storage/raft/snapshot", "hvs.x", "asker")
-    assert [question.request is not None for question in leader.questions] == [True, False, False, False]
+    assert [rpc.request is not None for rpc in leader.questions] == [True, False, False, False]
 
 
 @on_loop

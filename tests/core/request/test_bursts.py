@@ -29,7 +29,7 @@ def test_a_follower_publishes_large_entries_in_small_steps():
         pair.apply(puts=[(key(index), bytes(STAGED_BYTES))])
         if index == 32:
             pair.flush()
-        pair.feed.show_lease(0.0, index)
+        pair.feed.show_read_lease(0.0, index)
         steps.append(pair.status.end - end)
 
     assert max(steps) <= 4 * STAGED_BYTES

@@ -5,12 +5,12 @@ import logging
 
 import pytest
 
-from conclave.core.request.slow_log import HARMFUL_SECONDS, QUIET_SECONDS, TURN_SECONDS_MAX
+from conclave.core.request.slow_log import BLOCKING_SECONDS_MAX, HARMFUL_SECONDS, QUIET_SECONDS
 from conclave.sdk.engine import Context, Engine, Operation, Response, operation
 from conclave.storage.errors import Corrupt
 from tests.support.fakes import Clock, FakeVault, on_loop, request_for, started_standby, started_vault
 
-SLOW_SECONDS = 2 * TURN_SECONDS_MAX
+SLOW_SECONDS = 2 * BLOCKING_SECONDS_MAX
 
 
 class Dawdler(Engine):
@@ -39,9 +39,9 @@ class Dawdler(Engine):
     async def wait(self, ctx: Context, name: str) -> Response:
         """Wait for long, and then take too long."""
         del ctx
-        self.clock.advance(TURN_SECONDS_MAX / 2)
+        self.clock.advance(BLOCKING_SECONDS_MAX / 2)
         await asyncio.sleep(0)
-        self.clock.advance(TURN_SECONDS_MAX / 2 if name == "patiently" else SLOW_SECONDS)
+        self.clock.advance(BLOCKING_SECONDS_MAX / 2 if name == "patiently" else SLOW_SECONDS)
         return Response()
 
 

@@ -82,7 +82,7 @@ def test_the_source_uses_no_old_name():
     assert imported & set(_moved.MODULES) == set()
 
 
-def test_the_documented_functions_of_marks_still_work():
+def test_the_documented_functions_of_marks_still_work() -> None:
     idle, marks = map(importlib.import_module, ["conclave.core.idle_fields", "conclave.core.field_marks"])
 
     class Fields(Struct):

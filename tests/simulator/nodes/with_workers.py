@@ -49,7 +49,7 @@ class WorkerServer(Server):
 
     def _build(self) -> None:
         super()._build()
-        self.node.on_read_lease = self.machine.feed.show_lease
+        self.node.on_read_lease = self.machine.feed.show_read_lease
         self._workers: dict[int, Worker] = {}
         self._children = Process(self._loop)
         self.lives.append(self._children)

@@ -68,7 +68,7 @@ class Worker:
         if status is None:
             self._note("relayed read")
             self._main.post(self._server.ask, read.request, read.answered)
-        elif self._mirror.has_lease(status, self._main.boot_seconds()) or read.is_confirmed:
+        elif self._mirror.has_read_lease(status, self._main.boot_seconds()) or read.is_confirmed:
             self._note("barrier read" if read.is_confirmed else "lease read")
             if self._main.is_frozen:
                 self._note("read beside a frozen main process")
@@ -96,7 +96,7 @@ class Worker:
         status = await self._follow()
         if status is None:
             return
-        if self._mirror.has_lease(status, self._main.boot_seconds()):
+        if self._mirror.has_read_lease(status, self._main.boot_seconds()):
             self._check_fresh(index_min)
         durable_index = overlay.durable_index
         self._mirror.trim(status)

@@ -42,8 +42,8 @@ def lease_too_long() -> AbstractContextManager[None]:
 
 def lease_never_withdrawn() -> AbstractContextManager[None]:
     """A lease stays on the page until it expires, even at a transfer."""
-    show = Feed.show_lease
-    return replaced(Feed, "show_lease", lambda self, until, index: show(self, until or self._shown[0], index))
+    show = Feed.show_read_lease
+    return replaced(Feed, "show_read_lease", lambda self, until, index: show(self, until or self._shown[0], index))
 
 
 def lease_withdrawn_after_the_frame() -> AbstractContextManager[None]:

@@ -62,7 +62,7 @@ async def test_replies_may_come_in_any_order():
 async def test_a_handler_that_fails_after_its_reply_causes_no_second_one():
     replies = []
 
-    channel_to({Poll: lambda _, reply: fail(reply(DONE))}).ask(Poll(), replies.append)
+    channel_to({Poll: lambda _, reply: fail(reply(DONE))}).request(Poll(), replies.append)
     await settle()
 
     assert replies == [DONE]
@@ -92,7 +92,7 @@ async def test_the_reply_to_a_cancelled_call_is_ignored(caplog):
 @in_loop
 async def test_a_lost_connection_ends_open_and_later_questions_even_if_a_callback_fails():
     channel = channel_to({Poll: lambda *_: None})
-    channel.ask(Poll(), fail)
+    channel.request(Poll(), fail)
     waiting = channel.call(Poll())
 
     channel.connection_lost(None)

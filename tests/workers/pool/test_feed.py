@@ -9,7 +9,7 @@ from tests.workers.worker.test_mirror import Pair, key
 def apply_as_follower(pair, count=1):
     for _ in range(count):
         pair.apply(puts=[(key(0), b"%d" % pair.overlay.applied_index)])
-        pair.feed.show_lease(0.0, pair.overlay.applied_index)
+        pair.feed.show_read_lease(0.0, pair.overlay.applied_index)
 
 
 def test_entries_are_collected_until_they_fill_a_record():
@@ -24,7 +24,7 @@ def test_entries_are_collected_until_they_fill_a_record():
 
 @pytest.mark.parametrize(
     "event",
-    [lambda pair: pair.feed.publish(), Pair.publish, lambda pair: (pair.flush(), pair.feed.show_lease(0.0, 1))],
+    [lambda pair: pair.feed.publish(), Pair.publish, lambda pair: (pair.flush(), pair.feed.show_read_lease(0.0, 1))],
     ids=["barrier", "lease", "flush"],
 )
 def test_collected_entries_are_published_when_needed(event):
@@ -41,7 +41,7 @@ def test_the_loss_of_the_lease_is_published_at_once():
     pair = Pair()
     pair.write()
 
-    pair.feed.show_lease(0.0, pair.overlay.applied_index)
+    pair.feed.show_read_lease(0.0, pair.overlay.applied_index)
 
     assert pair.status.lease_until_seconds == 0.0
 

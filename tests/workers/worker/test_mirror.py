@@ -64,7 +64,7 @@ class Pair:
         self.apply(stage=Stage.SWAP, stage_count=1)
 
     def publish(self):
-        self.feed.show_lease(LEASE_UNTIL, self.overlay.applied_index)
+        self.feed.show_read_lease(LEASE_UNTIL, self.overlay.applied_index)
 
     def flush(self):
         if job := self.overlay.begin_flush():
@@ -107,15 +107,15 @@ def pair():
 
 
 def test_the_lease_ends_at_its_time(pair):
-    assert pair.mirror.has_lease(pair.status, LEASE_UNTIL - 0.001)
-    assert not pair.mirror.has_lease(pair.status, LEASE_UNTIL)
+    assert pair.mirror.has_read_lease(pair.status, LEASE_UNTIL - 0.001)
+    assert not pair.mirror.has_read_lease(pair.status, LEASE_UNTIL)
 
 
 def test_there_is_no_lease_while_a_committed_entry_is_not_applied(pair):
-    pair.feed.show_lease(LEASE_UNTIL, 2)
+    pair.feed.show_read_lease(LEASE_UNTIL, 2)
 
     assert pair.mirror.follow(pair.status)
-    assert not pair.mirror.has_lease(pair.status, 0.0)
+    assert not pair.mirror.has_read_lease(pair.status, 0.0)
 
 
 def test_a_long_backlog_is_applied_in_steps():

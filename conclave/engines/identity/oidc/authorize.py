@@ -10,7 +10,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.login import tickets
 from conclave.engines.identity.oidc import oauth
 from conclave.engines.identity.oidc.oauth import INVALID_REQUEST, Grant, OAuthError

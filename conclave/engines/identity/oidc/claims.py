@@ -16,7 +16,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.templates import TemplateEntity

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.engines.identity.oidc.records import ANY, OPENID, Client, Key, Provider, Role
 from conclave.engines.identity.oidc.signing import ALGORITHMS
 from conclave.engines.identity.settings import Name

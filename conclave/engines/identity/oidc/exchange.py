@@ -11,7 +11,7 @@ from urllib.parse import unquote_plus
 
 from msgspec import Meta
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.entities import Entity
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.login import tickets

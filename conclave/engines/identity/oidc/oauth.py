@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.core.identity.entities import Entity
 from conclave.engines.identity.oidc.providers import conflict_of
 from conclave.engines.identity.oidc.records import ALLOW_ALL, OPENID, Assignment, Client, Provider, Scope

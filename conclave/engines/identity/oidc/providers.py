@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct, structs
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.engines.identity.oidc.claims import Template, checked_template, claim_names
 from conclave.engines.identity.oidc.discovery import WriteIssuer, checked_origin, provider_issuer
 from conclave.engines.identity.oidc.records import OPENID, Provider, Scope, allows

@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field, structs
 
-from conclave.core.context.system_context import VaultContext
+from conclave.core.context.caller import VaultContext
 from conclave.engines.identity.oidc.claims import Template, checked_template, filled, standard_claims
 from conclave.engines.identity.oidc.discovery import is_token_issuer, keys_used_by, token_issuer
 from conclave.engines.identity.oidc.keys import save_with_key

@@ -1,6 +1,6 @@
-"""Questions about the client of a request, for the core's own engines."""
+"""Checks of the client of a request, for the core's own engines."""
 
-from conclave.core.context.permissions import acl_of, check_bearer, find_token, rejection_of_unknown, rights_of
+from conclave.core.context.permissions import acl_of, check_token_use, find_token, rejection_of_unknown, rights_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.acl import Acl
 from conclave.core.state.view import StateView
@@ -11,7 +11,7 @@ VaultContext = RequestContext
 
 
 def is_known_to_caller(ctx: RequestContext, record: TokenRecord) -> bool:
-    """Whether the client may ask about a token: one from the namespace of its own token, or from below."""
+    """Whether the client may look up a token: one from the namespace of its own token, or from below."""
     own = ctx.token_record
     return own is not None and ctx.view.above(record.namespace_id).namespace.is_within(own.namespace_id)
 
@@ -39,5 +39,5 @@ def acl_of_caller(ctx: RequestContext, below: StateView | None = None) -> Acl | 
     if not view.namespace.is_within(record.namespace_id):
         raise PermissionDenied("permission denied")
     rights = rights_of(ctx.view.above(record.namespace_id), record.entity_id)
-    check_bearer(record, ctx.request.remote_address, rights)
+    check_token_use(record, ctx.request.remote_address, rights)
     return acl_of(view, record, rights)

@@ -1,4 +1,4 @@
-"""A worker's view of the vault: the mirror, with the keys and settings of the newest briefing."""
+"""A worker's state: the mirror, with the keys and settings of the newest configuration."""
 
 import asyncio
 from collections.abc import Callable
@@ -33,8 +33,8 @@ class LocalState:
         await_config: blocks until `use` has been called with this generation or a later one.
 
     Attributes:
-        has_lease: whether the state was the cluster's newest at the last call of `view`.
-        is_leading: whether this node had the lease then, even if it had not applied every committed entry.
+        has_read_lease: whether the state was the cluster's newest at the last call of `view`.
+        is_leading: whether this node had the read lease then, even if it had not applied every committed entry.
         rate_limits: only tells which requests are counted; the main process counts them.
     """
 
@@ -48,14 +48,14 @@ class LocalState:
         self.recorder: Recorder | None = None
         self.http_rules = HttpRules()
         self.rate_limits = RateLimiter()
-        self.has_lease = self.is_leading = False
+        self.has_read_lease = self.is_leading = False
         self._boot_ns = boot_ns
         self._await_config = await_config
         self._now_ns = self._offset_ns = self._used_index = 0
         mirror.on_reset = pipeline.caches.clear
 
     def status(self) -> Status | None:
-        """Read the lease page, and adopt the briefing that it announces."""
+        """Read the lease page, and adopt the configuration that it announces."""
         status = self.mirror.page.read()
         if status is not None and status.generation > self.generation:
             self._await_config(status.generation)
@@ -74,7 +74,7 @@ class LocalState:
         if not mirror.follow(status):
             raise NeedsLeader
         boot_ns, self._offset_ns = self._boot_ns(), status.clock_offset_ns
-        self.has_lease = mirror.has_lease(status, boot_ns / 1e9)
+        self.has_read_lease = mirror.has_read_lease(status, boot_ns / 1e9)
         self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
         self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns, mirror.overlay.now_ns)
         return self.pipeline.view(Transaction(mirror.overlay, uncommitted=is_writing), self.barrier, self._now_ns)
@@ -85,14 +85,14 @@ class LocalState:
             self.view()
         except NeedsLeader:
             return False
-        return self.has_lease
+        return self.has_read_lease
 
     def now_ns(self) -> int:
-        """Return the vault's time."""
+        """Return the core's time."""
         return max(self._now_ns, self._boot_ns() + self._offset_ns)
 
     def use(self, generation: int, rules: VaultRules) -> None:
-        """Adopt the keys and settings of a briefing."""
+        """Adopt the keys and settings of a configuration."""
         self.generation = generation
         self._use_keyring(rules.keyring)
         pipeline = self.pipeline

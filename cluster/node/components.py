@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import Final
 
 from msgspec import structs
+from typing_extensions import override
 
 from conclave.cluster.errors import DiskFailed, NotAlone
 from conclave.cluster.features import PROTOCOL
@@ -28,7 +29,7 @@ from conclave.cluster.node.housekeeping import Housekeeping
 from conclave.cluster.node.member_changes import Members
 from conclave.cluster.raft import AppendJob
 from conclave.cluster.replica import AutopilotRules, NodeState, StateMachine
-from conclave.cluster.replication.driver import Driver
+from conclave.cluster.replication.driver import Driver, Observer
 from conclave.cluster.replication.persistence import SaveIdentity, Writer
 from conclave.cluster.replication.snapshot_install import install, written
 from conclave.cluster.replication.snapshot_transfer import RunInThread, SnapshotReceiver, SnapshotSender, TransferFailed
@@ -53,7 +54,7 @@ SOURCE_LOST_SECONDS_MAX: Final = 1.0
 """How long the sender of a snapshot may be disconnected before the receiver gives up."""
 
 
-class Components:
+class Components(Observer):
     """The components of a member node.
 
     Args:
@@ -224,8 +225,8 @@ class Components:
 
     # -- driver.Observer --
 
+    @override
     def node_state_changed(self, node_state: NodeState) -> None:
-        """See `driver.Observer`."""
         if node_state is NodeState.REMOVED:
             self.identity = structs.replace(self.identity, is_removed=True)
             self._writer.submit(SaveIdentity(encode_identity(self.identity)), lambda: None)
@@ -234,13 +235,13 @@ class Components:
             # Its peers ignore it, and would only reject further connections.
             self._closing = asyncio.get_running_loop().create_task(self.transport.close(), name="close transport")
 
+    @override
     def leader_changed(self, leader: int) -> None:
-        """See `driver.Observer`."""
         if leader:
             self.rpcs.superseded(leader)
 
+    @override
     def membership_changed(self, record: MembershipRecord) -> None:
-        """See `driver.Observer`."""
         self.links.set_members(self._effective(record))
 
     def _effective(self, record: MembershipRecord) -> MembershipRecord:
@@ -248,8 +249,8 @@ class Components:
         is_known = record.member(self.identity.raft_id) is not None or self.identity.raft_id in record.removed
         return record if is_known else self._seed
 
+    @override
     def snapshot_received(self, job: AppendJob, source: int) -> None:
-        """See `driver.Observer`."""
         self._install_task = asyncio.get_running_loop().create_task(self._install(job, source), name="install snapshot")
 
     # -- certificate --

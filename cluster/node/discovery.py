@@ -21,6 +21,9 @@ import hmac
 from collections.abc import Callable
 from typing import Final
 
+from typing_extensions import override
+
+from conclave.cluster import replica
 from conclave.cluster.errors import SignedAddressRejected
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.membership.signed_addresses import (
@@ -41,8 +44,8 @@ _MAC_BYTES: Final = 32
 _NONCE_BYTES: Final = 32
 
 
-class Discovery:
-    """See `replica.Discovery`.
+class Discovery(replica.Discovery):
+    """One node's side of the exchange.
 
     Args:
         identity: of this node, at the moment of the call.
@@ -71,14 +74,14 @@ class Discovery:
         self._heard: dict[int, int] = {}  # for each member, the number of its last used challenge
 
     @property
+    @override
     def is_needed(self) -> bool:
-        """See `replica.Discovery`."""
         return self._takes_part() and self._links.lacks_voters()
 
     # -- the responder --
 
+    @override
     def challenge(self) -> bytes:
-        """See `replica.Discovery`."""
         self._check_takes_part()
         self._last_number = max(self._last_number + 1, int(self._runtime.clock() * 1e6))
         number = self._last_number.to_bytes(_NUMBER_BYTES, "big")
@@ -96,8 +99,8 @@ class Discovery:
             raise SignedAddressRejected("the statement's challenge is too old; request another one")
         return microseconds
 
+    @override
     def respond(self, signed: bytes) -> bytes:
-        """See `replica.Discovery`."""
         self._check_takes_part()
         claim = read(signed)
         number = self._number_of(claim.peer_nonce)  # first, because it is cheap and anyone may call this
@@ -111,16 +114,16 @@ class Discovery:
 
     # -- the requester --
 
+    @override
     def sign_challenge(self, challenge: bytes) -> tuple[bytes, bytes]:
-        """See `replica.Discovery`."""
         self._check_takes_part()
         if len(challenge) != _NUMBER_BYTES + _MAC_BYTES:
             raise SignedAddressRejected("the response is not a challenge")  # nothing else is ever signed
         nonce = self._runtime.random_bytes(_NONCE_BYTES)
         return self._sign(Side.REQUESTER, challenge, nonce=nonce), nonce
 
+    @override
     def accept_response(self, signed: bytes, nonce: bytes) -> None:
-        """See `replica.Discovery`."""
         claim = read(signed)
         responder = self._signer(signed, Side.RESPONDER)
         if not hmac.compare_digest(claim.peer_nonce, nonce):

@@ -18,6 +18,8 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
+from typing_extensions import override
+
 from conclave.cluster.errors import JoinRejected, NotLeader, SignedAddressRejected
 from conclave.cluster.membership.join import check_address
 from conclave.cluster.membership.records import MembershipRecord
@@ -39,7 +41,7 @@ from conclave.cluster.transport.frames import (
     Service,
 )
 from conclave.cluster.transport.rpc import Rpcs
-from conclave.cluster.transport.tls import Admittance, PeerAddress, Reply, Transport
+from conclave.cluster.transport.tls import Admittance, PeerAddress, Receiver, Reply, Transport
 
 log = logging.getLogger(__name__)
 
@@ -52,7 +54,7 @@ OLDER_COPY_TEXT: Final = (
 Handler = Callable[[bytes, str], Awaitable[bytes]]
 
 
-class Links:
+class Links(Receiver):
     """The receiving side of one node's transport (`transport.Receiver`).
 
     Args:
@@ -189,8 +191,8 @@ class Links:
 
     # -- transport.Receiver --
 
+    @override
     def admit(self, raft_id: int, incarnation: bytes) -> Admittance:
-        """See `transport.Receiver`."""
         record = self._roster.record
         if raft_id in record.removed:
             return Admittance(Rejection.REMOVED, REMOVED_TEXT)
@@ -201,8 +203,8 @@ class Links:
             return Admittance(Rejection.WRONG_INCARNATION, "the data directory is not the one that joined")
         return Admittance()
 
+    @override
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
-        """See `transport.Receiver`."""
         if self._roster.is_older_copy(peer):
             return  # it may not vote here: it has forgotten the promises that it made
         is_member = self._roster.heard(peer, self._clock())
@@ -242,19 +244,19 @@ class Links:
         elif self._roster.address_of(member) != before:
             self._dial_members()
 
+    @override
     def peer_connected(self, peer: int, channel: Channel) -> None:
-        """See `transport.Receiver`."""
         if channel is Channel.CONTROL:
             self._transport.send(peer, channel, self._announcement())
 
+    @override
     def peer_disconnected(self, peer: int, channel: Channel) -> None:
-        """See `transport.Receiver`."""
         if channel is Channel.BULK:
             self._rpcs.broken(peer)
         self._driver.peer_lost(peer)
 
+    @override
     def peer_rejected(self, peer: int, rejection: Rejection, text: str) -> None:
-        """See `transport.Receiver`."""
         if rejection is Rejection.REMOVED:
             log.warning("a peer says that this node has been removed", extra={"peer": peer})
             self._driver.become_removed()

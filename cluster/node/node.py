@@ -21,6 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
 from msgspec import Struct, structs
+from typing_extensions import override
 
 from conclave.cluster.errors import (
     CannotListen,
@@ -53,8 +54,11 @@ from conclave.cluster.replica import (
     JoinRequest,
     JoinTicket,
     LogPosition,
+    Membership,
     NodeState,
     Peer,
+    Peers,
+    Replica,
     StateMachine,
 )
 from conclave.cluster.replication.compaction import TRAILING_ENTRIES
@@ -121,7 +125,7 @@ class NodeSettings(Struct, frozen=True):
         return dt.timedelta(seconds=self.certificate_seconds)
 
 
-class Node:
+class Node(Replica, Peers, Membership):
     """A node. Every method runs on the event loop.
 
     Args:
@@ -279,8 +283,8 @@ class Node:
     # -- Replica --
 
     @property
+    @override
     def node_state(self) -> NodeState:
-        """See `replica.Replica`."""
         if self._part is not None:
             return self._part.driver.node_state
         if self._identity is None or self._identity.raft_id == 0:
@@ -288,56 +292,56 @@ class Node:
         return NodeState.REMOVED if self._identity.is_removed else NodeState.FOLLOWER
 
     @property
+    @override
     def leader(self) -> Peer | None:
-        """See `replica.Replica`."""
         part = self._part
         if part is None or not part.driver.leader:
             return None
         return part.roster.peer(part.driver.leader, part.driver.leader, self._runtime.clock())
 
     @property
+    @override
     def term(self) -> int:
-        """See `replica.Replica`."""
         return self._part.driver.term if self._part is not None else self._log.hard_state[0]
 
+    @override
     def propose(self, data: bytes) -> LogPosition:
-        """See `replica.Replica`."""
         if self._part is None:
             raise NotLeader("this node is not part of a cluster")
         return self._part.driver.propose(data)
 
+    @override
     def has_read_lease(self) -> bool:
-        """See `replica.Replica`."""
         return self._part is not None and self._part.driver.has_read_lease()
 
+    @override
     async def read_barrier(self) -> int:
-        """See `replica.Replica`."""
         if self._part is None:
             raise NoQuorum("this node is not part of a cluster")
         return await self._part.driver.read_barrier()
 
     # -- Peers --
 
+    @override
     async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
-        """See `replica.Peers`."""
         return await self._joined().links.call_leader(Service.APPLICATION, body, timeout_seconds=timeout_seconds)
 
+    @override
     def serve(self, handler: Handler) -> None:
-        """See `replica.Peers`."""
         self._handlers[Service.APPLICATION] = handler
 
+    @override
     async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
-        """See `replica.Peers`."""
         return await self._joined().links.call_member(node_id, body, timeout_seconds=timeout_seconds)
 
+    @override
     def serve_members(self, handler: Handler) -> None:
-        """See `replica.Peers`."""
         self._handlers[Service.MEMBER] = handler
 
+    @override
     def announce(
         self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
     ) -> None:
-        """See `replica.Peers`."""
         before = self._announce
         is_unsealed_now = before.is_sealed is not False and not is_sealed
         self._announce = structs.replace(
@@ -357,27 +361,28 @@ class Node:
 
     # -- Membership --
 
+    @override
     def cluster_version(self) -> int:
-        """See `replica.Membership`."""
         return PROTOCOL if self._part is None else self._part.roster.cluster_version(self._runtime.clock())
 
+    @override
     def peers(self) -> Sequence[Peer]:
-        """See `replica.Membership`."""
         part = self._part
         return part.roster.peers(part.driver.leader, self._runtime.clock()) if part is not None else ()
 
     @property
+    @override
     def discovery(self) -> Discovery | None:
-        """See `replica.Membership`."""
         return self._part.discovery if self._part is not None else None
 
     @property
+    @override
     def committed_index(self) -> int:
-        """See `replica.Membership`."""
         return self._part.driver.commit_index if self._part is not None else self._log.hard_state[2]
 
+    @override
     async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
-        """See `replica.Membership`.
+        """Found a cluster.
 
         Raises:
             JoinRejected: this node belongs to a cluster already.
@@ -420,6 +425,7 @@ class Node:
             raise NoQuorum("the only member of the new cluster did not become the leader; see its log")
         return {"authority_key": authority_key_pem}
 
+    @override
     async def admit(
         self,
         *,
@@ -431,7 +437,6 @@ class Node:
         protocol: int,
         authority_key_pem: bytes,
     ) -> JoinTicket:
-        """See `replica.Membership`."""
         return await self._joined().members.admit(
             node_id=node_id,
             cluster_address=cluster_address,
@@ -442,8 +447,9 @@ class Node:
             authority_key_pem=authority_key_pem,
         )
 
+    @override
     def join_request(self) -> JoinRequest:
-        """See `replica.Membership`.
+        """Create a key pair and a request to join.
 
         Raises:
             JoinRejected: this node belongs to a cluster already.
@@ -455,8 +461,9 @@ class Node:
             self._node_id, self._announce.cluster_address, request_pem, key, detached.incarnation, PROTOCOL
         )
 
+    @override
     async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
-        """See `replica.Membership`.
+        """Become a member.
 
         Raises:
             JoinRejected: this node belongs to a cluster already, or the ticket is not for this key.
@@ -507,34 +514,34 @@ class Node:
         await self._take_part(identity, transport)
         self._machine.node_state_changed(self.node_state, self.term)
 
+    @override
     async def remove(self, node_id: str) -> bool:
-        """See `replica.Membership`."""
         return await self._joined().members.remove(node_id)
 
+    @override
     async def promote(self, node_id: str) -> bool:
-        """See `replica.Membership`."""
         return await self._joined().members.promote(node_id)
 
+    @override
     async def demote(self, node_id: str) -> bool:
-        """See `replica.Membership`."""
         return await self._joined().members.demote(node_id)
 
+    @override
     def set_autopilot_rules(self, rules: AutopilotRules) -> None:
-        """See `replica.Membership`."""
         self._rules = rules
         if self._part is not None:
             self._part.roster.rules = rules
 
+    @override
     def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
-        """See `replica.Membership`."""
         self._authority_key = key_pem
 
+    @override
     async def own_authority(self, key_pem: bytes) -> bytes:
-        """See `replica.Membership`."""
         return await self._joined().own_authority(key_pem)
 
+    @override
     async def step_down(self) -> None:
-        """See `replica.Membership`."""
         await self._joined().members.step_down()
 
     # -- helpers --

@@ -21,6 +21,7 @@ from itertools import chain
 from typing import Final, Protocol
 
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.cluster import raft
 from conclave.cluster.raft import ConfState, Entry, EntryKind, HardState, Snapshot
@@ -34,7 +35,7 @@ SIZES_ENTRIES: Final = 64
 """Number of entries that `newest_sizes` reads at a time."""
 
 
-class DurableLog:
+class DurableLog(raft.LogStorage):
     """`raft.LogStorage` over a `LogStore`.
 
     Args:
@@ -52,13 +53,13 @@ class DurableLog:
         self._applied_index = applied_index
         self._take_snapshot = take_snapshot
 
+    @override
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """Return the stored hard state and the configuration at the applied index."""
         term, vote, commit = self._store.hard_state
         return HardState(term, vote, max(commit, self._applied_index)), self._conf_state
 
+    @override
     def entries(self, lo: int, hi: int, max_bytes: int) -> Sequence[Entry]:
-        """Return the entries of [lo, hi), up to `max_bytes`, but at least one."""
         try:
             stored = self._store.read(lo, hi, max_bytes)
         except Compacted as error:
@@ -67,8 +68,8 @@ class DurableLog:
             raise raft.NotInLog(str(error)) from error
         return [Entry(term, index, EntryKind(kind), data) for term, index, kind, data in stored]
 
+    @override
     def term(self, index: int) -> int:
-        """Return an entry's term."""
         try:
             return self._store.term(index)
         except Compacted as error:
@@ -76,16 +77,16 @@ class DurableLog:
         except NotInLog as error:
             raise raft.NotInLog(str(error)) from error
 
+    @override
     def first_index(self) -> int:
-        """Return the index of the first readable entry."""
         return self._store.first_index
 
+    @override
     def last_index(self) -> int:
-        """Return the index of the last entry."""
         return self._store.last_index
 
+    @override
     def snapshot(self) -> Snapshot:
-        """Return the descriptor of a snapshot that can be sent."""
         return self._take_snapshot()
 
 
@@ -188,7 +189,7 @@ class Writer(Protocol):
         """Finish the queued jobs (unless the disk hangs) and stop; no jobs may follow."""
 
 
-class InlineWriter:
+class InlineWriter(Writer):
     """A `Writer` without a thread, for logs in memory and for tests with virtual time."""
 
     def __init__(
@@ -199,8 +200,8 @@ class InlineWriter:
         self._on_fault = on_fault
         self._is_fenced = False
 
+    @override
     def submit(self, job: Job, done: Done) -> None:
-        """See `Writer`."""
         if self._is_fenced:
             return
         try:
@@ -212,16 +213,17 @@ class InlineWriter:
             return
         self._call_soon(done)
 
+    @override
     def oldest_pending_seconds(self, now: float) -> float:
-        """See `Writer`."""
         del now
         return 0.0
 
+    @override
     def close(self) -> None:
-        """See `Writer`."""
+        pass
 
 
-class ThreadWriter:
+class ThreadWriter(Writer):
     """A `Writer` with its own thread, so that no sync ever runs on the event loop.
 
     Args:
@@ -251,8 +253,8 @@ class ThreadWriter:
         self._thread = threading.Thread(target=self._run, name="log-writer", daemon=True)
         self._thread.start()
 
+    @override
     def submit(self, job: Job, done: Done) -> None:
-        """See `Writer`."""
         if isinstance(job, Append) and not job.entries and job.hard_state is None and not self._pending:
             if not self._is_fenced:
                 done()  # nothing to write or to wait for: skip the thread
@@ -260,12 +262,12 @@ class ThreadWriter:
         self._pending.append(self._clock())
         self._queue.put((job, done))
 
+    @override
     def oldest_pending_seconds(self, now: float) -> float:
-        """See `Writer`."""
         return now - self._pending[0] if self._pending else 0.0
 
+    @override
     def close(self) -> None:
-        """See `Writer`."""
         self._closing.set()
         self._queue.put(None)
         self._thread.join(timeout=5)

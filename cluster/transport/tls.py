@@ -29,6 +29,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol, cast
 
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.cluster.transport.certificates import load_into, peer_identity
 from conclave.cluster.transport.frames import (
@@ -342,7 +343,7 @@ class _Outbound(_Connection):
 # -- all connections of one node --
 
 
-class TlsTransport:
+class TlsTransport(Transport):
     """A `Transport` over sockets.
 
     Args:
@@ -382,14 +383,14 @@ class TlsTransport:
         assert self._receiver is not None, "start() comes first"
         return self._receiver
 
+    @override
     async def start(self, receiver: Receiver) -> None:
-        """See `Transport`."""
         self._receiver = receiver
         self._listener.setblocking(False)
         self._accepting = asyncio.get_running_loop().create_task(self._accept(), name="accept")
 
+    @override
     def set_peers(self, peers: Mapping[int, PeerAddress]) -> None:
-        """See `Transport`."""
         for key in list(self._dialers):
             if self._peers.get(key[0]) != peers.get(key[0]):
                 self._dialers.pop(key).cancel()
@@ -401,22 +402,22 @@ class TlsTransport:
                 if (peer, channel) not in self._dialers:
                     self._dialers[peer, channel] = loop.create_task(self._dial(peer, channel, address), name="dial")
 
+    @override
     def send(self, peer: int, channel: Channel, frame: Frame) -> bool:
-        """See `Transport`."""
         connection = self._open.get((peer, channel))
         return connection is not None and connection.send(frame)
 
+    @override
     def is_connected(self, peer: int, channel: Channel) -> bool:
-        """See `Transport`."""
         return (peer, channel) in self._open
 
+    @override
     def reject(self, peer: int, rejection: Rejection, text: str) -> None:
-        """See `Transport`."""
         for connection in [connection for connection in self.inbound if connection.peer == peer]:
             connection.reject(rejection, text)
 
+    @override
     def renew(self, *, certificate_pem: bytes, private_key_pem: bytes, authority_pem: bytes) -> None:
-        """See `Transport`."""
         for context in (self._server_context, self._client_context):
             load_into(
                 context, certificate_pem=certificate_pem, private_key_pem=private_key_pem, authority_pem=authority_pem
@@ -438,8 +439,8 @@ class TlsTransport:
         self._open[connection.expected, connection.channel] = connection
         self.receiver.peer_connected(connection.expected, connection.channel)
 
+    @override
     async def close(self) -> None:
-        """See `Transport`."""
         dialers = list(self._dialers.values())
         self._dialers.clear()
         for task in dialers:

@@ -5,11 +5,13 @@ from collections.abc import Iterator, Mapping
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
+from typing_extensions import override
+
 from conclave.storage.errors import Corrupt
-from conclave.storage.state.store import Applied, Staging, StateInstaller, StateReader, check_staged
+from conclave.storage.state.store import Applied, Staging, StateInstaller, StateReader, StateStore, check_staged
 
 
-class MemoryState:
+class MemoryState(StateStore):
     """A `StateStore` that ends with the process."""
 
     def __init__(self) -> None:
@@ -19,34 +21,35 @@ class MemoryState:
         self._installer = _MemoryInstaller()
 
     @property
+    @override
     def applied(self) -> tuple[int, int]:
-        """See `StateStore`."""
         return self._seen[1].index, self._seen[1].term
 
     @property
+    @override
     def applied_record(self) -> Applied:
-        """See `StateStore`."""
         return self._seen[1]
 
     @property
+    @override
     def membership(self) -> bytes:
-        """See `StateStore`."""
         return self._seen[1].membership
 
+    @override
     def get(self, key: bytes, table: int | None = None) -> bytes | None:
-        """See `StateStore`."""
         tables, applied = self._seen
         return tables[applied.is_swapped if table is None else table].data.get(key)
 
+    @override
     def keys(self, prefix: bytes, start: bytes = b"", table: int | None = None) -> Iterator[bytes]:
-        """See `StateStore`."""
         tables, applied = self._seen
         keys = tables[applied.is_swapped if table is None else table].keys
         first = bisect.bisect_left(keys, max(prefix, start))
         return takewhile(lambda key: key.startswith(prefix), map(keys.__getitem__, range(first, len(keys))))
 
+    @override
     def flush(self, puts: Mapping[bytes, bytes | None], applied: Applied, staging: Staging | None = None) -> None:
-        """See `StateStore`. Copies everything, so that readers keep their view; states in memory are small."""
+        """Copy everything, so that readers keep their view; states in memory are small."""
         assert applied.index >= self._applied.index, "the applied index never goes back"
         live, other = self._tables[applied.is_swapped], self._tables[not applied.is_swapped]
         if staging is not None:
@@ -57,25 +60,26 @@ class MemoryState:
         self._tables = (other, live) if applied.is_swapped else (live, other)
         self._applied = applied
 
+    @override
     def refresh(self) -> None:
-        """See `StateStore`."""
         self._seen = (self._tables, self._applied)
 
+    @override
     def open_reader(self) -> StateReader:
-        """See `StateStore`."""
         return _MemoryReader(self._tables[self._applied.is_swapped], self._applied)
 
     @property
+    @override
     def has_readers(self) -> bool:
-        """See `StateStore`. Readers here are independent of later changes."""
+        """Always False: readers here are independent of later changes."""
         return False
 
+    @override
     def open_installer(self) -> StateInstaller:
-        """See `StateStore`."""
         return self._installer
 
+    @override
     def install(self) -> None:
-        """See `StateStore`."""
         if self._installer.applied is None:
             raise Corrupt("state: there is no completed snapshot to install")
         self._tables = (_changed(_NOTHING, self._installer.data), _NOTHING)
@@ -83,8 +87,9 @@ class MemoryState:
         self._installer = _MemoryInstaller()
         self.refresh()
 
+    @override
     def close(self) -> None:
-        """See `StateStore`."""
+        pass
 
 
 class _Table(NamedTuple):

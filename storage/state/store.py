@@ -27,6 +27,7 @@ from typing import Final, Protocol
 import lmdb
 import msgspec
 from msgspec import structs
+from typing_extensions import override
 
 from conclave.storage.checksums import checksum
 from conclave.storage.environment import MAP_BYTES, Environment, GuestEnvironment, Table, Transaction, sync_directory
@@ -196,7 +197,7 @@ class StateStore(Protocol):
         """Close the store; no other call may follow."""
 
 
-class LmdbState:
+class LmdbState(StateStore):
     """A `StateStore` in one LMDB environment."""
 
     def __init__(self, directory: Path, *, map_bytes: int = MAP_BYTES, is_guest: bool = False) -> None:
@@ -229,22 +230,22 @@ class LmdbState:
             raise
 
     @property
+    @override
     def applied(self) -> tuple[int, int]:
-        """See `StateStore`."""
         return self._applied.index, self._applied.term
 
     @property
+    @override
     def applied_record(self) -> Applied:
-        """See `StateStore`."""
         return self._applied
 
     @property
+    @override
     def membership(self) -> bytes:
-        """See `StateStore`."""
         return self._applied.membership
 
+    @override
     def get(self, key: bytes, table: int | None = None) -> bytes | None:
-        """See `StateStore`."""
         if table is None:
             table = self._applied.is_swapped
         recent = self._recent[table]
@@ -260,8 +261,8 @@ class LmdbState:
             recent[key] = value
         return value
 
+    @override
     def keys(self, prefix: bytes, start: bytes = b"", table: int | None = None) -> Iterator[bytes]:
-        """See `StateStore`."""
         try:
             with self._view.cursor(self._tables[self._applied.is_swapped if table is None else table]) as cursor:
                 if cursor.set_range(max(prefix, start)):
@@ -285,8 +286,8 @@ class LmdbState:
         self._begin_view()
         return self._env.meaning(error)
 
+    @override
     def flush(self, puts: Mapping[bytes, bytes | None], applied: Applied, staging: Staging | None = None) -> None:
-        """See `StateStore`."""
         live, other = self._tables[applied.is_swapped], self._tables[not applied.is_swapped]
         with self._env.write() as transaction:
             stored = load_applied(transaction, self._meta)
@@ -297,14 +298,14 @@ class LmdbState:
             _write(transaction, live, puts)
             transaction.put(b"applied", encode_applied(applied), db=self._meta)
 
+    @override
     def refresh(self) -> None:
-        """See `StateStore`."""
         self._view.abort()
         self._begin_view()
         self._applied = load_applied(self._view, self._meta)
 
+    @override
     def open_reader(self) -> StateReader:
-        """See `StateStore`."""
         with self._guard:
             self._reader_count += 1
         try:
@@ -314,16 +315,16 @@ class LmdbState:
             raise
 
     @property
+    @override
     def has_readers(self) -> bool:
-        """See `StateStore`."""
         return self._reader_count > 0
 
+    @override
     def open_installer(self) -> StateInstaller:
-        """See `StateStore`."""
         return _LmdbInstaller(_new(self.directory), self._map_bytes)
 
+    @override
     def install(self) -> None:
-        """See `StateStore`."""
         assert self._reader_count == 0, "a reader of the old state is still open"
         if not _is_complete(_new(self.directory), self._map_bytes):
             raise Corrupt("state: there is no completed snapshot to install")
@@ -334,8 +335,8 @@ class LmdbState:
         finally:
             self._open()
 
+    @override
     def close(self) -> None:
-        """See `StateStore`."""
         self._view.abort()
         self._env.close()
 

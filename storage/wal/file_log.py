@@ -39,6 +39,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from msgspec import Struct, field
+from typing_extensions import override
 
 from conclave.storage.checksums import checksum
 from conclave.storage.environment import LMDB_FILE
@@ -55,7 +56,7 @@ from conclave.storage.wal.batches import (
     open_file_head,
 )
 from conclave.storage.wal.files import Files, SystemFiles
-from conclave.storage.wal.store import EntryTuple, HardStateRecord, LogView, check_append
+from conclave.storage.wal.store import EntryTuple, HardStateRecord, LogStore, LogView, check_append
 
 SEGMENT_BYTES_MAX: Final = 16 << 20
 """At this size a new segment begins; compaction deletes whole segments."""
@@ -150,7 +151,7 @@ class _Filling(threading.Thread):
                 self._files.close(file)
 
 
-class FileLog:
+class FileLog(LogStore):
     """A `LogStore` in a directory of append-only segments."""
 
     def __init__(
@@ -199,22 +200,22 @@ class FileLog:
             raise
 
     @property
+    @override
     def first_index(self) -> int:
-        """See `LogStore`."""
         return self._contents.view.before_index + 1
 
     @property
+    @override
     def last_index(self) -> int:
-        """See `LogStore`."""
         return self._contents.view.last_index
 
     @property
+    @override
     def hard_state(self) -> HardStateRecord:
-        """See `LogStore`."""
         return self._contents.hard_state
 
+    @override
     def append(self, hard_state: HardStateRecord | None, entries: Sequence[EntryTuple]) -> None:
-        """See `LogStore`."""
         contents = self._contents
         before = contents.view
         if entries:
@@ -238,8 +239,8 @@ class FileLog:
             self._segments[-1].last_index = max(self._segments[-1].last_index, entries[-1][1])
             contents.view = kept.extended(entries)
 
+    @override
     def read(self, low: int, high: int, bytes_max: int) -> list[EntryTuple]:
-        """See `LogStore`."""
         while True:
             view = self._contents.view
             view.check_range(low, high)
@@ -252,12 +253,13 @@ class FileLog:
                     raise
                 # The log was truncated during the read: check again with the new view.
 
+    @override
     def term(self, index: int) -> int:
-        """See `LogStore`."""
         return self._contents.view.term(index)
 
+    @override
     def compact(self, index: int) -> None:
-        """See `LogStore`. Writes one batch, then deletes whole segments."""
+        """Write one batch, then delete whole segments."""
         contents = self._contents
         before = contents.view
         assert index <= before.last_index, "only entries of the log can be compacted"
@@ -273,8 +275,9 @@ class FileLog:
         contents.positions = contents.positions.compacted(index)
         self._remove_compacted()
 
+    @override
     def reset(self, index: int, term: int, hard_state: HardStateRecord | None = None) -> None:
-        """See `LogStore`. Begins a new segment that records the reset, then deletes the older ones."""
+        """Begin a new segment that records the reset, then delete the older ones."""
         contents = self._contents
         before = contents.view
         contents.view = LogView(index, term, index)
@@ -287,18 +290,18 @@ class FileLog:
         contents.positions = _Positions(index, array("Q"))
         self._remove_compacted()
 
+    @override
     def get_identity(self) -> bytes:
-        """See `LogStore`."""
         return self._contents.identity
 
+    @override
     def set_identity(self, identity: bytes) -> None:
-        """See `LogStore`."""
         self._roll_segment()
         self._write(bytes([_Kind.IDENTITY]) + identity)
         self._contents.identity = identity
 
+    @override
     def close(self) -> None:
-        """See `LogStore`."""
         if self._filling is not None:
             self._filling.join(CLOSE_SECONDS_MAX)
         if self._file >= 0:

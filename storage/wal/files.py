@@ -8,6 +8,8 @@ import os
 from pathlib import Path
 from typing import Final, Protocol
 
+from typing_extensions import override
+
 from conclave.storage.environment import lock_directory, make_private_directory, sync_directory
 
 _CREATE: Final = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
@@ -60,24 +62,24 @@ class Files(Protocol):
         """Close a descriptor."""
 
 
-class SystemFiles:
+class SystemFiles(Files):
     """`Files` of the operating system."""
 
+    @override
     def own(self, directory: Path) -> int:
-        """See `Files`."""
         make_private_directory(directory)
         return lock_directory(directory)
 
+    @override
     def names(self, directory: Path) -> list[str]:
-        """See `Files`."""
         return sorted(path.name for path in directory.iterdir())
 
+    @override
     def read(self, path: Path) -> bytes:
-        """See `Files`."""
         return path.read_bytes()
 
+    @override
     def create(self, path: Path) -> int:
-        """See `Files`."""
         file = os.open(path, _CREATE, 0o600)
         try:
             os.fchmod(file, 0o600)
@@ -86,38 +88,38 @@ class SystemFiles:
             raise
         return file
 
+    @override
     def open(self, path: Path, *, writable: bool = False) -> int:
-        """See `Files`."""
         return os.open(path, (os.O_RDWR if writable else os.O_RDONLY) | os.O_CLOEXEC)
 
+    @override
     def pread(self, file: int, length: int, offset: int) -> bytes:
-        """See `Files`."""
         return os.pread(file, length, offset)
 
+    @override
     def pwrite(self, file: int, content: bytes, offset: int) -> int:
-        """See `Files`."""
         return os.pwrite(file, content, offset)
 
+    @override
     def sync(self, file: int) -> None:
-        """See `Files`."""
         os.fsync(file)
 
+    @override
     def sync_data(self, file: int) -> None:
-        """See `Files`."""
         os.fdatasync(file)
 
+    @override
     def rename(self, path: Path, target: Path) -> None:
-        """See `Files`."""
         path.rename(target)
 
+    @override
     def unlink(self, path: Path) -> None:
-        """See `Files`."""
         path.unlink(missing_ok=True)
 
+    @override
     def sync_directory(self, directory: Path) -> None:
-        """See `Files`."""
         sync_directory(directory)
 
+    @override
     def close(self, file: int) -> None:
-        """See `Files`."""
         os.close(file)

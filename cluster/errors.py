@@ -6,7 +6,7 @@ class ClusterError(Exception):
 
 
 class NotLeader(ClusterError):
-    """This node is not the leader; ask the leader, or wait for one."""
+    """This node is not the leader; call the leader, or wait for one."""
 
 
 class Overloaded(ClusterError):
@@ -14,7 +14,7 @@ class Overloaded(ClusterError):
 
 
 class Unreachable(ClusterError):
-    """The other node could not be reached, or did not answer in time; the outcome is unknown."""
+    """The other node could not be reached, or did not respond in time; the outcome is unknown."""
 
 
 class NoQuorum(ClusterError):
@@ -26,7 +26,7 @@ class CannotListen(ClusterError):
 
 
 class JoinRejected(ClusterError):
-    """The cluster refused to admit this node; the message says why. Nothing was changed."""
+    """The cluster rejected this node; the message says why. Nothing was changed."""
 
 
 class NotAlone(ClusterError):
@@ -38,7 +38,7 @@ class RemovalRejected(ClusterError):
 
 
 class SignedAddressRejected(ClusterError):
-    """A node's statement about itself was rejected; the message says why. Nothing was changed."""
+    """A node's signed address was rejected; the message says why. Nothing was changed."""
 
 
 class RecoveryRejected(ClusterError):

@@ -1,4 +1,4 @@
-"""The interface between the vault and consensus: everything that other packages may use of a cluster.
+"""The interface between the core and consensus: everything that other packages may use of a cluster.
 
 A `Replica` orders opaque entries. Its owner provides a `StateMachine`, which receives every committed entry, in order,
 exactly once, on the event loop. Other replicated stores (etcd, PostgreSQL) could implement `Replica`, so it is kept narrow:
@@ -16,7 +16,7 @@ from msgspec import Struct
 
 
 class NodeState(Enum):
-    """This node's role in the cluster, as far as the vault needs it."""
+    """This node's role in the cluster, as far as the core needs it."""
 
     DETACHED = "detached"  # no identity yet: neither initialised nor joined
     FOLLOWER = "follower"
@@ -43,7 +43,7 @@ class Peer(Struct, frozen=True):
     stable_since_ns: int | None = None  # wall clock; the last change of its health, as far as the leader knows
     may_vote: bool = True  # False: remains a non-voter until an operator promotes it
     protocol: int | None = None  # its protocol version (`features.PROTOCOL`); None: not reported yet
-    unsealing: int = 0  # random, drawn at each unsealing; known only to members
+    unsealing: int = 0  # random, generated at each unsealing; known only to members
 
 
 class AutopilotRules(Struct, array_like=True, frozen=True):
@@ -83,8 +83,8 @@ class Replica(Protocol):
     def propose(self, data: bytes) -> LogPosition:
         """Append one entry to the log.
 
-        The state machine learns the outcome through `applied` at the ticket's index: committed if the term is the same, else
-        not.
+        The state machine learns the outcome through `applied` at the position's index: committed if the term is the
+        same, else not.
 
         Args:
             data: 1 byte to 1 MiB, opaque.
@@ -109,7 +109,7 @@ class Replica(Protocol):
 
 
 class StateMachine(Protocol):
-    """Applies a replica's entries. Implemented by the vault's store; every call comes on the event loop, in log order."""
+    """Applies a replica's entries. Implemented by the core; every call comes on the event loop, in log order."""
 
     @property
     def applied(self) -> tuple[int, int]:
@@ -133,7 +133,7 @@ class StateMachine(Protocol):
         """Finish writing to the state environment, and start nothing new until `state_replaced`."""
 
     def node_state_changed(self, node_state: NodeState, term: int) -> None:
-        """Handle this node's new standing.
+        """Handle this node's new state.
 
         LEADER comes after everything committed in earlier terms has been applied. After FOLLOWER, the entries applied at the
         indexes of pending proposals determine their outcome.
@@ -225,7 +225,7 @@ class Membership(Protocol):
     """Membership operations; changes work on the leader only."""
 
     def cluster_version(self) -> int:
-        """Return the lowest protocol version among the members, at most this program's. Every login asks."""
+        """Return the lowest protocol version among the members, at most this program's. Every login calls this."""
 
     def peers(self) -> Sequence[Peer]:
         """Return every member, this node included, in order of node id."""
@@ -246,7 +246,7 @@ class Membership(Protocol):
         """Found a cluster with this node as its only voter, and wait until it leads.
 
         Returns:
-            secrets for the vault's sealed state: {"authority_key": PEM of the cluster CA's private key}.
+            secrets to store behind the barrier: {"authority_key": PEM of the cluster CA's private key}.
         """
 
     async def admit(
@@ -272,7 +272,7 @@ class Membership(Protocol):
         """Create a key pair, and return this detached node's application for membership."""
 
     async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
-        """Make this detached node a member with the identity in the ticket."""
+        """Make this detached node a member with the identity in the join ticket."""
 
     async def remove(self, node_id: str) -> bool:
         """Remove a member (after handing over leadership if it is this node); return False if it does not exist."""

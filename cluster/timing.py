@@ -2,8 +2,9 @@
 
 Rules enforced here:
 
-* The clock includes the time that the machine is suspended (CLOCK_BOOTTIME), because a lease must not outlive a suspension.
-* Two ticks are never closer than one interval; otherwise a follower would forget its promise to the leader too early.
+* The clock includes the time that the machine is suspended (CLOCK_BOOTTIME), because a read lease must not outlive a
+  suspension.
+* Two ticks are never closer than one interval; otherwise a follower would stop sticking to its leader too early.
 * Missed ticks (a busy loop, a stopped process) are not replayed: a single tick reports the delay.
 """
 
@@ -17,12 +18,12 @@ from msgspec import Struct
 TICK_SECONDS: Final = 0.010
 HEARTBEAT_TICKS: Final = 5
 READ_LEASE_TICKS: Final = 20
-"""L: for this many ticks after a leader's message, a node helps no other node to be elected."""
+"""L, the leader stickiness: for this many ticks after a leader's message, a node helps no other node to be elected."""
 ELECTION_TICKS: Final = 50
 """T: without a leader, a node campaigns after T to 2T - 1 ticks."""
 READ_LEASE_FRACTION: Final = 0.9
 READ_LEASE_MARGIN_TICKS: Final = 1
-"""A lease is shorter than the promise behind it: clocks may differ by a tenth, and ticks are counted, not measured."""
+"""The read lease is shorter than L: clocks may differ by a tenth, and ticks are counted, not measured."""
 FENCE_SECONDS_MIN: Final = 1.0
 EARLY_FRACTION: Final = 0.05
 """Event loops count in milliseconds; a timer that is early by at most this part of an interval counts as on time."""
@@ -103,7 +104,7 @@ class Ticker:
         now = self._clock()
         late_seconds = now - self._last - self._interval_seconds
         if late_seconds < -EARLY_FRACTION * self._interval_seconds:
-            # Loops measure a timer from the start of their turn, which may be a while ago.
+            # Loops measure a timer from the start of their iteration, which may be a while ago.
             self._arm(-late_seconds)
             return
         self._last = now

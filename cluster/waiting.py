@@ -43,7 +43,7 @@ class Watch:
                 future.set_result(None)
 
     def close(self, error: ClusterError) -> None:
-        """End every wait with an error."""
+        """Fail every wait with an error."""
         for _, future in self._waiting:
             if not future.done():
                 future.set_exception(error)

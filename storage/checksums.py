@@ -1,6 +1,6 @@
 """CRC-32C (Castagnoli), the checksum of log entries and snapshot chunks: LMDB's pages have none.
 
-It finds accidents, not attacks; sealed records carry an authentication tag besides. Source: RFC 3720, appendix B.4.
+It finds accidents, not attacks; encrypted records carry an authentication tag besides. Source: RFC 3720, appendix B.4.
 """
 
 from crc32c import crc32c as _crc32c

@@ -1,4 +1,4 @@
-"""Opening LMDB, once for the whole room.
+"""Opening LMDB, once for the whole package.
 
 An `Environment` is one directory with LMDB's two files. Rules it enforces:
 
@@ -6,7 +6,7 @@ An `Environment` is one directory with LMDB's two files. Rules it enforces:
 * A directory has one owner: opening it twice, also from another process, raises `InUse`. The lock is on the directory
   itself, so no lock file remains.
 * Every write transaction is synced. A failure that leaves the content of the disk unknown fences the environment: there is
-  no later write, because a repeated sync may report success for pages that the kernel dropped (PostgreSQL's fsync finding,
+  no later write, because a repeated sync may report success for pages that the kernel dropped (PostgreSQL's "fsyncgate",
   2018). A full disk is not such a failure: LMDB never overwrites pages in use and writes its meta page last, so the
   transaction has no effect.
 * The map is reserved at full size, never grown. A terabyte of address space costs nothing, but growing a map requires that
@@ -57,7 +57,7 @@ class Environment:
         Raises:
             InUse: the directory is already open.
             Corrupt: the files are not an LMDB environment.
-            Full: the disk has no room for an empty environment.
+            Full: the disk has no space for an empty environment.
             Fenced: the first sync failed.
         """
         self.directory = directory
@@ -87,7 +87,7 @@ class Environment:
         """Open the one write transaction; commit and sync it at the end, or abort it if the block raises.
 
         Raises:
-            Full: no room; nothing was written.
+            Full: no space; nothing was written.
             Fenced: this or an earlier transaction failed; the disk's content is unknown.
         """
         if self._fenced:
@@ -107,7 +107,7 @@ class Environment:
             return self._env.begin()
 
     def forget_dead_readers(self) -> None:
-        """Release the read transactions of ended processes, which keep pages from being reused."""
+        """Release the read transactions of dead processes, which keep pages from being reused."""
         with self._translated():
             self._env.reader_check()
 
@@ -145,7 +145,7 @@ class GuestEnvironment(Environment):
         self.directory = directory
         self._fenced = "another process owns this environment"
         # The owner may exchange the directory at any time. Data of one directory with the lock file of another would
-        # corruption both.
+        # corrupt both.
         self._lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         with contextlib.ExitStack() as cleanup, self._translated():
             cleanup.callback(os.close, self._lock)

@@ -1,7 +1,7 @@
 """Errors of the storage package.
 
-These are faults of the disk, the data or the keys; a mistake of the caller is an assertion or a `ValueError`. Their texts
-never contain a key, a value or a sealed name.
+These are faults of the disk, the data or the keys; a mistake of the caller is an assertion or a `ValueError`. Their messages
+never contain a key, a value or a record's name.
 """
 
 from typing import TypeGuard
@@ -37,11 +37,11 @@ class InUse(StorageError):
 
 
 class Compacted(StorageError):
-    """The entry asked for has been compacted away."""
+    """The requested entry has been compacted away."""
 
 
 class NotInLog(StorageError):
-    """The entry asked for is not in the log yet."""
+    """The requested entry is not in the log yet."""
 
 
 class LimitExceeded(StorageError):
@@ -49,7 +49,7 @@ class LimitExceeded(StorageError):
 
 
 class NotWritable(StorageError):
-    """A read-only transaction was asked to change something."""
+    """A write was attempted in a read-only transaction."""
 
 
 class WrongKey(StorageError):

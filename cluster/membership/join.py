@@ -1,6 +1,6 @@
 """Decides whether a node may join. Pure; the node acts on the decision.
 
-The new node has already proved to the leader's vault that it holds the unseal key (`core`), so this module only checks
+The new node has already proved to the leader that it holds the unseal key (`system/join/`), so this module only checks
 identities. Each rejection says what to do, and changes nothing.
 """
 
@@ -16,7 +16,7 @@ class JoinAction(Enum):
     """The leader's action for a node that is not rejected."""
 
     ADD = "add"
-    REISSUE = "reissue"  # the node is a member already, but its ticket was lost on the way
+    REISSUE = "reissue"  # the node is a member already, but its join ticket was lost on the way
 
 
 def decide_join(
@@ -28,7 +28,7 @@ def decide_join(
     protocol: int,
     has_taken_part: bool,
 ) -> tuple[JoinAction, Member | None]:
-    """Decide whether to add a node, or to issue another ticket to a member that never received one.
+    """Decide whether to add a node, or to issue another join ticket to a member that never received one.
 
     Args:
         record: the current membership.

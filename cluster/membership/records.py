@@ -8,9 +8,9 @@ Two records:
 * `Identity`: the owner of this data directory, stored unencrypted in the log environment, because a sealed node takes part,
   too.
 
-A member's `raft_id` is random, drawn at its admission, and never reused; its `incarnation` identifies its data directory. So
-a node with a wiped or replaced disk is a new member, whatever its node id. A node that lost acknowledged data never returns
-under its old id.
+A member's `raft_id` is random, generated at its admission, and never reused; its `incarnation` identifies its data
+directory. So a node with a wiped or replaced disk is a new member, whatever its node id. A node that lost acknowledged
+data never returns under its old id.
 
 Once every member has a newer protocol (`features.PROTOCOL`), an entry raises the version of the membership record to it.
 Older programs reject such a record, so they cannot serve data that they would misread.
@@ -77,7 +77,7 @@ class Identity(Struct, array_like=True, frozen=True):
     """The owner of this data directory.
 
     Attributes:
-        incarnation: random, drawn when the directory was created.
+        incarnation: random, generated when the directory was created.
         raft_id: 0 while this node is not in a cluster.
         seed: the membership at the time of joining, used until the log has a newer one.
         is_removed: this member has been removed, for good.

@@ -1,6 +1,6 @@
 """Renews this node's certificate at half of its life, without a restart.
 
-An unsealed node has the authority's key in its own state, and signs for itself. A sealed node asks the leader, over a
+An unsealed node has the authority's key in its own state, and signs for itself. A sealed node calls the leader, over a
 connection with its current certificate; the leader signs only for the member in that certificate. If the certificate of a
 sealed node expires while it is away, no peer accepts it until it is unsealed. So a disk that was not in use becomes worthless
 after one such lifetime, while a running cluster never waits for its operator. A stolen disk that is started in time remains a
@@ -34,7 +34,7 @@ from conclave.cluster.transport.certificates import (
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS_MAX: Final = 600.0
-"""The longest wait before a leader that could not sign is asked again."""
+"""The longest wait before a leader that could not sign is called again."""
 RETRIES_A_LIFE: Final = 100
 RESPONSE_SECONDS_MAX: Final = 10.0
 
@@ -56,7 +56,7 @@ class Renewal:
         identity: this node's current identity.
         record: the current members, according to the log.
         authority_key: the authority's private key, PEM; None while this node is sealed.
-        call_leader: asks the leader, with a timeout in seconds.
+        call_leader: sends a request to the leader, with a timeout in seconds.
         adopt: stores and uses a new certificate and its private key.
         validity: of a certificate.
         clock: seconds, monotone.
@@ -153,6 +153,6 @@ class Renewal:
                 validity=self._validity,
             )
         except JoinRejected as error:
-            log.warning("refused to renew a certificate", extra={"node_id": node_id, "reason": str(error)})
+            log.warning("rejected the renewal of a certificate", extra={"node_id": node_id, "reason": str(error)})
             return None
         return Issued(certificate_pem, authority_pem)

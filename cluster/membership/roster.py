@@ -185,7 +185,7 @@ class Roster:
         """Return the possible successors of this leader, best first: unsealed voters heard from recently, newest log first.
 
         Among equals, the order starts after this node's id and wraps around, so repeated step-downs reach every voter.
-        A voter that has not answered this leader yet (`matches`: 0) may have failed together with the previous leader.
+        A voter that has not responded to this leader yet (`matches`: 0) may have failed together with the previous leader.
         """
         candidates = [
             raft_id

@@ -1,13 +1,13 @@
-"""Statements: a node's address, signed with its own key, for a peer that has lost it. Pure.
+"""Signed addresses: a node's address, signed with its own key, for a peer that has lost it. Pure.
 
 Nodes exchange their addresses over authenticated connections. If all of them have moved, no such connection is left, and two
 nodes exchange their addresses over their APIs, which do not authenticate nodes. So each message is signed and includes the
 node's certificate. The receiver verifies both as TLS would, and uses only the address.
 
-A statement is valid for one exchange, because it contains the other side's nonce. It also contains the sender's role in the
-exchange, so that a request cannot be replayed as a response.
+A signed address is valid for one exchange, because it contains the other side's nonce. It also contains the sender's
+role in the exchange, so that a request cannot be replayed as a response.
 
-    msgpack [statement, signature];  signature: ECDSA over a purpose string and the bytes of the statement
+    msgpack [payload, signature];  signature: ECDSA over a purpose string and the payload, an encoded `SignedAddress`
 """
 
 import datetime as dt
@@ -68,30 +68,30 @@ _decode_signed_address = msgspec.msgpack.Decoder(SignedAddress).decode
 
 
 def encode_signed(claim: SignedAddress, private_key_pem: bytes) -> bytes:
-    """Encode a statement with its signature."""
+    """Encode an address with its signature."""
     encoded = _encode(claim)
     return _encode(_Signed(encoded, sign(private_key_pem, _DOMAIN + encoded)))
 
 
 def read(signed: bytes) -> SignedAddress:
-    """Decode a statement, without verifying its sender.
+    """Decode a signed address, without verifying its sender.
 
     Raises:
-        SignedAddressRejected: the bytes are not a statement.
+        SignedAddressRejected: the bytes are not a signed address.
     """
     if len(signed) > SIGNED_ADDRESS_BYTES_MAX:
-        raise SignedAddressRejected(f"a statement has at most {SIGNED_ADDRESS_BYTES_MAX} bytes")
+        raise SignedAddressRejected(f"a signed address has at most {SIGNED_ADDRESS_BYTES_MAX} bytes")
     try:
         claim = _decode_signed_address(_decode_signed(signed).payload)
     except ValueError as error:  # msgspec's own errors, or text that is not UTF-8
-        raise SignedAddressRejected("the statement is malformed") from error
+        raise SignedAddressRejected("the signed address is malformed") from error
     if claim.version != SIGNED_ADDRESS_VERSION:
-        raise SignedAddressRejected(f"statement version {claim.version} is not {SIGNED_ADDRESS_VERSION}")
+        raise SignedAddressRejected(f"signed address version {claim.version} is not {SIGNED_ADDRESS_VERSION}")
     return claim
 
 
 def signer_of(signed: bytes, *, side: Side, cluster_id: str, authority_pem: bytes, now: dt.datetime) -> int:
-    """Verify a statement's signature and certificate.
+    """Verify a signed address's signature and certificate.
 
     Returns:
         the Raft id in the certificate. The caller checks whether that is a member.
@@ -103,13 +103,13 @@ def signer_of(signed: bytes, *, side: Side, cluster_id: str, authority_pem: byte
     if claim.cluster_id != cluster_id:
         raise SignedAddressRejected("this node belongs to another cluster")
     if claim.side is not side:
-        raise SignedAddressRejected("the statement is for the other side")
+        raise SignedAddressRejected("the signed address is for the other side")
     try:
         named_cluster, raft_id = issued_to(claim.certificate_pem, authority_pem, now)
         outer = _decode_signed(signed)
         check_signature(claim.certificate_pem, outer.signature, _DOMAIN + outer.payload)
     except ValueError as error:
-        raise SignedAddressRejected(f"the statement does not come from a node of this cluster: {error}") from error
+        raise SignedAddressRejected(f"the signed address does not come from a node of this cluster: {error}") from error
     if named_cluster != cluster_id:
         raise SignedAddressRejected("this node belongs to another cluster")
     check_usable(claim.cluster_address)

@@ -2,9 +2,9 @@
 
     transport ─▶ links ─▶ driver ─▶ writer, state machine
                    │         ▲
-       roster, rpcs, snapshots, members, upkeep, ticker
+       roster, rpcs, snapshots, members, housekeeping, ticker
 
-This module builds the components, passes events between them, and ends every task that it started.
+This module builds the components, passes events between them, and stops every task that it started.
 Each component has its own file; `node.py` is the interface for other packages.
 """
 
@@ -245,7 +245,7 @@ class Components(Observer):
         self.links.set_members(self._effective(record))
 
     def _effective(self, record: MembershipRecord) -> MembershipRecord:
-        """Return the members to connect to. Until the log contains this node's admission, its ticket has them."""
+        """Return the members to connect to. Until the log contains this node's admission, its join ticket has them."""
         is_known = record.member(self.identity.raft_id) is not None or self.identity.raft_id in record.removed
         return record if is_known else self._seed
 

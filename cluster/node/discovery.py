@@ -1,19 +1,19 @@
 """How two nodes that have lost each other exchange their addresses: one node's part, as requester and as responder.
 
     requester                                responder
-      ── request for a challenge ───────────▶
-      ◀────────────────────── a challenge ──   the responder stores nothing
-      ── statement over the challenge ──────▶   verified; the responder dials the requester's address
-      ◀── statement over the requester's nonce   verified; the requester dials the responder's address
+      ── request for a challenge ────────────▶
+      ◀─────────────────────── a challenge ──   the responder stores nothing
+      ── signed address, over the challenge ▶   verified; the responder dials the requester's address
+      ◀── signed address, over the nonce ────   verified; the requester dials the responder's address
 
 The messages are opaque to their carrier (`core`, over the API). Rules, in addition to those of
 `cluster/membership/signed_addresses.py`:
 
-* A challenge is valid only for the process that issued it, and for a minute. Each statement of a member must be over a later
+* A challenge is valid only for the process that issued it, and for a minute. Each signed address of a member needs a later
   challenge than the last one, so none is accepted twice. Clocks need not agree.
 * This node tells its address only to proven members, and to nodes that it contacts itself.
-* The responder also returns the addresses of other members that it knows. A member's own statement takes precedence.
-* The only result is an address to dial. The node there must have the member's certificate, and only statements over that
+* The responder also returns the addresses of other members that it knows. A member's own report takes precedence.
+* The only result is an address to dial. The node there must have the member's certificate, and only announcements over that
   connection are ever recorded.
 """
 
@@ -93,10 +93,10 @@ class Discovery(replica.Discovery):
     def _number_of(self, challenge: bytes) -> int:
         number = challenge[:_NUMBER_BYTES]
         if not hmac.compare_digest(challenge[_NUMBER_BYTES:], self._mac(number)):
-            raise SignedAddressRejected("the statement does not answer a challenge of this process; request one")
+            raise SignedAddressRejected("the signed address has no challenge of this process; request one")
         microseconds = int.from_bytes(number, "big")
         if self._runtime.clock() - microseconds / 1e6 > CHALLENGE_SECONDS_MAX:
-            raise SignedAddressRejected("the statement's challenge is too old; request another one")
+            raise SignedAddressRejected("the signed address's challenge is too old; request another one")
         return microseconds
 
     @override
@@ -107,7 +107,7 @@ class Discovery(replica.Discovery):
         requester = self._signer(signed, Side.REQUESTER)
         self._links.check_may_be_dialed(requester, claim.incarnation)
         if number <= self._heard.get(requester, -1):
-            raise SignedAddressRejected("there is a newer statement of this member; request another challenge")
+            raise SignedAddressRejected("there is a newer signed address of this member; request another challenge")
         self._heard[requester] = number
         self._links.is_at(requester, claim.cluster_address)
         return self._sign(Side.RESPONDER, claim.nonce, others=self._links.heard_addresses(requester))

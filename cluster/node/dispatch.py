@@ -62,7 +62,7 @@ class Links(Receiver):
         transport: the connections to the peers; its owner starts and closes it.
         roster: the members.
         driver: receives Raft messages.
-        rpcs: receives answers, and serves requests.
+        rpcs: receives responses, and serves requests.
         sender, receiver: of snapshots.
         handlers: the handler of each service.
         announcement: returns this node's announcement.
@@ -95,7 +95,7 @@ class Links(Receiver):
         self._clock = clock
         self._rejected: set[int] = set()
         self._back: dict[int, Reply] = {}
-        self._back_to_offer: dict[int, Reply] = {}  # the bulk connections, because only they have room for chunks
+        self._back_to_offer: dict[int, Reply] = {}  # the bulk connections, because only they can carry chunks
 
     # -- members --
 
@@ -206,7 +206,7 @@ class Links(Receiver):
     @override
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
         if self._roster.is_older_copy(peer):
-            return  # it may not vote here: it has forgotten the promises that it made
+            return  # it may not vote here: it has forgotten its votes and acknowledged entries
         is_member = self._roster.heard(peer, self._clock())
         if isinstance(frame, Messages):
             self._driver.receive(peer, frame.messages)
@@ -215,7 +215,7 @@ class Links(Receiver):
             if any(message.kind is MessageKind.SNAPSHOT for message in frame.messages):
                 self._back_to_offer = {peer: reply}
         elif isinstance(frame, ChunkReply):
-            self._receiver.reply_received(peer, frame)  # the receiver knows which peer it has asked, member or not
+            self._receiver.reply_received(peer, frame)  # the receiver knows which peer it has called, member or not
         elif is_member:
             self._dispatch(peer, frame, reply)
 
@@ -281,7 +281,7 @@ class Links(Receiver):
         member = self._driver.record.named(node_id)
         peer = self._roster.peer(member.raft_id, 0, self._clock()) if member is not None else None
         if peer is None or peer.raft_id == self._raft_id or not peer.protocol:
-            raise NotLeader("the node is not another member that answers requests")
+            raise NotLeader("the node is not another member that serves requests")
         return await self._rpcs.call(
             peer.raft_id, self._driver.term, Service.MEMBER, body, timeout_seconds=timeout_seconds
         )

@@ -37,7 +37,7 @@ CUT_ENTRIES: Final = 512
 
 
 class Housekeeping:
-    """The periodic work of one node; owned, and stopped, by its participation."""
+    """The periodic work of one node; owned, and stopped, by `Components`."""
 
     def __init__(
         self,
@@ -79,10 +79,10 @@ class Housekeeping:
         """Start."""
         loop = asyncio.get_running_loop()
         self._tasks = [
-            loop.create_task(self._repeat(ROUND_SECONDS, self._check_leadership), name="leadership upkeep"),
-            loop.create_task(self._repeat(ROUND_SECONDS, self._check_members), name="membership upkeep"),
-            loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._check_log), name="log upkeep"),
-            loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._renewal.attempt), name="certificate upkeep"),
+            loop.create_task(self._repeat(ROUND_SECONDS, self._check_leadership), name="leadership housekeeping"),
+            loop.create_task(self._repeat(ROUND_SECONDS, self._check_members), name="membership housekeeping"),
+            loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._check_log), name="log housekeeping"),
+            loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._renewal.attempt), name="certificate renewal"),
         ]
 
     async def stop(self) -> None:

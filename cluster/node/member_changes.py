@@ -2,8 +2,8 @@
 
 Each change is one entry that contains the affected member. It is complete when this node has applied it; then the caller gets
 the result. If leadership is lost before that, the caller gets an error that says that the change may have happened. Repeating
-a request is safe: a node that was added but never received its ticket gets another one, and removing a member twice reports
-that it is not there.
+a request is safe: a node that was added but never received its join ticket gets another one, and removing a member
+twice reports that it is not there.
 
 A change that would leave no reachable majority of voters is rejected, because it could never be undone. A leader that is to
 be removed or demoted hands over first, and the next leader makes the change.
@@ -92,7 +92,7 @@ class Members:
         protocol: int,
         authority_key_pem: bytes,
     ) -> JoinTicket:
-        """Add a node as a learner and return its ticket; see `replica.Membership.admit`.
+        """Add a node as a learner and return its join ticket; see `replica.Membership.admit`.
 
         Raises:
             NoQuorum: not confirmed in time; it may still happen, and can be requested again.
@@ -226,7 +226,7 @@ class Members:
             )
 
     async def promote_chosen(self, now: float) -> None:
-        """Make the learner a voter that autopilot has chosen, if there is one."""
+        """Promote the learner that autopilot has chosen, if any."""
         async with self._lock:
             self._check_leads()
             observations = self._roster.observations(now)
@@ -237,7 +237,7 @@ class Members:
                 log.info("promoted a node to a voter", extra={"node_id": member.node_id, "raft_id": raft_id})
 
     async def remove_dead(self, now: float) -> None:
-        """Remove the member that autopilot holds for dead, if there is one; never soon after another change."""
+        """Remove the member that autopilot considers dead, if there is one; never soon after another change."""
         quiet_seconds = self._roster.rules.server_stabilization_time_seconds
         if self._changed_at is not None and now - self._changed_at < quiet_seconds:
             return
@@ -318,7 +318,7 @@ class Members:
             raise NoQuorum("the next leader has not confirmed the change in time; it may still happen") from None
 
     async def _call_next_leader(self, service: Service, node_id: str) -> None:
-        # The next leader answers only after it has applied everything. Its response may arrive after this node has
+        # The next leader responds only after it has applied everything. Its response may arrive after this node has
         # applied the change itself. Repeating the request is safe.
         while self._driver.node_state is not NodeState.REMOVED:
             with contextlib.suppress(NotLeader, Unreachable):
@@ -358,7 +358,7 @@ class Members:
         if not is_settled:
             raise NoQuorum("the membership change was not confirmed in time; it may still happen")
         if not driver.has_changed(position):
-            raise NotLeader("leadership was lost; ask the next leader whether the membership has changed")
+            raise NotLeader("leadership was lost; check with the next leader whether the membership has changed")
 
 
 def new_raft_id(random_bytes: Callable[[int], bytes]) -> int:

@@ -3,9 +3,9 @@
     detached ─ bootstrap or join ─▶ taking part ─ removal ─▶ removed
        ▲ no identity in the log        ▲ start() finds the identity again
 
-The log environment contains this node's identity (`membership.Identity`), unencrypted, so that a sealed node can take part.
+The log environment contains this node's identity (`records.Identity`), unencrypted, so that a sealed node can take part.
 This module has only the transitions between these states; `components.py` has the components of a member,
-`cluster/replication/driver.py` one turn of its loop.
+`cluster/replication/driver.py` its main loop.
 
 A cluster starts with one entry that admits its founder, so the log contains the complete membership.
 """
@@ -109,7 +109,7 @@ class NodeSettings(Struct, frozen=True):
 
     Attributes:
         performance_multiplier: scales every duration of consensus; 1.0 to 10.0 as in Vault, less in tests.
-        autopilot: the rules for members until the vault sets others.
+        autopilot: the rules for members until the core sets others.
         trailing_entries: number of entries to keep for peers that were away.
         certificate_seconds: validity of members' certificates, in whole seconds.
     """
@@ -238,7 +238,7 @@ class Node(Replica, Peers, Membership):
                 run_in_thread=self._run_in_thread,
                 announcement=lambda: self._announce,
                 handlers=self._handlers,
-                authority_key=lambda: self._authority_key(),  # noqa: PLW0108  # it may be lent later
+                authority_key=lambda: self._authority_key(),  # noqa: PLW0108  # it may be set later
                 validity=self._settings.certificate_validity,
                 runtime=self._runtime,
             )
@@ -386,7 +386,7 @@ class Node(Replica, Peers, Membership):
 
         Raises:
             JoinRejected: this node belongs to a cluster already.
-            NoQuorum: its own disk did not answer in time.
+            NoQuorum: its own disk did not respond in time.
         """
         detached = self._detached()
         raft_id, now, key = (
@@ -575,7 +575,7 @@ class Node(Replica, Peers, Membership):
             async with asyncio.timeout(WRITE_SECONDS_MAX):
                 await writing
         except TimeoutError:
-            raise DiskFailed("the disk does not answer") from None
+            raise DiskFailed("the disk does not respond") from None
         except asyncio.CancelledError:
             if not self._fault:
                 raise

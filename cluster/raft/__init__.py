@@ -4,10 +4,10 @@
 `ready()` returns the resulting work. The output depends only on the order of inputs, the responses of the `LogStorage`
 and the injected random source.
 
-**Duties of the driver**, for each `Ready`:
+**What the driver must do**, for each `Ready`:
 
-1. Send `messages` at once. They promise nothing that is not durable, so a leader's entries travel while its own disk still
-   writes.
+1. Send `messages` at once. They acknowledge nothing that is not durable, so a leader's entries travel while its own
+   disk still writes.
 2. Pass `append` to the storage: hard state, then snapshot or entries, in one durable step. Run these jobs in order; any
    number may be queued. When a job and all earlier ones are durable, `step` its responses that are addressed to this node, in
    order, and send the others. If `must_sync` is False, nothing has to be written, but the responses still wait for the
@@ -16,14 +16,14 @@ and the injected random source.
    change; if the application rejects the change, pass an empty one. After a snapshot, the state machine must hold the
    snapshot's state before later entries are applied.
 4. Hand `reads` to their callers once the state is applied up to their index. A change of leader or term drops pending reads:
-   the caller has a deadline and asks again.
+   the caller has a deadline and retries.
 
 The transport must guarantee that a peer's messages come from that peer. Messages may be lost, repeated, late and out of
 order. After a restart, `LogStorage.initial_state` returns the configuration at `RaftConfig.applied`.
 
-**Differences** from etcd's Raft library: two timers (`read_lease_ticks`, `election_ticks`) instead of one; one
-heartbeat sequence for reads, leases and confirmation (`heartbeat_sequence`, `confirmed_sequence`); `resign`;
-`leader_connection_lost`; `handicap_ticks`.
+**Differences** from etcd's Raft library: two timers (`read_lease_ticks` for leader stickiness, and `election_ticks`)
+instead of one; one heartbeat sequence for reads, read leases and confirmation (`heartbeat_sequence`,
+`confirmed_sequence`); `resign`; `leader_connection_lost`; `handicap_ticks`.
 
 Source: Ongaro's dissertation (2014); the documentation and the test data of etcd-io/raft.
 """

@@ -1,13 +1,13 @@
 """Elections: the pre-vote (dissertation, section 9.6), the vote, and the messages that a candidate receives.
 
-Rules: A node does not campaign while a committed membership change is unapplied. Nor does it campaign while its promise to a
-leader holds, unless that leader asks for it. A candidate requests votes only when its term, its own vote and its log are
-durable, and only then counts its own vote (a message to itself in the same queue). Only the first response of each peer
-counts.
+Rules: A node does not campaign while a committed membership change is unapplied. Nor does it campaign while it sticks
+to a leader (`Raft.is_sticky`), unless that leader requests it. A candidate requests votes only when its term, its own
+vote and its log are durable, and only then counts its own vote (a message to itself in the same queue). Only the first
+response of each peer counts.
 
-A candidate that requested votes earlier and crashed would forget the term. It could then stand again in the same term with a
-shorter log, and count a vote that was given to the longer one; or win the term twice, and write different entries with the
-same index and term.
+A candidate that requested votes earlier and crashed would forget the term. It could then campaign again in the same
+term with a shorter log, and count a vote that was given to the longer one; or win the term twice, and write different
+entries with the same index and term.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def hup(raft: Raft, *, transfer: bool = False) -> None:
 
 
 def _must_not_campaign(raft: Raft) -> bool:
-    """Whether a leader's lease may depend on this node's silence. Without `read_lease_ticks`, none does."""
+    """Whether a leader's read lease may depend on this node not campaigning. Without `read_lease_ticks`, none does."""
     return raft.config.read_lease_ticks is not None and raft.is_sticky and not raft.tracker.is_singleton
 
 

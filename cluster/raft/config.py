@@ -11,8 +11,9 @@ NO_LIMIT: Final = 2**63 - 1
 class ReadOnly(Enum):
     """How `read_index` confirms leadership.
 
-    SAFE asks a quorum. LEASE relies on CheckQuorum: no other leader can be elected while it holds. That needs clocks that run
-    at the same rate and has no margin, so a server uses SAFE and has its own lease (`Raft.confirmed_sequence`).
+    SAFE confirms with a quorum. LEASE relies on CheckQuorum: no other leader can be elected while it holds. That needs
+    clocks that run at the same rate and has no margin, so a server uses SAFE and has its own read lease
+    (`Raft.confirmed_sequence`).
     """
 
     SAFE = "safe"
@@ -26,12 +27,14 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         id: this node; never 0, and never reused after its removal.
         election_ticks: T; a follower campaigns after T to 2T-1 ticks without a leader.
         heartbeat_ticks: ticks between two heartbeats of a leader.
-        read_lease_ticks: L; for this time after a leader's message, a node helps no other node to be elected. None: T.
-        startup_sticky_ticks: for this time after its start, a node rejects votes, because it may have forgotten a promise.
+        read_lease_ticks: L, the leader stickiness; for this time after a leader's message, a node helps no other node
+            to be elected. None: T.
+        startup_sticky_ticks: for this time after its start, a node rejects votes, because it may have stuck to a leader
+            before.
         applied: the last entry that the state machine holds; 0: the snapshot's index.
         max_size_per_message: bytes of entries in one APPEND; one entry is always sent.
-        max_inflight_messages: unanswered APPENDs to one peer.
-        max_inflight_bytes: payload in unanswered APPENDs; the message that crosses the limit is still sent.
+        max_inflight_messages: unacknowledged APPENDs to one peer.
+        max_inflight_bytes: payload in unacknowledged APPENDs; the message that crosses the limit is still sent.
         max_uncommitted_bytes: payload of uncommitted entries on a leader; above it, proposals are dropped.
         max_committed_bytes_per_ready: size of unacknowledged entries handed out for applying; None: `max_size_per_message`.
         step_down_on_removal: a leader that applies its own removal steps down.

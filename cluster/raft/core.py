@@ -2,7 +2,7 @@
 
 `Raft` holds the state, dispatches messages (`step`: first the term, then the rules of the role) and returns the work to do
 (`ready`). `follower`, `candidate` and `leader` hold the rules of the roles, `log` the log, `reads` the reads. The package's
-docstring lists the driver's duties.
+docstring says what the driver must do.
 
 The order of the checks in `_accept_term` is part of the algorithm; comments there give the reasons.
 Source: Ongaro's dissertation, chapters 3, 4, 6 and 10; the semantics of etcd's Raft library.
@@ -58,7 +58,7 @@ _AFTER_APPEND = (
     MessageKind.APPEND_RESPONSE,
     MessageKind.VOTE_RESPONSE,
     MessageKind.PRE_VOTE_RESPONSE,
-    MessageKind.VOTE,  # it promises that this node stands in this term with this log only
+    MessageKind.VOTE,  # it states that this node campaigns in this term with this log only
 )
 _WITHOUT_TERM = (MessageKind.PROPOSE, MessageKind.READ_INDEX)
 _RESPONSES_TO_LEADER = (MessageKind.APPEND_RESPONSE, MessageKind.HEARTBEAT_RESPONSE)
@@ -165,10 +165,10 @@ class Raft:
 
     @property
     def is_read_lease_usable(self) -> bool:
-        """Whether a lease based on `confirmed_sequence` is valid.
+        """Whether a read lease based on `confirmed_sequence` is valid.
 
         Not before the first commit of the leader's own term, and not after a TIMEOUT_NOW in this term: the target of the
-        transfer may win an election before the lease would expire.
+        transfer may win an election before the read lease would expire.
         """
         return self.role is Role.LEADER and not self.has_sent_timeout_now and self.has_committed_own_term()
 
@@ -206,7 +206,7 @@ class Raft:
             and message.source not in self.tracker.progress
             and message.source != self.id
         ):
-            raise UnknownPeer(f"{message.source} answered, but is not a member")
+            raise UnknownPeer(f"{message.source} responded, but is not a member")
         entries = message.entries
         if message.kind is MessageKind.APPEND and entries:
             if entries[0].index != message.index + 1 or entries[0].term < message.log_term:
@@ -233,7 +233,7 @@ class Raft:
     def _accept_higher_term(self, message: Message) -> bool:
         kind = message.kind
         if kind in _VOTES and not message.forced and self.is_sticky:
-            # The promise is checked before the term: a node that cannot win must not raise terms either.
+            # Stickiness is checked before the term: a node that cannot win must not raise terms either.
             self.ignored(message, "sticks to its leader")
             return False
         if kind is MessageKind.PRE_VOTE or (kind is MessageKind.PRE_VOTE_RESPONSE and not message.reject):
@@ -255,16 +255,16 @@ class Raft:
 
     @property
     def is_sticky(self) -> bool:
-        """Whether this node still owes a leader its promise not to help another. After a start, it may have forgotten one.
+        """Whether this node helps no other node to be elected (leader stickiness). It also does so after a start.
 
-        The promise has its own clock. A message of a later term makes this node forget the leader, but that leader may still
-        rely on the promise. A leader helps no other node until CheckQuorum deposes it. Otherwise, a peer that can send but
-        not receive would depose it again and again.
+        Stickiness has its own clock. A message of a later term makes this node forget the leader, but that leader may still
+        rely on it for its read lease. A leader helps no other node until CheckQuorum deposes it. Otherwise, a peer that
+        can send but not receive would depose it again and again.
         """
         return self._sticky_ticks > 0 or (self.role is Role.LEADER and self.config.check_quorum)
 
     def stick_to_leader(self) -> None:
-        """Promise the current leader not to help another for L."""
+        """Help no other node to be elected for L."""
         if self.config.check_quorum:
             self._sticky_ticks = max(self._sticky_ticks, self._read_lease_ticks)
 
@@ -324,7 +324,7 @@ class Raft:
         self._switch(*confchange.restore(conf_state, self._new_member))
 
     def _new_member(self) -> Progress:
-        # Active at first: it had no chance to answer yet, and CheckQuorum must not count that against it.
+        # Active at first: it had no chance to respond yet, and CheckQuorum must not count that against it.
         return self.tracker.new_progress(max(self.log.last_index(), 1), recently_active=True)
 
     def _switch(self, configuration: Configuration, progress: dict[int, Progress]) -> ConfState:
@@ -343,7 +343,7 @@ class Raft:
         if self.role is Role.LEADER:
             leader.read_index(self, Message(MessageKind.READ_INDEX, self.id, self.id, sequence=context))
         elif self.leader == NO_NODE:
-            self._events.append(MessageIgnored(MessageKind.READ_INDEX, self.id, "no leader to ask"))
+            self._events.append(MessageIgnored(MessageKind.READ_INDEX, self.id, "no leader is known"))
         else:
             self.send(Message(MessageKind.READ_INDEX, self.leader, self.id, sequence=context))
 
@@ -380,7 +380,7 @@ class Raft:
             leader.snapshot_done(self, peer, ok=ok)
 
     def leader_connection_lost(self) -> None:
-        """Report a broken connection to the leader: campaign as soon as the promise L has ended, not only after T."""
+        """Report a broken connection to the leader: campaign as soon as the stickiness L has expired, not only after T."""
         if self.role is Role.FOLLOWER:
             self._fast_elections = FAST_ELECTIONS
             delay = self._read_lease_ticks + self._campaign_delay()
@@ -396,7 +396,7 @@ class Raft:
         self.become_follower(self.term, NO_NODE)
 
     def resigned(self) -> None:
-        """Handle the leader's resignation: the promise to it ends, and a node should campaign soon."""
+        """Handle the leader's resignation: the stickiness ends, and a node should campaign soon."""
         self._fast_elections = FAST_ELECTIONS
         self.randomized_election_ticks = self._campaign_delay()
         self.leader = NO_NODE
@@ -404,14 +404,14 @@ class Raft:
         self.election_elapsed = 0
 
     def _campaign_delay(self) -> int:
-        """Draw the delay of this node's campaign after a leader's resignation, which all nodes learn of at once.
+        """Choose the delay of this node's campaign after a leader's resignation, which all nodes learn of at once.
 
         Nodes that campaign at the same moment vote only for themselves, and no leader is elected before T.
         """
         rivals = [voter for voter in self.tracker.voters if voter != self.leader]
-        turn = rivals.index(self.id) if self.id in rivals else 0
+        slot = rivals.index(self.id) if self.id in rivals else 0
         slot_ticks = max(1, self._read_lease_ticks // 4)
-        return 1 + turn * slot_ticks + self._random.randrange(max(1, slot_ticks // 2))
+        return 1 + slot * slot_ticks + self._random.randrange(max(1, slot_ticks // 2))
 
     # -- changes of role --
 
@@ -432,9 +432,9 @@ class Raft:
             self._fast_elections = FAST_ELECTIONS
         self._fast_elections = max(0, self._fast_elections - 1)
         if self.role is Role.PRE_CANDIDATE and self.randomized_election_ticks < self.config.election_ticks:
-            self.randomize_election_timeout()  # no node has answered: the drawn delay was for the first attempt only
+            self.randomize_election_timeout()  # no node has responded: the short delay was for the first attempt only
         self.role = Role.PRE_CANDIDATE
-        # Otherwise, this node's own promise would reject the pre-votes of others. By campaigning it has given it up.
+        # Otherwise, this node's own stickiness would reject the pre-votes of others. By campaigning it has given it up.
         self.leader = NO_NODE
         self._sticky_ticks = 0
         self._events.append(BecamePreCandidate(self.term))
@@ -485,7 +485,7 @@ class Raft:
             self.tracker.progress[self.id].match = self.log.last_index()
 
     def randomize_election_timeout(self) -> None:
-        """Draw the election timeout: uniform in [T, 2T), or in [L, 2L) while the leader is known to be gone."""
+        """Choose the election timeout: uniform in [T, 2T), or in [L, 2L) while the leader is known to be gone."""
         shortest = self._read_lease_ticks if self._fast_elections else self.config.election_ticks
         self.randomized_election_ticks = shortest + self._random.randrange(shortest)
 
@@ -527,7 +527,7 @@ class Raft:
                 message.snapshot,
                 message.commit_term,
             )
-        # Answers promise durability, so they wait for all earlier writes; rejections, too.
+        # Responses acknowledge durability, so they wait for all earlier writes; rejections, too.
         is_early = message.kind is MessageKind.VOTE and self.config.requests_votes_early
         (self._messages_after_append if message.kind in _AFTER_APPEND and not is_early else self._messages).append(
             message
@@ -547,7 +547,7 @@ class Raft:
         self._events.append(kind(message.source, message.term, message.kind is MessageKind.PRE_VOTE))
 
     def respond_to_read(self, request: Message, index: int) -> None:
-        """Return the index of a read to this node's caller, or to the follower that asked."""
+        """Return the index of a read to this node's caller, or to the follower that requested it."""
         if request.source == self.id:
             self._read_states.append(ReadState(index, request.sequence))
         else:
@@ -561,7 +561,7 @@ class Raft:
         """Handle the leader's response to a read of this node."""
         self._read_states.append(ReadState(index, context))
 
-    # -- answers of the storage --
+    # -- responses of the storage --
 
     def _appended(self, message: Message) -> None:
         """Entries and snapshot are durable. In a later term the entries may have been replaced meanwhile (ABA)."""

@@ -45,7 +45,7 @@ class ConfChangeError(RaftError):
 
 
 class CorruptLog(RaftError):
-    """The stored log contradicts this node's promises. An operator must decide what to do with its disk."""
+    """The stored log contradicts what this node has acknowledged. An operator must decide what to do with its disk."""
 
 
 class StorageError(Exception):
@@ -61,4 +61,4 @@ class NotInLog(StorageError):
 
 
 class SnapshotTemporarilyUnavailable(StorageError):
-    """No snapshot is available at the moment; ask again later."""
+    """No snapshot is available at the moment; retry later."""

@@ -1,8 +1,8 @@
-"""How a follower handles messages, and how every role answers requests for votes.
+"""How a follower handles messages, and how every role responds to requests for votes.
 
 Rules: A node votes for one candidate per term, and only if the candidate's log is at least as complete as its own
-(dissertation, section 3.6.1). An append changes the log only where it conflicts. An append older than the commit index is
-answered with the commit index, never rejected.
+(dissertation, section 3.6.1). An append changes the log only where it conflicts. An append older than the commit index
+is acknowledged with the commit index, never rejected.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _VOTE_RESPONSE = {
 
 
 def respond_to_vote(raft: Raft, message: Message) -> None:
-    """Grant or reject a vote or pre-vote. Learners answer, too: they may have been promoted without knowing it."""
+    """Grant or reject a vote or pre-vote. Learners respond, too: they may have been promoted without knowing it."""
     is_pre_vote = message.kind is MessageKind.PRE_VOTE
     may_vote = (
         raft.vote == message.source
@@ -42,7 +42,7 @@ def respond_to_vote(raft: Raft, message: Message) -> None:
 
 
 def send_vote_response(raft: Raft, message: Message, term: int, *, granted: bool) -> None:
-    """Answer a request for a vote, with this node's commit index."""
+    """Respond to a request for a vote, with this node's commit index."""
     commit = raft.log.committed
     raft.send(
         Message(
@@ -61,7 +61,7 @@ def learn_commit(raft: Raft, message: Message) -> None:
     """Adopt another node's commit index, if that entry is in this log.
 
     Without a leader, no other message has it. A member that does not know of a committed change may need votes of the
-    previous configuration. Nobody gives these any more, because the others have moved on and wait for this node in turn.
+    previous configuration. Nobody gives these any more, because the others have moved on and wait for this node.
     """
     log = raft.log
     is_news = message.commit > log.committed and log.matches(message.commit, message.commit_term)
@@ -85,7 +85,7 @@ def step(raft: Raft, message: Message) -> None:
         _hear_leader(raft, message)
         handle_snapshot(raft, message)
     elif kind is MessageKind.TIMEOUT_NOW:
-        # The leader requested it: no pre-vote, and promises to that leader do not count.
+        # The leader requested it: no pre-vote, and stickiness to that leader does not apply.
         candidate.hup(raft, transfer=True)
     elif kind is MessageKind.READ_INDEX_RESPONSE:
         raft.handle_read_response(message.index, message.sequence)

@@ -2,7 +2,7 @@
 
 Rules: The commit index advances only over an entry of the leader's own term (dissertation, section 3.6.2), counted by the
 voters alone. The leader's own copy counts once it is durable. A peer's `next` never falls to its `match`. A lost message
-never stops replication for good. Reads are answered only after the first commit of the term.
+never stops replication for good. Reads are served only after the first commit of the term.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ def propose(raft: Raft, entries: list[Entry]) -> int:
 def _propose_forwarded(raft: Raft, message: Message) -> None:
     try:
         propose(raft, list(message.entries))
-    except ProposalDropped as dropped:  # its sender is not entitled to a response, and asks again
+    except ProposalDropped as dropped:  # its sender is not entitled to a response, and retries
         raft.ignored(message, dropped.reason.value)
 
 
@@ -207,7 +207,7 @@ def broadcast_heartbeat(raft: Raft) -> None:
     _release_reads(raft)
 
 
-# -- answers --
+# -- responses --
 
 
 def step(raft: Raft, message: Message) -> None:
@@ -305,7 +305,7 @@ def unreachable(raft: Raft, peer: int) -> None:
 
 
 def snapshot_done(raft: Raft, peer: int, *, ok: bool) -> None:
-    """Handle the end of a snapshot transfer; the next answer of the peer restarts replication."""
+    """Handle the end of a snapshot transfer; the next response of the peer restarts replication."""
     progress = raft.tracker.progress.get(peer)
     if progress is None or progress.state is not ProgressState.SNAPSHOT:
         return
@@ -319,7 +319,7 @@ def snapshot_done(raft: Raft, peer: int, *, ok: bool) -> None:
 
 
 def read_index(raft: Raft, request: Message) -> None:
-    """Answer a read once this node's leadership is confirmed."""
+    """Serve a read once this node's leadership is confirmed."""
     if raft.tracker.is_singleton and raft.id in raft.tracker.configuration.incoming:
         # A single voter is its own quorum. It still waits for its first commit, see below.
         if raft.has_committed_own_term():

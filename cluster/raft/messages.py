@@ -116,7 +116,7 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
         sequence: the leader's heartbeat number (HEARTBEAT and its response), or the caller's number of a read
             (READ_INDEX and its response).
         commit_term: term of the entry at `commit` (votes and their responses).
-        forced: the leader requested this election, so promises to that leader do not count.
+        forced: the leader requested this election, so stickiness to that leader does not apply.
     """
 
     kind: MessageKind

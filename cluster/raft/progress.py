@@ -4,7 +4,7 @@ A peer is in one of three states. *Probe*: the leader does not know where the lo
 then waits for a response or a heartbeat response. *Replicate*: entries are sent ahead of the responses, within a window.
 *Snapshot*: a snapshot is being sent, and no entries.
 
-Rules: `match < next` always holds. `match` never decreases. An outdated answer changes nothing.
+Rules: `match < next` always holds. `match` never decreases. An outdated response changes nothing.
 
 Source: the design notes of etcd's `tracker` package.
 """
@@ -22,7 +22,7 @@ class ProgressState(Enum):
 
 
 class Inflights:
-    """The window of unanswered messages with entries: last index and payload bytes of each.
+    """The window of unacknowledged messages with entries: last index and payload bytes of each.
 
     Full when the number of messages or their bytes reach the limit.
     """
@@ -69,8 +69,8 @@ class Progress:
         next: the next index to send; the entries between were already sent.
         state: probe, replicate or snapshot.
         pending_snapshot: its index, in state snapshot.
-        recently_active: the peer has answered since the last CheckQuorum round.
-        flow_paused: in probe: a message is unanswered; in replicate: the window is full.
+        recently_active: the peer has responded since the last CheckQuorum round.
+        flow_paused: in probe: a message is unacknowledged; in replicate: the window is full.
         sent_commit: the highest commit index sent to the peer.
         inflights: the window.
     """

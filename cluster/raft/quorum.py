@@ -41,7 +41,7 @@ def joint_committed_index(incoming: Collection[int], outgoing: Collection[int], 
 
 
 def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
-    """Return the decision of a majority of `voters`; a voter missing from `votes` has not answered."""
+    """Return the decision of a majority of `voters`; a voter missing from `votes` has not responded."""
     if not voters:
         return VoteResult.WON
     needed = len(voters) // 2 + 1

@@ -3,7 +3,7 @@
 The leader numbers its rounds of heartbeats; the numbers increase within a term. A read that arrives after round n was sent is
 confirmed when a quorum has acknowledged round n + 1 or a later one. So one round confirms all reads before it, and a number
 chosen by a caller never counts as a confirmation (the cause of stale reads in etcd until 2026). The same numbers determine
-how long a lease is valid.
+how long a read lease is valid.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Reads:
-    """The reads that a leader has to answer, and the acknowledged heartbeats, in one term."""
+    """The reads that a leader has to serve, and the acknowledged heartbeats, in one term."""
 
     __slots__ = ("_acknowledged", "_postponed", "_waiting")
 
@@ -28,7 +28,7 @@ class Reads:
         self._acknowledged: dict[int, int] = {}
 
     def reset(self) -> None:
-        """Forget everything; callers ask again."""
+        """Forget everything; callers retry."""
         self._waiting.clear()
         self._postponed.clear()
         self._acknowledged.clear()
@@ -54,7 +54,7 @@ class Reads:
         return bool(self._waiting)
 
     def acknowledge(self, peer: int, sequence: int) -> None:
-        """Record that a peer has answered a round."""
+        """Record that a peer has acknowledged a round."""
         if sequence > self._acknowledged.get(peer, 0):
             self._acknowledged[peer] = sequence
 

@@ -1,6 +1,6 @@
 """The output of the core: `Ready` and its parts, and the events.
 
-These types hold data only. The package's docstring lists the duties that come with a `Ready`.
+These types hold data only. The package's docstring says what the driver must do with a `Ready`.
 """
 
 from enum import Enum
@@ -43,7 +43,7 @@ class AppendJob(msgspec.Struct, frozen=True):
         snapshot: replaces the whole log (and the state); never together with older entries.
         responses: once this and all earlier jobs are durable, those for this node go to `step` in order, and the others to
             their peers.
-        must_sync: False if the job promises nothing new; a commit index alone need not be written.
+        must_sync: False if the job acknowledges nothing new; a commit index alone need not be written.
     """
 
     hard_state: HardState
@@ -68,7 +68,7 @@ class BecameFollower(msgspec.Struct, frozen=True):
 
 
 class BecamePreCandidate(msgspec.Struct, frozen=True):
-    """The node asks whether it could win an election in term + 1."""
+    """The node checks whether it could win an election in term + 1."""
 
     term: int
 
@@ -94,7 +94,7 @@ class VoteGranted(msgspec.Struct, frozen=True):
 
 
 class VoteRejected(msgspec.Struct, frozen=True):
-    """This node rejected `candidate` its vote (or pre-vote) for `term`."""
+    """This node did not give `candidate` its vote (or pre-vote) for `term`."""
 
     candidate: int
     term: int
@@ -108,7 +108,7 @@ class ConfigurationSwitched(msgspec.Struct, frozen=True):
 
 
 class MessageIgnored(msgspec.Struct, frozen=True):
-    """A message or a request of the caller had no effect; `reason` is a short constant text."""
+    """A message or a request of the caller had no effect; `reason` is a short constant string."""
 
     kind: MessageKind | None
     source: int
@@ -136,7 +136,7 @@ class Ready(msgspec.Struct, frozen=True):
         messages: may be sent at once, before anything of this `Ready` is durable.
         append: for the storage.
         apply: for the state machine; only durable entries, unless the storage is synchronous.
-        reads: answered reads.
+        reads: confirmed reads.
         events: those since the last `Ready`.
     """
 

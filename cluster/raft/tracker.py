@@ -76,7 +76,7 @@ class Tracker:
         self._outgoing = self.conf_state.voters_outgoing
 
     def new_progress(self, next_index: int, *, recently_active: bool = False) -> Progress:
-        """Return the progress of a peer that has not answered yet."""
+        """Return the progress of a peer that has not responded yet."""
         inflights = Inflights(self._max_inflight_messages, self._max_inflight_bytes)
         return Progress(next_index, inflights, recently_active=recently_active)
 
@@ -108,7 +108,7 @@ class Tracker:
         return quorum.joint_committed_index(self._incoming, self._outgoing, held)
 
     def quorum_is_active(self, own_id: int) -> bool:
-        """Tell whether a quorum of voters answered recently; this node counts as active."""
+        """Tell whether a quorum of voters responded recently; this node counts as active."""
         votes = {voter: voter == own_id or self.progress[voter].recently_active for voter in self.voters}
         return quorum.joint_vote_result(self._incoming, self._outgoing, votes) is VoteResult.WON
 
@@ -117,7 +117,7 @@ class Tracker:
         self.votes.setdefault(voter, granted)
 
     def is_split(self) -> bool:
-        """Whether a vote was rejected and at most one voter has not answered; that one may be the lost leader.
+        """Whether a vote was rejected and at most one voter has not responded; that one may be the lost leader.
 
         If more are missing, they may be voters with slow disks, whose votes can still decide the election.
         """

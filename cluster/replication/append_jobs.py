@@ -3,8 +3,8 @@
 Rules enforced here:
 
 * Jobs are written in the order in which the core created them.
-* While a snapshot is being installed, nothing is written, and so nothing is promised. Later jobs are held until log and state
-  have been replaced.
+* While a snapshot is being installed, nothing is written, and so nothing is acknowledged. Later jobs are held until log
+  and state have been replaced.
 * Results of jobs of an earlier core (from before a snapshot was abandoned) are ignored.
 
 This module installs nothing and sends nothing: it reports which snapshot to install, and which responses may be sent.

@@ -7,8 +7,8 @@ Rules enforced here:
 * An impossible membership change has no effect, on every node alike; but its entry still uses its index.
 * A leader that is removed resigns first, while its peers still accept its messages.
 
-The callback `changed` tells other parts of a membership change, so that they can adjust the lease, the peers and this node's
-role.
+The callback `changed` tells other parts of a membership change, so that they can adjust the read lease, the peers and
+this node's role.
 """
 
 import logging

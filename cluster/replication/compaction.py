@@ -1,4 +1,4 @@
-"""How far the log may be compacted. Pure; the driver asks once a second and compacts.
+"""How far the log may be compacted. Pure; housekeeping applies it once a second.
 
 The log keeps the newest entries for peers that were away briefly (limited by count and by bytes), every entry that the state
 does not hold durably, those that active peers still need, and those needed after a snapshot in transfer. A hard cap limits
@@ -30,7 +30,7 @@ class LogFacts(Struct, frozen=True):
         first: the first readable index.
         last: the newest index.
         durable: the index up to which the state survives without the log.
-        retained: the first index of the trail by bytes; see `RetainedBytes`.
+        retained: the first index of the trailing entries, by bytes; see `RetainedBytes`.
         cap: the first index within the hard cap by bytes, likewise.
         matches: the last known index of each recently active peer.
         pinned: the index of a snapshot in transfer.
@@ -77,7 +77,7 @@ class RetainedBytes:
 
     @property
     def first(self) -> int:
-        """The first index of the trail; 0 if it holds everything that was appended."""
+        """The first index of the trailing entries; 0 if they are everything that was appended."""
         return self._first_of(self._trailing_bytes)
 
     @property

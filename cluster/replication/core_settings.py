@@ -1,7 +1,7 @@
-"""Settings of a node's Raft core: times in ticks, and limits for unanswered messages to one peer.
+"""Settings of a node's Raft core: times in ticks, and limits for unacknowledged messages to one peer.
 
-These limits bound a node's memory: the messages and bytes in transit to each peer, and the entries that are applied in one
-turn of the loop.
+These limits bound a node's memory: the messages and bytes in transit to each peer, and the entries that are applied in
+one iteration.
 """
 
 from typing import Final
@@ -10,7 +10,7 @@ from conclave.cluster.raft import RaftConfig
 from conclave.cluster.timing import ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS
 
 APPEND_BYTES_MAX: Final = 256 * 1024
-"""Size of the entries in one APPEND, and of those applied in one turn of the loop; a larger entry goes alone."""
+"""Size of the entries in one APPEND, and of those applied in one iteration; a larger entry goes alone."""
 INFLIGHT_MESSAGES_MAX: Final = 64
 INFLIGHT_BYTES_MAX: Final = 4 << 20
 
@@ -18,7 +18,7 @@ INFLIGHT_BYTES_MAX: Final = 4 << 20
 def core_settings(raft_id: int, applied_index: int) -> RaftConfig:
     """Return the settings of a core whose state machine holds everything up to `applied_index`.
 
-    The previous process may have made a promise just before it ended, so the core acts for L as if it had.
+    The previous process may have heard from a leader just before it stopped, so the core starts sticky for L.
     """
     return RaftConfig(
         id=raft_id,

@@ -1,24 +1,25 @@
-"""The turn loop around one Raft core: in each turn, collect the input, step the core, and perform its output.
+"""The loop around one Raft core: each iteration collects the input, steps the core, and performs its output.
 
-    proposals, messages, durable writes, ticks ─▶ turn: propose ▸ step ▸ ready ─▶ send ▸ write ▸ apply ▸ answer reads
+    proposals, messages, durable writes, ticks ─▶ propose ▸ step ▸ ready ─▶ send ▸ write ▸ apply ▸ serve reads
 
-Rules enforced here, beside the driver's duties in the docstring of `cluster.raft`:
+Rules enforced here, beside those for a driver in the docstring of `cluster.raft`:
 
 * Proposals are appended and sent in batches (group commit), and their indexes are known at once. A batch stays open while
-  each turn of the event loop adds to it; acknowledgements, heartbeats and commits continue meanwhile. It is appended before
+  each event loop iteration adds to it; acknowledgements, heartbeats and commits continue meanwhile. It is appended before
   any step that could change the term or append another entry.
-* Proposals are accepted only in the standing LEADER: this node leads, has applied all entries of earlier terms, and is not
-  handing over. Within a term, the standing returns only after everything proposed before has been applied.
-* A read of this node's own state needs the lease, and all revealed entries applied. A commit is revealed by the next frame,
-  because a follower may show its entries from then on, or by applying it. Until then, its writes count as still in progress.
-* With the lease, this node answers a follower's request for a read index at once, because a later leader had to wait for the
-  end of the lease. Without it, a round of heartbeats answers it.
-* A disk that is full, or does not answer for too long, ends leadership. A failed disk, or a log that contradicts this node's
-  promises, ends this node's part in the cluster (`halt`); `fault` has the reason.
+* Proposals are accepted only in the state LEADER: this node leads, has applied all entries of earlier terms, and is not
+  handing over. Within a term, that state returns only after everything proposed before has been applied.
+* A read of this node's own state needs the read lease, and all revealed entries applied. A commit is revealed by the
+  next frame, because a follower may show its entries from then on, or by applying it. Until then, its writes count as
+  still in progress.
+* With the read lease, this node serves a follower's request for a read index at once, because a later leader had to
+  wait for it to expire. Without it, a round of heartbeats confirms the index.
+* A disk that is full, or does not respond for too long, ends leadership. A failed disk, or a log that contradicts this
+  node's acknowledgements, ends this node's part in the cluster (`halt`); `fault` has the reason.
 * If an offered snapshot cannot be fetched, the core starts again from the disk, as after a crash.
 
 This module decides when things happen. `proposals`, `outbox` (send), `append_jobs` (write), `applied` (apply), `reads` and
-`lease` do the work. It knows no addresses, TLS or files: it uses `send`, a `Writer` and an `Observer`.
+`read_lease` do the work. It knows no addresses, TLS or files: it uses `send`, a `Writer` and an `Observer`.
 """
 
 import asyncio
@@ -78,10 +79,10 @@ _FROM_NETWORK: Final = frozenset(MessageKind) - {
 
 
 class Observer(Protocol):
-    """Receives the changes of this node's part in the cluster. Every call comes in the middle of a turn."""
+    """Receives the changes of this node's part in the cluster. Every call comes in the middle of an iteration."""
 
     def node_state_changed(self, node_state: NodeState) -> None:
-        """Handle this node's new standing; the state machine already knows it."""
+        """Handle this node's new state; the state machine already knows it."""
 
     def leader_changed(self, leader: int) -> None:
         """Handle a new leader; 0: unknown."""
@@ -109,14 +110,14 @@ class Driver:
         random: for timeouts and the numbers of reads.
 
     Raises:
-        CorruptLog: the log contradicts the state or this node's promises.
+        CorruptLog: the log contradicts the state or this node's acknowledgements.
 
     Attributes:
-        node_state: this node's role for the vault.
+        node_state: this node's role, as the state machine sees it.
         fault: why it does not lead or take part; empty if nothing is wrong.
-        on_read_lease: for other processes that read this node's state. It gets the end of the lease (0.0: none) and the
-        revealed
-            commit index before each frame is sent, before entries are applied, and at the end of each turn.
+        on_read_lease: for other processes that read this node's state. It gets the expiry of the read lease (0.0: none)
+            and the revealed commit index before each frame is sent, before entries are applied, and at the end of each
+            iteration.
     """
 
     def __init__(
@@ -288,7 +289,7 @@ class Driver:
         self._report_read_lease()
 
     def _send_frame(self, peer: int, channel: Channel, frame: Frame) -> bool:
-        self._reveal_commit()  # the frame may carry it, or release the peer from its promise
+        self._reveal_commit()  # the frame may carry it, or end the peer's stickiness
         return self._send(peer, channel, frame)
 
     # -- proposing --
@@ -304,7 +305,7 @@ class Driver:
         return position
 
     def _watch_batch(self) -> None:
-        """Run once per turn of the event loop, until the batch stops growing; the core has nothing to do before that."""
+        """Run once per event loop iteration, until the batch stops growing; the core has nothing to do before that."""
         if self._proposals.is_growing():
             self._loop.call_soon(self._watch_batch)
         else:
@@ -333,7 +334,7 @@ class Driver:
         return self._raft.pending_conf_index <= self._applied.index
 
     def has_changed(self, position: LogPosition) -> bool:
-        """Tell whether the membership change proposed under a ticket has been applied."""
+        """Tell whether the membership change proposed at a log position has been applied."""
         return position == self._applied.last_change
 
     # -- reading --
@@ -370,7 +371,7 @@ class Driver:
         self.schedule()
 
     def resign(self) -> None:
-        """Step down and tell the others: the lease ends."""
+        """Step down and tell the others: the read lease ends."""
         self._proposals.flush()
         self._raft.resign()
         self._settle_node_state()
@@ -419,12 +420,12 @@ class Driver:
             self.schedule()
 
     def schedule(self) -> None:
-        """Run a turn after everything that is already scheduled on the event loop."""
+        """Run an iteration after everything that is already scheduled on the event loop."""
         if not self._is_scheduled and not self.is_halted:
             self._is_scheduled = True
             self._loop.call_soon(self._iterate)
 
-    # -- one turn --
+    # -- one iteration --
 
     def _iterate(self) -> None:
         self._is_scheduled = False
@@ -438,7 +439,7 @@ class Driver:
             self._perform(self._raft.ready())
             self._settle_node_state()
         except CorruptLog as error:
-            log.critical("the log contradicts what this node has promised", extra={"reason": str(error)})
+            log.critical("the log contradicts what this node has acknowledged", extra={"reason": str(error)})
             self.halt(f"the log is corrupt: {error}")
         except Exception as error:  # the edge of the loop: a node that cannot continue must report it, not hang
             log.exception("this node cannot continue")
@@ -487,7 +488,7 @@ class Driver:
             if raft.term != self._leading_term:
                 self._leading_term = raft.term
                 self._read_lease.reset()
-            # Before they are sent, so that the lease starts too early rather than too late.
+            # Before they are sent, so that the read lease starts too early rather than too late.
             self._read_lease.sent(raft.heartbeat_sequence, self._clock())
         self._outbox.send_all(ready.messages)
         if ready.append is not None:
@@ -536,7 +537,7 @@ class Driver:
         self._jobs.resume()
 
     def abandon_snapshot(self) -> None:
-        """Start again from the disk, because a snapshot cannot be fetched. Nothing was promised since it was offered."""
+        """Start again from the disk, because a snapshot cannot be fetched. Nothing was acknowledged since it was offered."""
         self._jobs.call_after_writes(self._restart_core)
 
     def _restart_core(self) -> None:
@@ -561,10 +562,10 @@ class Driver:
         if removes(change, self._raft_id):
             self.become_removed()
 
-    # -- standing --
+    # -- node state --
 
     def _settle_node_state(self) -> None:
-        """Tell the state machine if this node's standing has changed."""
+        """Tell the state machine if this node's state has changed."""
         raft = self._raft
         may_lead = raft.role is Role.LEADER and raft.transferee == NO_NODE and not self.fault and not self.is_halted
         if self.node_state is NodeState.REMOVED or (self.node_state is NodeState.FOLLOWER and not may_lead):
@@ -584,18 +585,18 @@ class Driver:
         self._machine.node_state_changed(node_state, self._raft.term)
         self._observer.node_state_changed(node_state)
 
-    # -- the disk, and the end --
+    # -- disk faults and stopping --
 
     def _watch_disk(self) -> None:
         pending = self._writer.oldest_pending_seconds(self._clock())
         if pending > self._timing.fence_seconds:
             if not self.fault:
-                log.error("the disk does not answer", extra={"seconds": round(pending, 1)})
+                log.error("the disk does not respond", extra={"seconds": round(pending, 1)})
                 self._has_disk_stalled = True
-                self.fault = "the disk has not answered for too long"
+                self.fault = "the disk has not responded for too long"
                 self.resign()
         elif self._has_disk_stalled:
-            log.info("the disk answers again")
+            log.info("the disk responds again")
             self._has_disk_stalled = False
             self.fault = ""
 
@@ -609,7 +610,7 @@ class Driver:
             self.fault = text
             self.resign()
         else:
-            log.info("the disk has room again")
+            log.info("the disk has space again")
             self.fault = ""
             self.schedule()
 
@@ -620,7 +621,7 @@ class Driver:
             self._change_node_state(NodeState.REMOVED)
 
     def halt(self, fault: str) -> None:
-        """End this node's part in the cluster: report the new standing, and do nothing more."""
+        """End this node's part in the cluster: report the new state, and do nothing more."""
         if self.is_halted:
             return
         self.fault = fault
@@ -632,7 +633,7 @@ class Driver:
         self._end_waiting(fault)
 
     def close(self) -> None:
-        """Stop, and end all waits with an error."""
+        """Stop, and fail all waits."""
         self.is_halted = True
         self._outbox.close()
         self._end_waiting("this node is stopping")

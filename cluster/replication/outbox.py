@@ -9,7 +9,7 @@ Rules enforced here:
   carries the same index. It does not wait if the peer lacks entries or has a waiting reader, or during a membership change.
 * The core learns of appends and offers that could not be sent; all other lost messages are repeated anyway.
 
-Responses that promise durability arrive here only once they are true: see `append_jobs`.
+Responses that acknowledge durability arrive here only once they are true: see `append_jobs`.
 """
 
 import asyncio

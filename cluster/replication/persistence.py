@@ -9,7 +9,7 @@ durable.
   it fits.
 * `oldest_pending_seconds` tells how long a write has been pending, so that the leader can detect a hanging disk.
 
-`storage.log` uses plain tuples and knows no Raft rules; only this module connects the two.
+`storage.wal` uses plain tuples and knows no Raft rules; only this module connects the two.
 """
 
 import queue
@@ -312,7 +312,7 @@ class ThreadWriter(Writer):
             except Full as error:
                 if not is_full:
                     is_full = True
-                    self._report(f"no room for the log: {error}", is_final=False)
+                    self._report(f"no space for the log: {error}", is_final=False)
                 if self._closing.wait(FULL_RETRY_SECONDS):
                     return False
             except Exception as error:  # noqa: BLE001  # whatever it was, the disk's content is unknown from here on

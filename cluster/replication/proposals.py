@@ -75,5 +75,5 @@ class Proposals:
         try:
             self._raft.propose(datas)
         except ProposalDropped as dropped:
-            # Their tickets are settled like those of any entry that was never appended: by the entry that gets their index.
+            # As for any entry that was never appended, the entry that gets their index decides their result.
             log.warning("proposals were dropped", extra={"reason": str(dropped), "count": len(datas)})

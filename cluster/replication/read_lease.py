@@ -1,11 +1,11 @@
-"""The leader's lease: the time in which no other node can be elected, so reads need no quorum.
+"""The leader's read lease: the time in which no other node can be elected, so reads need no quorum.
 
-After a heartbeat, a node promises not to help any other node to be elected for a time L (`raft`: `read_lease_ticks`).
+After a heartbeat, a node helps no other node to be elected for a time L (leader stickiness; `read_lease_ticks`).
 So when a quorum has acknowledged heartbeat n, no other node can win until L has passed since n was *sent*, however late
-the responses arrive. The lease is shorter than L, because the clocks of two machines may run at different rates.
+the responses arrive. The read lease is shorter than L, because the clocks of two machines may run at different rates.
 
-The driver decides whether the lease may be used: a transfer or unapplied entries forbid it.
-Source: Ongaro's dissertation, section 6.4.1, with the promise instead of the election timeout.
+The driver decides whether the read lease may be used: a transfer or unapplied entries forbid it.
+Source: Ongaro's dissertation, section 6.4.1, with L instead of the election timeout.
 """
 
 from collections import deque
@@ -16,10 +16,10 @@ SENT_MAX: Final = 256
 
 
 class ReadLease:
-    """The heartbeats of one leader, and the resulting lease. All times are seconds of one monotone clock.
+    """The heartbeats of one leader, and the resulting read lease. All times are seconds of one monotone clock.
 
     Attributes:
-        until: the end of the lease; 0.0: none.
+        until: the expiry of the read lease; 0.0: none.
     """
 
     __slots__ = ("_duration_seconds", "_sent", "_sequence", "until")

@@ -1,9 +1,9 @@
 """Reads that wait for a leader's confirmation: all reads that arrive during one round share the next one.
 
-In a round, this node requests a read index from the core, the core asks the leader, and the leader asks a quorum. At most one
-round is in progress, and one is forming, so any number of reads takes at most two round trips. If a round gets no response
-(lost message, new leader), its request is repeated with a new number. A response to any of these numbers completes the round,
-because its reads had arrived before each of them.
+In a round, this node requests a read index from the core, the core forwards that to the leader, and the leader confirms
+it with a quorum. At most one round is in progress, and one is forming, so any number of reads takes at most two round
+trips. If a round gets no response (lost message, new leader), its request is repeated with a new number. A response to
+any of these numbers completes the round, because its reads had arrived before each of them.
 
 Numbers start at a random value, so that a response to an earlier process of this node matches nothing.
 """
@@ -18,7 +18,7 @@ RETRY_SECONDS: Final = 0.1
 
 
 class _Round:
-    """Reads that are answered together."""
+    """Reads that are confirmed together."""
 
     __slots__ = ("contexts", "requested_at", "waiting")
 
@@ -79,7 +79,7 @@ class ReadRounds:
             self._send(outstanding)
 
     def close(self, error: ClusterError) -> None:
-        """End every wait with an error."""
+        """Fail every wait with an error."""
         outstanding = [] if self._outstanding is None else self._outstanding.waiting
         for future in (*outstanding, *self._forming):
             if not future.done():

@@ -47,7 +47,7 @@ REQUESTS_MAX: Final = 16
 REPLY_SECONDS_MAX: Final = 5.0
 """How long to wait for a response before the request is repeated."""
 REPEAT_SECONDS_MAX: Final = REPLY_SECONDS_MAX + 1.0
-"""A request that was not repeated by then was most likely answered."""
+"""A request that was not repeated by then was most likely served."""
 ATTEMPTS_MAX: Final = 6
 """How often a chunk is requested, or received corrupt, before the transfer is given up."""
 RESTARTS_MAX: Final = 2
@@ -166,7 +166,7 @@ class SnapshotSender:
         return self._clock() - max(since, self._requested_at.get(peer, since)) > seconds_max
 
     def requested(self, peer: int, frame: ChunkRequest, reply: Callable[[ChunkReply], object]) -> None:
-        """Answer a follower's request later; an empty chunk means that the snapshot does not exist, or no longer."""
+        """Serve a follower's request later; an empty chunk means that the snapshot does not exist, or no longer."""
         self._requested_at[peer] = now = self._clock()
         offer = self._offer
         if offer is None or offer.snapshot_id != frame.snapshot_id:
@@ -280,7 +280,7 @@ class SnapshotReceiver:
         """Receive a snapshot completely; then `state.install()` may be called.
 
         Raises:
-            TransferFailed: this peer cannot send it, or there is no room for it.
+            TransferFailed: this peer cannot send it, or there is no space for it.
         """
         assert not self._is_fetching, "one snapshot at a time"
         self._is_fetching = True
@@ -358,7 +358,7 @@ class SnapshotReceiver:
             if not chunk:
                 raise TransferFailed("the sender no longer has this snapshot")
             return chunk
-        raise TransferFailed("the sender does not answer")
+        raise TransferFailed("the sender does not respond")
 
 
 def _taking(installation: Installation, chunk: bytes) -> Callable[[], None]:
@@ -366,7 +366,7 @@ def _taking(installation: Installation, chunk: bytes) -> Callable[[], None]:
 
 
 def _check_place(snapshot: Snapshot, installation: Installation) -> None:
-    """Raise unless the received snapshot is the one that the core was promised."""
+    """Raise unless the received snapshot is the one that was offered to the core."""
     manifest = installation.manifest
     assert manifest is not None, "a complete installation has a manifest"
     if (manifest.applied.index, manifest.applied.term) != (snapshot.meta.index, snapshot.meta.term):

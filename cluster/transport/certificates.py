@@ -4,7 +4,7 @@ A member's certificate contains its name as a URI (`conclave://<cluster id>/<raf
 certificate cannot outlive its member: the certificate of a removed member is rejected by id (`tls.py`). Connections use
 TLS 1.3 only, and both sides verify.
 
-The authority's private key belongs to the vault, which stores it sealed; this module has it only while it signs a
+The authority's private key belongs to the core, which stores it encrypted; this module has it only while it signs a
 certificate. A node's own key and certificate are stored unencrypted in its data directory (mode 0600), because a sealed node
 takes part, too.
 

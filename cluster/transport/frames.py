@@ -68,7 +68,7 @@ class Service(IntEnum):
     MEMBERSHIP = 1  # removes the sender
     DEMOTION = 2  # takes the sender's vote away
     CERTIFICATE = 3  # signs the sender's next certificate
-    MEMBER = 4  # the vault of any member, leader or not; requires `Announce.protocol` 1 or more
+    MEMBER = 4  # the application on any member, leader or not; requires `Announce.protocol` 1 or more
 
 
 class Hello(Struct, array_like=True, frozen=True):
@@ -122,11 +122,11 @@ class Announce(Struct, array_like=True, frozen=True):
     """A node's data for its peers, sent once a second, and first on every new control connection.
 
     Attributes:
-        session: random, drawn when the process started to take part; 0: unknown.
+        session: random, generated when the process started to take part; 0: unknown.
         began_with_index: the last index of its log at that time.
         is_corrupt: whether its state is known to be corrupt.
         protocol: the sender's `features.PROTOCOL`; 0 for older versions.
-        unsealing: random, drawn at each unsealing of the node; 0: sealed since its start, or unknown.
+        unsealing: random, generated at each unsealing of the node; 0: sealed since its start, or unknown.
     """
 
     node_id: str

@@ -1,7 +1,7 @@
-"""Requests from node to node: sent to the leader of one term, and answered at most once.
+"""RPCs from node to node: sent to the leader of one term, and served at most once.
 
 Exactly-once forwarding depends on these rules. A request names the term that its sender knows; a node that does not lead
-*that* term answers NOT_LEADER without processing the body. After a request was sent, only a response tells its outcome:
+*that* term responds with NOT_LEADER without processing the body. After a request was sent, only a response tells its outcome:
 if the connection breaks, the time runs out, or a new leader is elected, the outcome is unknown (`Unreachable`). This
 module never repeats a request.
 """
@@ -18,7 +18,7 @@ from conclave.cluster.transport.tls import Reply
 log = logging.getLogger(__name__)
 
 SERVED_MAX: Final = 4096
-"""Requests served at the same time; further ones are told to ask again."""
+"""Requests served at the same time; further ones are told to retry."""
 
 
 class Rpcs:
@@ -26,7 +26,7 @@ class Rpcs:
 
     Args:
         send: sends a frame to a peer on its bulk connection; False if it was dropped.
-        first_id: the number of the first request; random, so that a late answer to an earlier process matches no request.
+        first_id: the number of the first request; random, so that a late response to an earlier process matches no request.
     """
 
     def __init__(self, send: Callable[[int, Frame], bool], first_id: int) -> None:
@@ -35,7 +35,7 @@ class Rpcs:
         self._waiting: dict[int, tuple[int, asyncio.Future[bytes]]] = {}
         self._serving: set[asyncio.Task[None]] = set()
 
-    # -- asking --
+    # -- calling --
 
     async def call(self, to: int, term: int, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
         """Send a request to the leader of `term`.
@@ -54,7 +54,7 @@ class Rpcs:
             async with asyncio.timeout(timeout_seconds):
                 return await future
         except TimeoutError:
-            raise Unreachable("the leader did not answer in time") from None
+            raise Unreachable("the leader did not respond in time") from None
         finally:
             del self._waiting[request_id]
 
@@ -66,9 +66,9 @@ class Rpcs:
         if response.outcome is Outcome.OK:
             future.set_result(response.body)
         elif response.outcome is Outcome.NOT_LEADER:
-            future.set_exception(NotLeader("the node that was asked does not lead this term"))
+            future.set_exception(NotLeader("the called node does not lead this term"))
         else:
-            future.set_exception(Unreachable("the leader could not answer"))
+            future.set_exception(Unreachable("the leader could not serve the request"))
 
     def broken(self, peer: int) -> None:
         """Give up the requests to a peer whose connection broke."""
@@ -90,7 +90,7 @@ class Rpcs:
     # -- serving --
 
     def serve(self, request: Forward, reply: Reply, handler: Callable[[bytes], Awaitable[bytes]] | None) -> None:
-        """Answer a request with `response`; None rejects it unread, because this node does not lead that term."""
+        """Serve a request with `handler`; None rejects it unread, because this node does not lead that term."""
         if handler is None or len(self._serving) >= SERVED_MAX:
             reply(ForwardReply(request.request_id, Outcome.NOT_LEADER))
             return
@@ -99,7 +99,7 @@ class Rpcs:
         task.add_done_callback(self._serving.discard)
 
     async def close(self) -> None:
-        """End everything: sent requests have an unknown outcome, and served ones are cancelled."""
+        """Stop: sent requests have an unknown outcome, and served ones are cancelled."""
         self.give_up("this node is stopping")
         serving = list(self._serving)
         for task in serving:

@@ -10,11 +10,11 @@ Rules enforced here:
 * Both sides need certificates of this cluster's authority, and each certificate must contain the node that uses it.
 * A connection is open only after HELLO and WELCOME have confirmed the cluster, both nodes and their incarnations. A rejection
   is a typed frame, so that a removed node learns of its removal; then the connection is closed.
-* If a peer dials a channel again, its earlier connection is closed: frames that an ended process left in its socket
+* If a peer dials a channel again, its earlier connection is closed: frames that a previous process left in its socket
   must not be read after those of the next process.
 * Frames that do not fit into the bounded buffers are dropped, and `send` returns False; the caller decides how to react.
-* Raft's messages are written at once, because the driver has batched them. Other frames of one connection in one turn of the
-  event loop are written together: one TLS record, one system call. All frames stay in order.
+* Raft's messages are written at once, because the driver has batched them. Other frames of one connection in one
+  iteration of the event loop are written together: one TLS record, one system call. All frames stay in order.
 * Reconnection starts after 20 ms, with growing intervals of up to one second, and with jitter.
 
 `Transport` is the interface: `TlsTransport` for a cluster, `isolated.IsolatedTransport` for a node without peers.
@@ -148,7 +148,7 @@ class _Connection(asyncio.Protocol):
         self.peer = 0
         self.channel = Channel.CONTROL
         self.is_open = False  # after HELLO and WELCOME
-        self.outgoing: list[bytes] = []  # written at the end of this turn of the loop
+        self.outgoing: list[bytes] = []  # written at the end of this event loop iteration
         self.outgoing_bytes = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -188,7 +188,7 @@ class _Connection(asyncio.Protocol):
         self.decoder.limit_bytes = CONTROL_BYTES_MAX if channel is Channel.CONTROL else BULK_BYTES_MAX
 
     def send(self, frame: Frame) -> bool:
-        """Write a frame if there is room for it."""
+        """Write a frame if the buffer has space for it."""
         if self.transport is None or self.transport.is_closing():
             return False
         limit = CONTROL_BUFFER_BYTES_MAX if self.channel is Channel.CONTROL else BULK_BUFFER_BYTES_MAX
@@ -308,7 +308,7 @@ class _Outbound(_Connection):
     def greeted(self) -> None:
         local = self.owner.local
         if self.cluster_id != local.cluster_id or self.peer != self.expected:
-            log.warning("another node answers at a peer's address", extra={"peer": self.expected})
+            log.warning("another node responds at a peer's address", extra={"peer": self.expected})
             self.reject(Rejection.WRONG_NODE, "another node is expected at this address")
             return
         self.send(Hello(local.cluster_id, local.raft_id, self.expected, self.channel, local.incarnation))

@@ -1,8 +1,8 @@
 """The barrier: encrypts every record and hashes every name before they reach the log or the disk.
 
 * A record is encrypted with AES-256-GCM under the active key term. The nonce is random (96 bits). The record's storage key
-  is the associated data, so a record that was moved does not open. NIST SP 800-38D, section 8.3, allows 2**32 random
-  nonces per key; after that many records, a key term refuses to seal more.
+  is the associated data, so a record that was moved does not decrypt. NIST SP 800-38D, section 8.3, allows 2**32 random
+  nonces per key; after that many records, a key term encrypts no more.
 * A name becomes a keyed BLAKE2b hash (RFC 7693), with a personalisation for each purpose. Without the name key, nobody can
   read a name or confirm a guess.
 
@@ -25,7 +25,7 @@ from conclave.storage.timings import Timings
 RECORD_VERSION: Final = 1
 RECORDS_PER_KEY_MAX: Final = 1 << 32
 ID_BYTES: Final = 16
-"""Length of a directory's id, and of a name's hash: 128 bits, so that no two of 2**50 names ever meet."""
+"""Length of a directory's id, and of a name's hash: 128 bits, so that no two of 2**50 names ever collide."""
 HEADER_BYTES: Final = 1 + 4 + NONCE_BYTES
 RECORD_OVERHEAD_BYTES: Final = HEADER_BYTES + 16
 DIRECTORIES_CACHED_MAX: Final = 65_536
@@ -40,7 +40,7 @@ NAMES_CACHED_MAX: Final = 32_768
 DERIVED_CACHED_MAX: Final = 8_192
 """How many decoded records are cached; when the cache is full, it is emptied."""
 DERIVED_BYTES_CACHED_MAX: Final = 32 * 1024 * 1024
-"""The most bytes of sealed records whose decoded form is cached. Decoded, they take several times that much memory."""
+"""The most bytes of encrypted records whose decoded form is cached. Decoded, they take several times that much memory."""
 NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
 _PERSON_CHILD: Final = b"conclave.child"
 _PERSON_DIRECTORY: Final = b"conclave.dir"
@@ -48,14 +48,14 @@ _PERSON_ROW: Final = b"conclave.row"
 
 
 class Barrier:
-    """Seals and opens records, and hashes names, with one keyring."""
+    """Encrypts and decrypts records, and hashes names, with one keyring."""
 
     def __init__(self, keyring: Keyring, encryption_count: int = 0) -> None:
         """Hold a keyring.
 
         Args:
             keyring: may be replaced by `replace_keyring`.
-            encryption_count: how many records the active key term is known to have sealed.
+            encryption_count: how many records the active key term is known to have encrypted.
         """
         self._use(keyring, encryption_count)
         # Most operations use a directory of an earlier one; a hit saves one hash per level.
@@ -84,7 +84,7 @@ class Barrier:
         self._use(keyring, count)
 
     def encrypt_record(self, location: bytes, plaintext: bytes) -> bytes:
-        """Encrypt one record so that it opens only at `location`.
+        """Encrypt one record so that it decrypts only at `location`.
 
         Args:
             location: the storage key; bound in as associated data, not stored.
@@ -95,25 +95,27 @@ class Barrier:
             than `plaintext`.
 
         Raises:
-            KeyExhausted: this key term has sealed 2**32 records; rotate first.
+            KeyExhausted: this key term has encrypted 2**32 records; rotate first.
         """
         if self.encryption_count >= RECORDS_PER_KEY_MAX:
-            raise KeyExhausted(f"key term {self.keyring.active} has sealed all it may; rotate the keyring")
+            raise KeyExhausted(
+                f"key term {self.keyring.active} has reached its limit of encryptions; rotate the keyring"
+            )
         self.encryption_count += 1
         nonce = os.urandom(NONCE_BYTES)
         return self._prefix + nonce + self._active.encrypt(nonce, plaintext, location)
 
     def decrypt_record(self, location: bytes, record: bytes) -> bytes:
-        """Return the plaintext that `encrypt_record` sealed for this location.
+        """Return the plaintext that `encrypt_record` encrypted for this location.
 
         Raises:
-            Corrupt: the record was changed, moved, cut short, or sealed under a key this keyring lacks.
+            Corrupt: the record was changed, moved, cut short, or encrypted under a key this keyring lacks.
         """
         if len(record) < RECORD_OVERHEAD_BYTES or record[0] != RECORD_VERSION:
             raise Corrupt("a record is cut short or of an unknown version")
         cipher = self._ciphers.get(record[:5])
         if cipher is None:
-            raise Corrupt("a record is sealed under a key term that the keyring lacks")
+            raise Corrupt("a record is encrypted under a key term that the keyring lacks")
         try:
             return cipher.decrypt(record[5:HEADER_BYTES], record[HEADER_BYTES:], location)
         except InvalidTag as error:
@@ -141,12 +143,12 @@ class Barrier:
             self._names[child_key] = name
 
     def derived_at(self, location: bytes, record: bytes) -> object | None:
-        """Return the cached decoded form of a sealed record, if the record is unchanged (nonces make each one unique)."""
+        """Return the cached decoded form of an encrypted record, if the record is unchanged (nonces make each one unique)."""
         noted = self._derived.get(location)
         return noted[1] if noted is not None and noted[0] == record else None
 
     def note_derived(self, location: bytes, record: bytes, derived: object) -> None:
-        """Cache the decoded form of a sealed record."""
+        """Cache the decoded form of an encrypted record."""
         earlier = self._derived.pop(location, None)
         if earlier is not None:
             self._derived_bytes -= len(earlier[0])

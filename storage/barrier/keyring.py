@@ -1,8 +1,8 @@
 """The keys of the barrier: one data key for each key term, and the name key; wrapped by the root key.
 
 Three layers, as in Vault: Shamir shares restore the unseal key, which unwraps the root key, which unwraps the keyring,
-whose newest term seals records. Rotation adds a term and keeps the old ones, so nothing has to be sealed again. The name
-key never rotates: it decides where every record lies.
+whose newest term encrypts records. Rotation adds a term and keeps the old ones, so nothing has to be encrypted again.
+The name key never rotates: it decides where every record lies.
 
 A keyring is an immutable value; `core` stores the newest one. No repr shows a key.
 """
@@ -30,7 +30,7 @@ class DataKey(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         key: 32 bytes, AES-256.
-        install_time_ns: when it was made, nanoseconds since 1970.
+        install_time_ns: when it was generated, nanoseconds since 1970.
     """
 
     key: bytes
@@ -44,7 +44,7 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
     """All keys of the barrier.
 
     Attributes:
-        active: the key term that seals new records; the highest of `terms`.
+        active: the key term that encrypts new records; the highest of `terms`.
         terms: key terms (1 to 2**32 - 1) and their keys.
         name_key: 32 bytes; hashes names.
     """
@@ -98,26 +98,26 @@ class Keyring(msgspec.Struct, frozen=True, array_like=True):
 
 
 def wrap_keyring(root_key: bytes, keyring: Keyring) -> bytes:
-    """Return the keyring sealed by the root key (32 bytes)."""
+    """Return the keyring encrypted by the root key (32 bytes)."""
     return wrap(root_key, KEYRING_PURPOSE, keyring.encode())
 
 
 def unwrap_keyring(root_key: bytes, wrapped: bytes) -> Keyring:
-    """Return the keyring that `wrap_keyring` sealed.
+    """Return the keyring that `wrap_keyring` encrypted.
 
     Raises:
-        WrongKey: this root key does not open it.
-        Corrupt: it opens, but holds no keyring this program knows.
+        WrongKey: this root key does not decrypt it.
+        Corrupt: it decrypts, but holds no keyring this program knows.
     """
     return Keyring.decode(unwrap(root_key, KEYRING_PURPOSE, wrapped))
 
 
 def wrap(key: bytes, purpose: bytes, plaintext: bytes) -> bytes:
-    """Seal a key (or keyring) by another key, with AES-256-GCM.
+    """Encrypt a key (or keyring) by another key, with AES-256-GCM.
 
     Args:
         key: 32 bytes.
-        purpose: the associated data; a key wrapped for one purpose does not open for another.
+        purpose: the associated data; a key wrapped for one purpose does not decrypt for another.
         plaintext: 0 to 1 MiB.
 
     Returns:
@@ -128,7 +128,7 @@ def wrap(key: bytes, purpose: bytes, plaintext: bytes) -> bytes:
 
 
 def unwrap(key: bytes, purpose: bytes, wrapped: bytes) -> bytes:
-    """Return what `wrap` sealed.
+    """Return what `wrap` encrypted.
 
     Raises:
         WrongKey: the key or the purpose is another, or the bytes were changed.

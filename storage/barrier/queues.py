@@ -1,8 +1,8 @@
-"""Queues: many queues of sealed rows in one table, each in order of a time.
+"""Queues: many queues of encrypted rows in one table, each in order of a time.
 
 A row's storage key is the table's id (16 bytes), the queue's id (16), the time (8, big endian, nanoseconds since 1970) and a
 keyed hash of the row's ident (16). So the first row of a queue, and the first queue behind another one, are one step away
-however many rows there are. The time stands in clear, as in `storage/barrier/tables.py`; nothing else does.
+however many rows there are. Only the time is in clear, as in `tables.py`.
 """
 
 from typing import Final, NamedTuple
@@ -29,7 +29,7 @@ class Queues:
     __slots__ = ("_barrier", "_view", "id")
 
     def __init__(self, view: View, barrier: Barrier, table_id: bytes) -> None:
-        """Look at the table with this id (16 bytes)."""
+        """Open the table with this id (16 bytes)."""
         assert len(table_id) == ID_BYTES, "a table's id has 16 bytes"
         self._view = view
         self._barrier = barrier
@@ -52,7 +52,7 @@ class Queues:
         """Return the first rows of a queue, the earliest first.
 
         Raises:
-            Corrupt: a row does not open.
+            Corrupt: a row does not decrypt.
         """
         start = self.id + queue
         keys = [key for key in self._view.keys(self.id, start, limit) if key.startswith(start)]

@@ -1,12 +1,12 @@
 """The seal: its configuration, the wrapped root key, and the records that a sealed node can read.
 
-A sealed node must know how many shares to ask for, and must be able to check the unseal key that they restore. These
+A sealed node must know how many shares it needs, and must be able to check the unseal key that they restore. These
 records have fixed keys in a directory of their own, and are replicated like all others. The configuration is in clear; the
 other two are wrapped keys. They reveal only that this is a Conclave node and how many shares it has. With an automatic
 seal, the configuration also holds the unseal key, encrypted by a key service.
 
 The root key is wrapped in one of two ways. A new unseal key wraps it directly. When only the root key is replaced, the
-unseal key is not available; then the unseal key's *lock* wraps it. The lock is the public half of an X25519 key pair (RFC
+unseal key is not available; then the *unseal public key* wraps it. That is the public half of an X25519 key pair (RFC
 7748) that is derived from the unseal key: anyone can encrypt with it, and only the unseal key decrypts.
 """
 
@@ -27,7 +27,7 @@ VERSION: Final = 1
 SHAMIR: Final = "shamir"
 ROOT_KEY_PURPOSE: Final = b"conclave root key under unseal key"
 PUBLIC_KEY_VERSION: Final = 2
-"""The version byte of a root key that is wrapped by the lock."""
+"""The version byte of a root key that is wrapped by the unseal public key."""
 PUBLIC_KEY_BYTES: Final = 32
 _PUBLIC_KEY_WRAPPED_BYTES: Final = 1 + PUBLIC_KEY_BYTES + WRAP_OVERHEAD_BYTES + KEY_BYTES
 
@@ -164,12 +164,12 @@ def check_clear_records(records: Mapping[bytes, bytes]) -> None:
 
 
 def wrap_root_key(unseal_key: bytes, root_key: bytes) -> bytes:
-    """Return the root key sealed by the unseal key (32 bytes each)."""
+    """Return the root key encrypted by the unseal key (32 bytes each)."""
     return wrap(unseal_key, ROOT_KEY_PURPOSE, root_key)
 
 
 def unwrap_root_key(unseal_key: bytes, wrapped: bytes) -> bytes:
-    """Return the root key that `wrap_root_key` or `wrap_root_key_for` sealed.
+    """Return the root key that `wrap_root_key` or `wrap_root_key_for` encrypted.
 
     Raises:
         WrongKey: this is not the unseal key that wrapped it.
@@ -188,12 +188,12 @@ def unwrap_root_key(unseal_key: bytes, wrapped: bytes) -> bytes:
 
 
 def unseal_public_key_of(unseal_key: bytes) -> bytes:
-    """Return the lock of an unseal key (32 bytes each)."""
+    """Return the public key that is derived from an unseal key (32 bytes each)."""
     return _private_key(unseal_key).public_key().public_bytes_raw()
 
 
 def wrap_root_key_for(unseal_public_key: bytes, root_key: bytes) -> bytes:
-    """Return the root key encrypted for the unseal key that this lock belongs to.
+    """Return the root key encrypted for the unseal key that this public key belongs to.
 
     Returns:
         version (1 byte) + public half of an ephemeral key pair (32) + the root key wrapped by `wrap` (61).

@@ -1,4 +1,4 @@
-"""Tables of sealed rows ordered by time, for work that is due (lease expiry).
+"""Tables of encrypted rows ordered by time, for work that is due (lease expiry).
 
 A row's storage key is the table's id (16 bytes), the time (8, big endian, nanoseconds since 1970) and a keyed hash of
 the row's ident (16). Only the time is in clear. So the cost of finding due rows depends on their number, not on the size of
@@ -50,10 +50,10 @@ class OrderedTable:
         Args:
             until_ns: see above.
             limit: how many at most.
-            skip: how many rows to pass over unopened, so that a corrupt row does not hold up the others.
+            skip: how many rows to skip without decrypting them, so that a corrupt row does not hold up the others.
 
         Raises:
-            Corrupt: a row does not open.
+            Corrupt: a row does not decrypt.
         """
         rows: list[tuple[int, bytes, bytes]] = []
         for key in self._view.keys(self.id, limit=skip + limit)[skip:]:
@@ -71,7 +71,7 @@ class OrderedTable:
         """Return some rows as (time, value), from a storage key on, and the cursor for the next call; None at the end.
 
         Raises:
-            Corrupt: a row does not open.
+            Corrupt: a row does not decrypt.
         """
         keys = self._view.keys(self.id, cursor, limit)
         rows = [(_time_of(key), self._barrier.decrypt_record(key, record_at(self._view, key))) for key in keys]

@@ -1,13 +1,13 @@
-"""The sealed tree: directories of records with encrypted names and values.
+"""The encrypted tree: directories of records with encrypted names and values.
 
 A directory has a 16-byte id. The storage key of a child is this id and a keyed hash of the child's name, so a lookup takes
-one get at any depth. The sealed record contains the name before the value, so that listings can read it. A sub-directory's
+one get at any depth. The encrypted record contains the name before the value, so that listings can read it. A sub-directory's
 id is derived from its parent's id and its name. "a" (a record) and "a/" (a directory) are different names.
 
 Invariant: if a directory has children, its parent contains a marker record under its name ("a/", empty value), and so on up
 to the root. An empty directory has no marker. `put` and `delete` maintain this.
 
-Listings cache names by storage key, so they decrypt each record only once. Corruption to a record shows when it is read.
+Listings cache names by storage key, so they decrypt each record only once. Corruption of a record shows when it is read.
 
 The tree works on a `View` (a transaction, or a dictionary in tests), which the caller commits.
 Layout: docs/internals/storage.md; why: docs/internals/adr/0005-encrypted-names.md.
@@ -35,10 +35,10 @@ T = TypeVar("T")
 
 
 class View(Protocol):
-    """Sealed records by storage key, as one operation sees them."""
+    """Encrypted records by storage key, as one operation sees them."""
 
     def get(self, key: bytes) -> bytes | None:
-        """Return a sealed record."""
+        """Return an encrypted record."""
 
     def keys(self, prefix: bytes, start: bytes = b"", limit: int | None = None) -> Sequence[bytes]:
         """Return the keys of records under a 16-byte prefix in order, from `start` on."""
@@ -50,7 +50,7 @@ class View(Protocol):
         """Whether a directory's marker exists. If it does not, the caller must put it."""
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Set a sealed record."""
+        """Set an encrypted record."""
 
     def delete(self, key: bytes) -> None:
         """Remove a record, if it is there."""
@@ -78,7 +78,7 @@ class Directory:
         """Return the value of the record at `path`, or None.
 
         Raises:
-            Corrupt: the record does not open.
+            Corrupt: the record does not decrypt.
             ValueError: the path is empty or ends in a slash.
         """
         timing = self._barrier.timings.get
@@ -111,7 +111,7 @@ class Directory:
         if known is None:
             known = derive(self._decrypt(key, record, path[path.rfind("/") + 1 :].encode()))
             self._barrier.note_derived(key, record, known)
-        return known  # type: ignore[return-value]  # what `derive` made
+        return known  # type: ignore[return-value]  # what `derive` returned
 
     def exists(self, path: str) -> bool:
         """Whether there is a record at `path`, or with a slash at its end, a directory that has children.
@@ -288,7 +288,7 @@ class Directory:
 
 
 def record_at(view: View, key: bytes) -> bytes:
-    """Return the sealed record at a key that the view has listed.
+    """Return the encrypted record at a key that the view has listed.
 
     Raises:
         Corrupt: the record is missing.

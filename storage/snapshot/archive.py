@@ -5,7 +5,7 @@ A gzip'd tar with, in this order:
 * `meta.json`           what an operator may want to know; the names are those of Vault's file
 * `state.bin`           the stream of `stream.py`, each chunk behind its length (4 bytes, big endian)
 * `SHA256SUMS`          of both, as sha256sum(1) writes and checks them
-* `SHA256SUMS.sealed`   the same bytes, sealed by the vault's keyring: who can open it has the keys of this snapshot
+* `SHA256SUMS.sealed`   the same bytes, encrypted by the barrier: a node that can decrypt it has the snapshot's keys
 
 Rules it enforces:
 
@@ -16,7 +16,7 @@ Rules it enforces:
 * Only these members are accepted, in this order, with bounded lengths. So a foreign archive cannot fill the memory, and no
   name in it becomes a path.
 
-Sealed records don't compress, so they are stored as they are.
+Encrypted records don't compress, so they are stored as they are.
 
 Source: POSIX.1-1988 ustar, by way of `tarfile`'s headers.
 """
@@ -56,9 +56,9 @@ META_VERSION: Final = 1
 """The `Version` in `meta.json` of a state that every release can read; later states have their cluster version there."""
 
 EncryptSums = Callable[[bytes], bytes]
-"""Seals the sums."""
+
 DecryptSums = Callable[[bytes], bytes | None]
-"""Opens the sealed sums, or raises `WrongKey`; None if the node does not have the keys."""
+"""Decrypts the sums, or raises `WrongKey`; None if the node does not have the keys."""
 
 
 class Server(Struct, frozen=True, rename={"node_id": "ID", "address": "Address", "suffrage": "Suffrage"}):
@@ -131,8 +131,8 @@ def write_file(
         reader: one moment of the state; stays open.
         snapshot_id: 16 random bytes.
         servers: the members, for `meta.json`.
-        encrypt_sums: seals the sums; None leaves `SHA256SUMS.sealed` out.
-        version: for `meta.json`; a program refuses to restore a version that it does not know.
+        encrypt_sums: encrypts the sums; None leaves `SHA256SUMS.sealed` out.
+        version: for `meta.json`; a program rejects a version that it does not know.
     """
     packer = Packer()
     for piece in _tar(reader, snapshot_id, servers, encrypt_sums, version):
@@ -214,12 +214,12 @@ def verify_file(source: IO[bytes], *, decrypt_sums: DecryptSums | None = None) -
 
     Args:
         source: positioned at the start of the file.
-        decrypt_sums: opens `SHA256SUMS.sealed`; None skips that check.
+        decrypt_sums: decrypts `SHA256SUMS.sealed`; None skips that check.
 
     Raises:
         Corrupt: the file is corrupt, or not a snapshot.
         SnapshotMismatch: its parts contradict each other.
-        WrongKey: it was not sealed by the keys of this vault.
+        WrongKey: it was not encrypted by the keys of this cluster.
     """
     checking = Checking(source, decrypt_sums)
     for _ in checking.records():
@@ -232,7 +232,7 @@ class Checking:
 
     Args:
         source: positioned at the start of the file.
-        decrypt_sums: opens `SHA256SUMS.sealed` after the last record; None skips that check.
+        decrypt_sums: decrypts `SHA256SUMS.sealed` after the last record; None skips that check.
 
     Attributes:
         progress: the position after the last checked chunk.
@@ -280,10 +280,10 @@ class Checking:
         if self._decrypt_sums is None:
             return
         if not encrypted:
-            raise WrongKey("the snapshot has no sealed checksums, so its keys may not be those of this vault")
+            raise WrongKey("the snapshot has no encrypted checksums, so its keys may not be those of this cluster")
         opened = self._decrypt_sums(encrypted)
         if opened is not None and opened != sums:
-            raise SnapshotMismatch("the snapshot's seal is of other sums")
+            raise SnapshotMismatch("the snapshot's encrypted checksums do not match")
 
 
 def _decode_meta(written: bytes) -> Meta:
@@ -301,7 +301,7 @@ class _Archive:
 
     def __init__(self, source: IO[bytes]) -> None:
         self._unpacked = Unpacker(source)
-        self._next: tarfile.TarInfo | None = None  # a header that was read, and does not belong to its caller
+        self._next: tarfile.TarInfo | None = None  # a header that was read, and not consumed yet
 
     def content(self, name: str, bytes_max: int) -> bytes:
         """Return a small member, which must be the next."""

@@ -13,7 +13,7 @@ Rules it enforces:
 * `Installation` stores the progress in the same transaction as its records, and continues there after a crash. The records
   count as a state only after the end of the stream has been checked.
 
-It reads and writes through `state.StateReader` and `state.StateInstaller`, and decrypts nothing. `archive.py` has the file
+It reads and writes through `StateReader` and `StateInstaller`, and decrypts nothing. `archive.py` has the file
 form, `cluster/replication/snapshot_transfer.py` the transfer between nodes.
 """
 

@@ -1,7 +1,7 @@
-"""Verifies a snapshot file without a server, as far as possible without the keys of its vault.
+"""Verifies a snapshot file without a server, as far as possible without the keys of its cluster.
 
-It checks the exact format, all checksums, and that the records are complete and in order. Only a vault can check that the
-snapshot was sealed by its keys, which it does before a restore.
+It checks the exact format, all checksums, and that the records are complete and in order. Only a server can check that the
+snapshot was encrypted by its keys, which it does before a restore.
 """
 
 from collections import Counter
@@ -18,7 +18,7 @@ _DIRECTORY_BYTES: Final = 16
 
 
 class CorruptSnapshot(Exception):
-    """A file is not a snapshot, or no vault could restore it; the message says why."""
+    """A file is not a snapshot, or no server could restore it; the message says why."""
 
 
 class Verified(Struct, frozen=True):
@@ -26,7 +26,7 @@ class Verified(Struct, frozen=True):
 
     Attributes:
         index, term: of its last log entry.
-        records: number of sealed records.
+        records: number of encrypted records.
         state_bytes: their size.
     """
 

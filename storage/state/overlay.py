@@ -1,6 +1,6 @@
 """The overlay: proposed and committed changes in memory, above the durable state.
 
-Four layers answer a read, newest first:
+Four layers serve a read, newest first:
 
     proposed    changes that this leader has put into the log, not yet committed; only write handlers see them
     committed   changes of committed entries since the last flush began
@@ -178,7 +178,7 @@ class Overlay:
         self._update_layers()
         self._dirty_since_seconds: float | None = None
         self._is_flush_wanted = False
-        self._remembered: dict[bytes, bytes] = {}  # a record of each directory that was asked for any; it may be gone
+        self._remembered: dict[bytes, bytes] = {}  # for `has_records`: a record of each directory; it may be gone
         self._outcomes = _Outcomes(applied.index + 1)
 
     def reload(self, state: StateStore | None = None) -> None:
@@ -374,7 +374,7 @@ class Overlay:
         return self._proposed.get(prefix, {}).keys()
 
     def outcome(self, request_id: bytes) -> tuple[int, bytes] | None:
-        """Return index and sealed answer of a recently committed forwarded request, or None."""
+        """Return index and encrypted response of a recently committed forwarded request, or None."""
         return self._outcomes.get(request_id)
 
     @property
@@ -415,7 +415,7 @@ class Overlay:
             callback: must not raise; runs inside `apply`.
 
         Returns:
-            a function that ends the subscription.
+            a function that cancels the subscription.
         """
         callbacks = self._write_set_callbacks if prefix is None else self._key_callbacks.setdefault(prefix, [])
         callbacks.append(callback)

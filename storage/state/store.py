@@ -1,4 +1,4 @@
-"""The applied state on disk: sealed records by storage key, and the log position that they reflect.
+"""The applied state on disk: encrypted records by storage key, and the log position that they reflect.
 
 Rules it enforces:
 
@@ -10,7 +10,7 @@ Rules it enforces:
 * There are two tables of records; `Applied` says which one is live. The other one is empty, or holds a snapshot that is being
   restored. The flush that makes it live also empties the old one.
 
-This module decrypts nothing. Values are sealed, and their authentication tags detect corruption. The records that a
+This module decrypts nothing. Values are encrypted, and their authentication tags detect corruption. The records that a
 sealed node can read are as opaque here as all others.
 
 Layout (docs/internals/storage.md): tables `data` and `staged`: storage key -> value; table `meta`: `applied` -> CRC-32C (4) +
@@ -39,7 +39,7 @@ DATA_TABLES: Final = ("data", "staged")
 """The two tables of records, by number: `int(applied.is_swapped)` is the live one's."""
 RECENT_RECORDS_MAX: Final = 256
 RECENT_BYTES_MAX: Final = 4096
-"""Limits of the cache of sealed records. Most requests read the same few: a role, a configuration, a directory's marker."""
+"""Limits of the record cache. Most requests read the same few: a role, a configuration, a directory's marker."""
 
 
 class Applied(msgspec.Struct, frozen=True, array_like=True):
@@ -107,7 +107,7 @@ class StateReader(Protocol):
 
 
 class StateInstaller(Protocol):
-    """Collects a snapshot's records until they can replace a state; see `snapshots.Installation`."""
+    """Collects a snapshot's records until they can replace a state; see `stream.Installation`."""
 
     def progress(self) -> bytes | None:
         """Return the progress that the last `put` stored, or None."""
@@ -469,7 +469,7 @@ def load_applied(transaction: Transaction, meta: Table) -> Applied:
     return Applied() if stored is None else decode_applied(stored)
 
 
-# -- replacing a state with a snapshot: after a crash at any step, `recover` completes or undoes the replacement --
+# -- replacing a state with a snapshot: after a crash at any step, `recover` completes or rolls back the replacement --
 
 
 def _new(directory: Path) -> Path:

@@ -55,7 +55,7 @@ class Transaction:
         own = self._changes.get(prefix)
         if own is None:
             return self._overlay.keys(prefix, uncommitted=self.is_writable, start=start, limit=limit)
-        # Each deletion of this transaction may hide one record, so ask for that many more.
+        # Each deletion of this transaction may hide one record, so read that many more.
         wanted = None if limit is None else limit + sum(value is None for value in own.values())
         below = self._overlay.keys(prefix, uncommitted=self.is_writable, start=start, limit=wanted)
         return merged(below, own, start, limit)
@@ -82,7 +82,7 @@ class Transaction:
         return proposed if own is None else own.keys() | proposed
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Set a key's (sealed) value.
+        """Set a key's (encrypted) value.
 
         Raises:
             NotWritable: this transaction reads only.
@@ -114,5 +114,5 @@ class Transaction:
 
     def _set(self, key: bytes, value: bytes | None) -> None:
         if not self.is_writable:
-            raise NotWritable("a read-only transaction was asked to change something")
+            raise NotWritable("cannot write in a read-only transaction")
         self._changes.setdefault(key[:PREFIX_BYTES], {})[key] = value

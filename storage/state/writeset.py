@@ -18,7 +18,7 @@ from conclave.storage.errors import Corrupt, LimitExceeded
 VERSION: Final = 1
 VERSION_STAGED: Final = 2
 ENTRY_BYTES_MAX: Final = (1 << 20) + (64 << 10)
-"""The largest encoding: a value of 1 MiB, with room for names, tags and the records that change with it."""
+"""The largest encoding: a value of 1 MiB, with space for names, tags and the records that change with it."""
 KEY_BYTES_MIN: Final = 32
 REQUEST_ID_BYTES: Final = 16
 
@@ -38,10 +38,10 @@ class WriteSet(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     Attributes:
         time_ns: the leader's clock, in nanoseconds since 1970; never lower than in an earlier write set.
-        puts: storage keys (32 bytes or more) with sealed values.
+        puts: storage keys (32 bytes or more) with encrypted values.
         deletes: storage keys.
         request_id: empty, or the 16-byte id of a forwarded request.
-        answer: the sealed answer to that request; may be empty.
+        response: the encrypted response to that request; may be empty.
         stage: the effect on the staged state.
         stage_count: with `SWAP`, the number of records that must be staged.
     """

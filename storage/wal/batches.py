@@ -75,7 +75,7 @@ def is_torn(content: bytes, offset: int, sequence: int) -> bool:
     """Tell whether the bytes at `offset` can be a batch that was only partly written, and so was never acknowledged.
 
     They cannot be if a later batch follows, because a batch is begun only after the previous one was synced. Nor if every
-    sector has data: then the whole batch was written, and was corrupt later. One case remains undetected: a disk that
+    sector has data: then the whole batch was written, and was corrupted later. One case remains undetected: a disk that
     loses a sector of the last batch after a successful sync.
     """
     found = content.find(_BATCH_MAGIC, offset)

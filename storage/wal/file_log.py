@@ -1,6 +1,6 @@
 """The replicated log as an append-only file: one write and one sync make a batch durable.
 
-`FileLog` is a `log.LogStore` in a directory of segments. Rules it enforces:
+`FileLog` is a `LogStore` in a directory of segments. Rules it enforces:
 
 * One `append` is one *batch*. Truncation, entries and hard state share the batch's checksum, so they take effect together
   or not at all.
@@ -15,7 +15,7 @@
   batch is also written again, because a sync after a failed one may succeed without writing anything.
 * A failed write or sync fences the log. It is never repeated, because the content of the disk is unknown.
 
-Layout of a body (docs/internals/storage.md), integers big endian. `log_batches` has files and batches; ADR 0008 has the
+Layout of a body (docs/internals/storage.md), integers big endian. `batches.py` has files and batches; ADR 0008 has the
 decision.
 
     body    kind (1), then by kind:
@@ -175,7 +175,7 @@ class FileLog(LogStore):
         Raises:
             Corrupt: something is missing or corrupt, or the directory has another format.
             InUse: the directory is already open.
-            Full: the disk has no room for an empty log.
+            Full: the disk has no space for an empty log.
             Fenced: the disk failed.
         """
         self._directory = directory
@@ -317,7 +317,7 @@ class FileLog(LogStore):
         """Write and sync one batch.
 
         Raises:
-            Full: no room; nothing was written.
+            Full: no space; nothing was written.
             Fenced: this or an earlier write failed.
         """
         if self._fenced:
@@ -370,7 +370,7 @@ class FileLog(LogStore):
         """Begin a new segment, whose first batch repeats the log's whole state except the entries.
 
         Raises:
-            Full: no room; nothing has changed.
+            Full: no space; nothing has changed.
             Fenced: this or an earlier write failed.
         """
         if self._fenced:
@@ -424,7 +424,7 @@ class FileLog(LogStore):
 
     @contextlib.contextmanager
     def _failing(self) -> Iterator[None]:
-        """Fence the log if the disk rejects."""
+        """Fence the log if the disk fails."""
         try:
             yield
         except OSError as error:

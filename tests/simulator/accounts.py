@@ -1,7 +1,7 @@
 """Whole vaults under virtual time that manage accounts in an external system, while leaders die and that system fails.
 
-The external system is slow, cannot be reached for seconds, or does what it is asked for and loses the response. Clients
-ask for accounts through any node, renew and revoke them. What must hold, whatever goes wrong:
+The external system is slow, cannot be reached for seconds, or performs a request and loses the response. Clients
+request accounts through any node, renew and revoke them. What must hold, whatever goes wrong:
 
 * credentials that a client received work, until their lease ends;
 * at the end, when everything is well again, there is an account for each lease, and no other;

@@ -1,7 +1,7 @@
 """What must never happen, checked at every step; the log is the witness.
 
-Every write knows its index and every read the index up to which the state that answered it was applied, so a history is
-linearizable if indexes respect real time: an operation that begins after another has ended must not be answered from an
+Every write knows its index and every read the index up to which the state that served it was applied, so a history is
+linearizable if indexes respect real time: an operation that begins after another has ended must not be served from an
 earlier place in the log. That is exact and costs O(1) an operation.
 """
 

@@ -1,4 +1,4 @@
-"""What may go wrong in one seed. Each seed draws its own mix; a few have no faults, and must be live all along."""
+"""What may go wrong in one seed. Each seed chooses its own mix; a few have no faults, and must be live all along."""
 
 from random import Random
 from typing import Final

@@ -1,6 +1,6 @@
 """Histories about leases, played by hand in a simulated world without faults of its own.
 
-In each a leader that holds a lease is replaced, and asked to read all the while; the checkers say whether it answers with
+In each a leader that holds a read lease is replaced, and gets reads all the while; the checkers say whether it responds with
 less than its successor has acknowledged. Random seeds rarely cut a leader off at just the right millisecond.
 """
 

@@ -1,4 +1,4 @@
-"""Judges histories of real processes: could one register a key, with each operation in one instant, have answered so?
+"""Judges histories of real processes: could one register a key, with each operation in one instant, have responded so?
 
 The search of Wing and Gong ("Testing and verifying concurrent objects", 1993) with the memory of Lowe ("Testing for
 linearizability", 2017), key by key, since a history is linearizable if its part of every key is. An operation whose outcome

@@ -1,9 +1,9 @@
 """One simulated process: a driver around the real core, with the duties of the real one.
 
-It steps what comes in, takes one `Ready` a turn, sends, hands the append job to its disk and applies; it answers clients,
-reads under a lease (the real `ReadLease`, on a clock that may run fast or slow) or by read index, fences itself when its disk
-hangs or fails, and does not lead while it is full. The class attributes are its rules of conduct; `mutations` breaks them
-one at a time.
+It steps what comes in, takes one `Ready` per iteration, sends, hands the append job to its disk and applies; it serves
+clients, reads under a lease (the real `ReadLease`, on a clock that may run fast or slow) or by read index, fences
+itself when its disk hangs or fails, and does not lead while it is full. The class attributes are its rules of conduct;
+`mutations` breaks them one at a time.
 """
 
 from collections.abc import Sequence

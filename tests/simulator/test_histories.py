@@ -1,4 +1,4 @@
-"""The histories that were played by hand keep every promise."""
+"""The histories that were played by hand keep every invariant."""
 
 from collections.abc import Callable
 

@@ -5,7 +5,7 @@ was restarted, writers write a counter each through any node. What must hold, wh
 
 * the operator can always unseal every node, in the end also after all have been off at once;
 * a thief who gives earlier key shares to a node, cut off or not, is never served by a state that these shares do not open;
-* a counter never goes back, and no unsealed node fails otherwise than by asking for patience;
+* a counter never goes back, and no unsealed node fails except with an error that says to retry;
 * no node logs corruption.
 
 One node dies at a time, and the next one when all are unsealed again: a leader that alone has new shares can take them along.

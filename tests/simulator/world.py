@@ -1,6 +1,6 @@
 """One simulated cluster: nodes with the real core, a disk each, a network between them, clients; all from one seed.
 
-Time is virtual, in milliseconds; an event queue plays it, so idle time costs nothing. Every choice is drawn from one
+Time is virtual, in milliseconds; an event queue plays it, so idle time costs nothing. Every choice comes from one
 random source in an order that depends on nothing but the seed, and everything that happens goes into a hash: the same
 seed gives the same hash, on any machine.
 """

@@ -1,4 +1,4 @@
-"""What an LMDB error means: tried again when there is room, or never again."""
+"""What an LMDB error means: tried again when there is space, or never again."""
 
 import errno
 import os

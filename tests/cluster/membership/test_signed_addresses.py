@@ -1,4 +1,4 @@
-"""Statements: who is believed, and each way in which one is not."""
+"""Signed addresses: which are accepted, and each reason to reject one."""
 
 import base64
 import datetime as dt

@@ -191,7 +191,7 @@ def test_a_statement_is_heard_once() -> None:
     signed, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
     responder.discovery.respond(signed)
 
-    with pytest.raises(SignedAddressRejected, match="there is a newer statement"):
+    with pytest.raises(SignedAddressRejected, match="there is a newer signed address"):
         responder.discovery.respond(signed)
 
 
@@ -202,7 +202,7 @@ def test_an_earlier_statement_that_was_held_back_does_not_undo_a_later_one() -> 
     signed, _ = requester.discovery.sign_challenge(responder.discovery.challenge())
     responder.discovery.respond(signed)
 
-    with pytest.raises(SignedAddressRejected, match="there is a newer statement"):
+    with pytest.raises(SignedAddressRejected, match="there is a newer signed address"):
         responder.discovery.respond(held_back)
 
     assert responder.links.dialed == {1: "127.0.0.1:9999"}
@@ -228,7 +228,7 @@ def test_a_statement_over_anything_but_its_own_challenge_is_rejected(challenge: 
     requester, responder = Party(1), Party(2)
     signed, _ = requester.discovery.sign_challenge(challenge)
 
-    with pytest.raises(SignedAddressRejected, match="not answer a challenge of this process"):
+    with pytest.raises(SignedAddressRejected, match="has no challenge of this process"):
         responder.discovery.respond(signed)
 
     assert responder.links.dialed == {}

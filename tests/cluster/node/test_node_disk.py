@@ -1,4 +1,4 @@
-"""A node whose disk fails, fills up or hangs: it never leads, never promises, and says why."""
+"""A node whose disk fails, fills up or hangs: it never leads, never acknowledges, and says why."""
 
 import asyncio
 import threading

@@ -1,4 +1,4 @@
-"""Standing for election: who may, who is asked, which answers count."""
+"""Campaigns: who may start one, who gets vote requests, which responses count."""
 
 import pytest
 

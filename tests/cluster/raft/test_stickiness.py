@@ -1,6 +1,6 @@
-"""The promise behind a leader's lease: a node that heard from its leader helps no other candidate until the lease is over.
+"""Leader stickiness: a node that heard from its leader helps no other candidate until the read lease has expired.
 
-The lease is only safe if every node keeps this promise, so only a message from the leader itself may end it early.
+The read lease is only safe if every node is sticky, so only a message from the leader itself may end it early.
 """
 
 import pytest

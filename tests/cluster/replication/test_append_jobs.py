@@ -1,4 +1,4 @@
-"""Append jobs: their order, what is held behind a snapshot, and what an earlier core has asked for."""
+"""Append jobs: their order, what is held behind a snapshot, and the jobs of an earlier core."""
 
 from collections.abc import Callable, Sequence
 

@@ -233,7 +233,7 @@ def test_a_full_disk_is_told_and_the_same_batch_tried_until_it_fits(monkeypatch:
         loop.turn()
     writer.close()
 
-    assert loop.faults == [("no room for the log: no space", False), ("", False)]
+    assert loop.faults == [("no space for the log: no space", False), ("", False)]
     assert (seen, store.append_count) == ([1], 3)
 
 

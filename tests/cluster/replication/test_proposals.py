@@ -1,4 +1,4 @@
-"""The batch of a turn: indexes that are known at once, and a limit to what waits."""
+"""The batch of an iteration: indexes that are known at once, and a limit to what waits."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The leader's lease: counted from when a heartbeat was sent, never from when it was answered."""
+"""The read lease: counted from when a heartbeat was sent, never from when it was acknowledged."""
 
 from conclave.cluster.replication.read_lease import ReadLease
 

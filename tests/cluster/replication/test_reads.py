@@ -1,4 +1,4 @@
-"""Reads that share rounds: one outstanding, one forming, and a question that got lost."""
+"""Reads that share rounds: one outstanding, one forming, and a lost request."""
 
 import asyncio
 from collections.abc import Callable, Coroutine

@@ -1,4 +1,4 @@
-"""Snapshots from node to node, over a wire that loses, repeats and damages."""
+"""Snapshots from node to node, over a wire that loses, repeats and corrupts."""
 
 import asyncio
 from collections.abc import Callable, Container, Coroutine
@@ -217,7 +217,7 @@ def test_a_transfer_goes_on_after_it_was_cut_off(tmp_path: Path) -> None:
         wire = Wire(source, target, reply_seconds_max=0.05)  # enough for a busy machine
         snapshot = wire.sender.take()
         wire.lost = range(5, 1000)
-        with pytest.raises(TransferFailed, match="does not answer"):
+        with pytest.raises(TransferFailed, match="does not respond"):
             await wire.receiver.fetch(SENDER, snapshot)
         before = len(wire.requests)
         wire.lost = ()
@@ -601,7 +601,7 @@ def test_a_response_of_another_peer_is_dropped() -> None:
         wire.receiver._send = lambda peer, request: wire.ask(peer + 1, request)
         await wire.receiver.fetch(SENDER, snapshot)
 
-    with pytest.raises(TransferFailed, match="does not answer"):
+    with pytest.raises(TransferFailed, match="does not respond"):
         run(scenario())
 
 

@@ -1,4 +1,4 @@
-"""Questions from node to node: answered at most once, and unknown where nobody can say."""
+"""RPCs between nodes: served at most once; without a response, the outcome is unknown."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -1,6 +1,7 @@
 """What must never happen, whatever goes wrong; checked while it could happen, by one observer who sees all nodes.
 
-The first broken promise is kept as `failure`: it is found in the middle of a node's own turn, whose edges catch everything.
+The first broken invariant is kept as `failure`: it is found in the middle of a node's iteration, whose edges catch
+everything.
 """
 
 import logging
@@ -21,7 +22,7 @@ class Checkers:
         note: is told what happens.
 
     Attributes:
-        failure: the first broken promise; empty so far.
+        failure: the first broken invariant; empty so far.
         history: what clients did, for the judge of histories.
         pending: what they are doing, by client, as if nobody would ever answer.
         values_at: with workers, the true state at each index.
@@ -143,7 +144,7 @@ class Checkers:
 class LogWatch(logging.Handler):
     """Hears what the nodes log: nothing critical and no exception, unless a disk that failed is the reason."""
 
-    EXPECTED = ("the disk failed", "the disk does not answer")
+    EXPECTED = ("the disk failed", "the disk does not respond")
 
     def __init__(self, checkers: Checkers, note: Callable[[str, str], None]) -> None:
         super().__init__(logging.DEBUG)

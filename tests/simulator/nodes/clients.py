@@ -1,4 +1,4 @@
-"""Clients that ask any node, repeat what nobody answered, and write down what they saw."""
+"""Clients that call any node, repeat requests without a response, and write down what they saw."""
 
 import asyncio
 from random import Random

@@ -1,4 +1,4 @@
-"""What goes wrong, now and then: one disturbance after the other, each with an end, drawn by the weights of a seed."""
+"""What goes wrong, now and then: one disturbance after the other, each with an end, chosen by the weights of a seed."""
 
 import asyncio
 import datetime as dt

@@ -1,4 +1,4 @@
-"""What may go wrong with whole nodes in one seed. Each seed draws its own mix; a few have no faults at all."""
+"""What may go wrong with whole nodes in one seed. Each seed chooses its own mix; a few have no faults at all."""
 
 from random import Random
 

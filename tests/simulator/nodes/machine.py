@@ -1,7 +1,7 @@
 """What is replicated: a few registers, each request at most once, whoever repeats it.
 
 A request carries its client's number and a sequence; the response to a client's last request is part of the state, so a
-repeated one is answered and not executed again, also by a node that got the state as a snapshot.
+repeated one gets its response and is not executed again, also by a node that got the state as a snapshot.
 """
 
 import asyncio

@@ -1,7 +1,8 @@
 """Whole nodes with lagging workers: `python -m tests.simulator --workers`.
 
-Workers keep running while their main process is frozen, and it may freeze in the middle of a turn. A turn cannot be suspended
-here. Instead, its remaining frames, answers and writes to shared memory are held back until the process continues.
+Workers keep running while their main process is frozen, and it may freeze in the middle of an iteration. That cannot be
+suspended here. Instead, its remaining frames, responses and writes to shared memory are held back until the process
+continues.
 """
 
 import asyncio

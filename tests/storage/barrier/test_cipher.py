@@ -1,4 +1,4 @@
-"""Sealed records and hashed names.
+"""Encrypted records and hashed names.
 
 Vector: AES-256-GCM, test case 16 of McGrew and Viega, "The Galois/Counter Mode of Operation", appendix B (the one that
 NIST's submission published).

@@ -1,4 +1,4 @@
-"""The sealed tree against a dictionary, and what it must not show."""
+"""The encrypted tree against a dictionary, and what it must not show."""
 
 from collections.abc import Iterable
 

@@ -169,7 +169,7 @@ def test_a_file_without_a_seal_is_restored_by_force_only() -> None:
     file = saved(filled(1, 1), sealed=False)
 
     verify_file(io.BytesIO(file))
-    with pytest.raises(WrongKey, match="no sealed checksums"):
+    with pytest.raises(WrongKey, match="no encrypted checksums"):
         verify_file(io.BytesIO(file), decrypt_sums=decrypt_sums)
 
 
@@ -183,7 +183,7 @@ def test_a_seal_of_other_sums_is_rejected() -> None:
     parts = members(SMALL)
     parts["SHA256SUMS.sealed"] = seal(b"others")
 
-    with pytest.raises(SnapshotMismatch, match="seal is of other sums"):
+    with pytest.raises(SnapshotMismatch, match="encrypted checksums do not match"):
         verify(packed(parts))
 
 

@@ -1,4 +1,4 @@
-"""The files of the operating system: what the port promises beyond what the log's own tests see of it."""
+"""The files of the operating system: what `Files` guarantees beyond what the log's own tests see of it."""
 
 from pathlib import Path
 

@@ -1,12 +1,7 @@
-"""Databases: accounts that end with their lease, and passwords of existing accounts that change by themselves.
+"""The database engine: dynamic accounts that are deleted with their lease, and password rotation for existing accounts.
 
-* `records`     the stored data
-* `fields`      the fields that clients send, and their validation
-* `statements`  operators' statements, with names and passwords put in safely; `places` finds where they stand
-* `plugins`     kinds of databases; `postgresql`, `mysql` and `redis` are those there are
-* `*_address`   the forms of `connection_url`; `tls` makes the contexts that they ask for
-* `pool`        connections that are used again
-* `rotation`    changing passwords, so that none is ever lost
+Start here, with the operations; `rotation.py` rotates passwords. `plugins.py` has the interface that `postgresql.py`,
+`mysql.py` and `redis.py` implement. `statements.py` puts names and passwords safely into the operator's SQL.
 
 Source: Vault's page "Database secrets engine (API)".
 """
@@ -32,7 +27,7 @@ from conclave.engines.database.fields import (
 from conclave.engines.database.mysql_address import hosts_in
 from conclave.engines.database.plugins import PLUGINS, NameTaken, Plugin, open_plugin, plugin_class, scanned
 from conclave.engines.database.pool import OPEN_MAX
-from conclave.engines.database.records import Account, Connection, Role, Spared, StaticRole
+from conclave.engines.database.records import Account, Connection, PreexistingAccount, Role, StaticRole
 from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
 from conclave.engines.database.statements import has_statements, plain_name, takes_any_name
 from conclave.sdk import (
@@ -56,8 +51,8 @@ from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.formats import NANOSECONDS
 
 UNIQUE = "Role and Static Role names must be unique"
-SPARED_SECONDS: Final = 30 * 86_400
-"""How long a `Spared` record stays. It is needed for seconds, unless the cluster stops just then."""
+PREEXISTING_SECONDS: Final = 30 * 86_400
+"""How long a `PreexistingAccount` record stays. It is needed for seconds, unless the cluster stops just then."""
 
 
 class Database(Engine):
@@ -109,7 +104,7 @@ class Database(Engine):
 
     @operation("config/{name}", delete=True)
     def delete_connection(self, ctx: Context, name: str) -> Response:
-        """Delete a connection. Accounts that were made by it cannot be deleted any more."""
+        """Delete a connection. Accounts that were created through it cannot be deleted any more."""
         ctx.storage.delete(connection_path(name))
         return Response()
 
@@ -145,7 +140,7 @@ class Database(Engine):
 
     @operation("rotate-root/{name}", update=True)
     async def rotate_root(self, ctx: MountContext, name: str) -> Step:
-        """Change the password of the engine's own account. Nobody can read the new one."""
+        """Rotate the password of the engine's own account. Nobody can read the new one."""
         return await rotation.rotate_root(ctx, name)
 
     # -- dynamic accounts --
@@ -167,7 +162,7 @@ class Database(Engine):
 
     @operation("roles/{name}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its accounts live on until their leases end."""
+        """Delete a role. Its accounts stay until their leases expire or are revoked."""
         ctx.storage.delete(f"role/{name}")
         return Response()
 
@@ -178,7 +173,7 @@ class Database(Engine):
 
     @operation("creds/{name}", read=True, writes=True)
     async def credentials(self, ctx: MountContext, name: str) -> Response:
-        """Make an account for a role; it ends with its lease."""
+        """Create an account for a role; it is deleted when its lease expires or is revoked."""
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
@@ -200,13 +195,13 @@ class Database(Engine):
         try:
             await database(ctx, role.db_name, connection).create(account.name, password, lease.expires_ns, statements)
         except NameTaken:
-            await ctx.atomically(lambda step: _spare(step, lease.lease_id))
+            await ctx.atomically(lambda step: _mark_preexisting(step, lease.lease_id))
             raise
         return Response({"password": password, "username": account.name}, lease=lease)
 
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         """Delete the account, with the present statements of its role."""
-        if ctx.storage.exists(_spared_path(lease.id)):
+        if ctx.storage.exists(_preexisting_path(lease.id)):
             return
         account = lease.read(Account)
         role = ctx.storage.get(f"role/{account.role}", Role)
@@ -228,9 +223,9 @@ class Database(Engine):
         return renewed
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
-        """Remove a `Spared` record that has expired."""
-        spared = storage.get(path, Spared)
-        if spared is not None and spared.expires_ns <= now_ns:
+        """Remove a `PreexistingAccount` record that has expired."""
+        marker = storage.get(path, PreexistingAccount)
+        if marker is not None and marker.expires_ns <= now_ns:
             storage.delete(path)
 
     def _open(self, ctx: MountContext, name: str) -> Plugin:
@@ -243,7 +238,7 @@ class Database(Engine):
 
     @operation("static-roles/{name}", update=WriteStaticRole)
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
-        """Take over an account's password, or change when it is changed."""
+        """Create a static role, which takes over an account's password, or change it."""
         if ctx.storage.exists(f"role/{name}"):
             raise InvalidRequest(UNIQUE)
         before = ctx.storage.get(static_path(name), StaticRole)
@@ -276,7 +271,7 @@ class Database(Engine):
 
     @operation("static-creds/{name}", read=True)
     def static_credentials(self, ctx: Context, name: str) -> Response:
-        """Return the present password of an account."""
+        """Return the current password of an account."""
         role = ctx.storage.get(static_path(name), StaticRole)
         if role is None or not role.rotated_ns:
             raise InvalidRequest(f"unknown role: {name}")
@@ -284,7 +279,7 @@ class Database(Engine):
 
     @operation("rotate-role/{name}", update=True)
     async def rotate_role(self, ctx: MountContext, name: str) -> Step:
-        """Change the password of a static role now."""
+        """Rotate the password of a static role now."""
         role = ctx.storage.get(static_path(name), StaticRole)
         if role is None or not role.rotated_ns:
             raise InvalidRequest("no static role found for role name")
@@ -309,12 +304,12 @@ def _listed(ctx: Context, directory: str) -> Response:
     return Response({"keys": names})
 
 
-def _spared_path(lease_id: str) -> str:
+def _preexisting_path(lease_id: str) -> str:
     return f"spared/{lease_id.rpartition('/')[2]}"
 
 
-def _spare(ctx: Context, lease_id: str) -> Response:
-    ctx.storage.put(_spared_path(lease_id), Spared(ctx.now_ns + SPARED_SECONDS * NANOSECONDS))
+def _mark_preexisting(ctx: Context, lease_id: str) -> Response:
+    ctx.storage.put(_preexisting_path(lease_id), PreexistingAccount(ctx.now_ns + PREEXISTING_SECONDS * NANOSECONDS))
     return Response()
 
 

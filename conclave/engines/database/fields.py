@@ -41,7 +41,7 @@ _TLS_FIELDS: Final = (
     "tls_certificate_key",
     "tls_server_name",
 )
-"""The fields that ask for TLS, each in some of the plugins."""
+"""The fields that enable TLS, each in some of the plugins."""
 
 
 class WriteConnection(RootRotation):
@@ -82,9 +82,9 @@ class WriteConnection(RootRotation):
     max_open_connections: Annotated[
         int | None, Meta(description="The most open connections; 4 by default, never more than 100.")
     ] = None
-    max_idle_connections: Annotated[
-        int | None, Meta(description="The most unused ones; 0: as many as may be open.")
-    ] = None
+    max_idle_connections: Annotated[int | None, Meta(description="The most idle ones; 0: as many as may be open.")] = (
+        None
+    )
     max_connection_lifetime: Annotated[
         str | int | None, Meta(description="How old a connection may become; 0s: any age.")
     ] = None
@@ -106,11 +106,11 @@ class WriteConnection(RootRotation):
     tls_certificate_key: Annotated[
         str | None, Meta(description="MySQL: a client certificate with its key, as PEM.")
     ] = None
-    tls_skip_verify: Annotated[bool | None, Meta(description="MySQL: take any certificate.")] = None
+    tls_skip_verify: Annotated[bool | None, Meta(description="MySQL: accept any certificate.")] = None
     host: Annotated[str | None, Meta(description="Redis: the server.")] = None
     port: Annotated[int | None, Meta(description="Redis: its port.")] = None
     tls: Annotated[bool | None, Meta(description="Redis: whether the server has TLS.")] = None
-    insecure_tls: Annotated[bool | None, Meta(description="Redis: take any certificate.")] = None
+    insecure_tls: Annotated[bool | None, Meta(description="Redis: accept any certificate.")] = None
     ca_cert: Annotated[str | None, Meta(description="Redis: authorities of the server's certificate, as PEM.")] = None
 
 
@@ -118,14 +118,12 @@ class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
     db_name: Annotated[str | None, Meta(description="The connection.")] = None
-    creation_statements: Annotated[Any, Meta(description="Statements that make an account.")] = None
+    creation_statements: Annotated[Any, Meta(description="Statements that create an account.")] = None
     revocation_statements: Annotated[Any, Meta(description="Statements that delete it.")] = None
-    renew_statements: Annotated[Any, Meta(description="Statements that let it live longer.")] = None
+    renew_statements: Annotated[Any, Meta(description="Statements that renew it.")] = None
     rollback_statements: Annotated[Any, ignored("a failed creation is rolled back, or the account is deleted")] = None
-    default_ttl: Annotated[Seconds | None, Meta(description="How long accounts live; 0: as the mount says.")] = None
-    max_ttl: Annotated[Seconds | None, Meta(description="How long renewals can keep them; 0: as the mount says.")] = (
-        None
-    )
+    default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of accounts; 0 for the mount's default.")] = None
+    max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime; 0 for the mount's maximum.")] = None
     credential_type: Annotated[str | None, Meta(description="What accounts log in with; `password`.")] = None
     credential_config: Annotated[dict[str, str] | None, Meta(description="`password_policy` for the passwords.")] = None
 
@@ -135,12 +133,12 @@ class WriteStaticRole(Struct):
 
     db_name: Annotated[str | None, Meta(description="The connection.")] = None
     username: Annotated[str | None, Meta(description="The existing account.")] = None
-    rotation_period: Annotated[Seconds | None, Meta(description="Time between two changes of the password.")] = None
+    rotation_period: Annotated[Seconds | None, Meta(description="Time between two rotations of the password.")] = None
     rotation_schedule: Annotated[
-        str | None, Meta(description="Or when to change it, as in cron; in UTC, or in the zone after `CRON_TZ=`.")
+        str | None, Meta(description="Or when to rotate it, as in cron; in UTC, or in the zone after `CRON_TZ=`.")
     ] = None
     rotation_window: Annotated[
-        Seconds | None, Meta(description="How late a scheduled change may be; at least an hour.")
+        Seconds | None, Meta(description="How late a scheduled rotation may be; at least an hour.")
     ] = None
     rotation_statements: Annotated[Any, Meta(description="Statements that change the password.")] = None
     skip_import_rotation: Annotated[
@@ -216,7 +214,7 @@ def _check_supported(sent: WriteConnection, plugin: str) -> None:
 
 
 def has_password_in_address(connection: Connection) -> bool:
-    """Tell whether a password stands in the address itself."""
+    """Tell whether the address itself contains a password."""
     address = str(connection.details.get("connection_url") or "")
     return shown_address(address) != address
 

@@ -3,7 +3,7 @@
 * Statements about accounts take effect at once there, without a transaction. If one of several fails, the lease that was
   begun before them has the account deleted.
 * Revocation needs only the right `CREATE USER`. If it fails, the account loses its rights and is locked.
-* The password is sent only after the server has offered the TLS that was asked for.
+* The password is sent only after the server has offered the requested TLS.
 
 Source: Vault's page "MySQL/MariaDB database plugin HTTP API".
 """
@@ -16,7 +16,7 @@ from functools import cache
 from typing import Any, ClassVar, Final
 
 from conclave.engines.database.mysql_address import Address, address_of
-from conclave.engines.database.places import MYSQL, Syntax
+from conclave.engines.database.placeholders import MYSQL, Syntax
 from conclave.engines.database.plugins import (
     NameTaken,
     NotReached,
@@ -85,7 +85,7 @@ class MySql:
                 return opened
         assert failure is not None, "there is at least one password"
         cause = f": {cause_of(failure.__cause__)}" if failure.__cause__ else ""
-        raise NotReached(hidden(_said(failure) + cause, self._secrets)) from None
+        raise NotReached(hidden(_message_of(failure) + cause, self._secrets)) from None
 
     async def _log_in(self, password: str) -> Any:
         address = self._address
@@ -128,14 +128,16 @@ class MySql:
                     except pymysql.MySQLError as error:
                         if isinstance(error, pymysql.InterfaceError) or not error.args or error.args[0] in _BROKEN:
                             raise
-                        text = hidden(_said(error), self._secrets, [values.get("password", "")])
+                        text = hidden(_message_of(error), self._secrets, [values.get("password", "")])
                         is_taken = number == 0 and error.args[0] == _CANNOT_USER and "CREATE USER" in text
                         rejections.append((NameTaken if is_taken else Rejected)(text, str(error.args[0])))
                         if rejections[-1].code not in skipped:
                             raise rejections[-1] from None
                 rows = [] if rejections else list(await cursor.fetchall())
         except (pymysql.MySQLError, OSError) as error:
-            raise Unavailable(f"the connection to the database broke: {hidden(_said(error), self._secrets)}") from None
+            raise Unavailable(
+                f"the connection to the database broke: {hidden(_message_of(error), self._secrets)}"
+            ) from None
         if rejections:
             raise next((each for each in rejections if each.code not in _NO_GRANT), rejections[0])
         return rows
@@ -146,7 +148,7 @@ class MySql:
         await self._run(statements, values)
 
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """See `Plugin`. The database keeps no time of its own."""
+        """The database has no expiry time of its own."""
         if statements:
             await self._run(statements, {"name": name, "username": name, "expiration": expiration(expires_ns)})
 
@@ -260,10 +262,10 @@ def _connection_class() -> Any:
             is_secure = self._ssl_context is not None or "unix_socket" in self.address.server
             if plugin == "mysql_clear_password" and not is_secure and not self.address.allows_clear_password:
                 raise NotReached(
-                    "the server asks for the password in clear text; use TLS, or allowCleartextPasswords=true"
+                    "the server requests the password in clear text; use TLS, or allowCleartextPasswords=true"
                 )
             if plugin == "mysql_native_password" and not self.address.allows_native_password:
-                raise NotReached("the server asks for mysql_native_password, which allowNativePasswords forbids")
+                raise NotReached("the server requests mysql_native_password, which allowNativePasswords forbids")
 
     return Connection
 
@@ -276,6 +278,6 @@ def _is_lost(connection: Any) -> bool:
     return bool(connection.is_lost())
 
 
-def _said(error: Exception) -> str:
+def _message_of(error: Exception) -> str:
     """Return the message of an error, whose first argument is a number."""
     return str(error.args[1]) if len(error.args) > 1 and isinstance(error.args[1], str) else reason(error)

@@ -3,7 +3,7 @@
     {{username}}:{{password}}@tcp(db:3306)/shop?tls=true&timeout=5s&wait_timeout=60
 
 * Parameters of that driver are applied or dropped here; the others are session variables.
-* TLS that a parameter or field asks for is mandatory, unless `tls=preferred` or `allowFallbackToPlaintext` is given.
+* TLS that a parameter or field requests is mandatory, unless `tls=preferred` or `allowFallbackToPlaintext` is given.
 * Messages never quote the address, because any part of a malformed one may be a password. Pure.
 
 Source: the section "DSN (Data Source Name)" of the driver's README.
@@ -44,7 +44,7 @@ _OF_DRIVER: Final = frozenset(
 )
 _SERVER: Final = re.compile(r"(?P<net>tcp[46]?|unix)?(?:\((?P<host>.*)\))?", re.DOTALL)
 _HOST: Final = re.compile(r"\[(?P<ipv6>[^\]]*+)\](?::(?P<port>.*))?|(?P<name>[^:]*+)(?::(?P<number>[^:]*+))?")
-_ASKS_FOR_PROTECTION: Final = re.compile(r"ssl|tls|pubkey|encrypt|certificate", re.IGNORECASE)
+_SECURITY_PARAMETER: Final = re.compile(r"ssl|tls|pubkey|encrypt|certificate", re.IGNORECASE)
 _VARIABLE: Final = re.compile(r"(?:@@?)?[\w.]+", re.ASCII)
 _HOST_OF_NAME: Final = re.compile(
     r"""\{\{\s*+(?:user)?name\s*+\}\}[\\'"`]{0,8}\s*+@\s*+[\\'"`]{0,8}([\w.%:/-]{1,255})"""
@@ -88,7 +88,7 @@ def address_of(settings: Settings) -> Address:
     """Return how to connect.
 
     Raises:
-        InvalidRequest: the address is malformed, or asks for something that is not possible.
+        InvalidRequest: the address is malformed, or requests an unsupported feature.
     """
     written = str(settings.details.get("connection_url") or "")
     text = clean_value(written)
@@ -150,8 +150,8 @@ def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bo
     mode = given.get("tls", "").lower()
     authorities, certificate = certificates_of(details, "tls_ca"), certificates_of(details, "tls_certificate_key")
     server_name, skips = details.get("tls_server_name") or None, bool(details.get("tls_skip_verify"))
-    is_asked = bool(authorities or certificate or server_name) or mode not in {"", "0", "false"}
-    if not is_asked and (mode or not skips):
+    is_requested = bool(authorities or certificate or server_name) or mode not in {"", "0", "false"}
+    if not is_requested and (mode or not skips):
         return None, True
     checks = not skips and (bool(authorities or server_name) or mode not in {"skip-verify", "preferred"})
     tls = Tls(
@@ -162,13 +162,13 @@ def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bo
         key=key_of(details, "tls_certificate_key"),
         server_name=server_name,
     )
-    return tls, not is_asked or mode == "preferred" or given.get("allowFallbackToPlaintext", "").lower() in _TRUE
+    return tls, not is_requested or mode == "preferred" or given.get("allowFallbackToPlaintext", "").lower() in _TRUE
 
 
 def _variables(given: dict[str, str], *, is_new: bool) -> dict[str, str]:
     variables = {name: value for name, value in given.items() if name not in _OF_DRIVER}
     for name, value in variables.items():
-        if _ASKS_FOR_PROTECTION.search(name) and (is_new or value.lower() not in {"0", "false", "disable", "disabled"}):
+        if _SECURITY_PARAMETER.search(name) and (is_new or value.lower() not in {"0", "false", "disable", "disabled"}):
             raise InvalidRequest("connection_url has a parameter about encryption that is not supported; use tls=true")
         if is_new and not _VARIABLE.fullmatch(name):
             raise InvalidRequest("connection_url has a parameter that is neither the driver's nor a variable")

@@ -1,7 +1,7 @@
-"""Kinds of databases: what each of them has to do, and which there are.
+"""Database plugins: their interface and their registry.
 
-A new kind is a class like `Plugin` and a line in `PLUGINS`. Drivers are optional: each is imported when a connection is first
-opened.
+A new plugin is a subclass of `Plugin` and a line in `PLUGINS`. Drivers are optional: each is imported when a connection
+is first opened.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
 
 from msgspec import Struct
 
-from conclave.engines.database.places import Syntax
+from conclave.engines.database.placeholders import Syntax
 from conclave.engines.database.statements import filled
 from conclave.sdk import InvalidRequest, RequestError, Unavailable
 
@@ -50,7 +50,7 @@ class Settings(Struct, frozen=True):
 
 
 class NotReached(Unavailable):
-    """The database was not asked for anything: it cannot be reached, or does not let the engine in."""
+    """Nothing was sent to the database: it is unreachable, or rejects the engine's login."""
 
 
 class Rejected(InvalidRequest):
@@ -95,14 +95,14 @@ class Plugin(Protocol):
         """Log in, and return the password that is valid."""
 
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """Make an account.
+        """Create an account.
 
         Raises:
             NameTaken: it exists already.
         """
 
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """Let an account live longer."""
+        """Extend the lifetime of an account."""
 
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
         """Delete an account, if it is there. If that is rejected, take as much of its access away as possible.
@@ -130,7 +130,7 @@ PLUGINS: Final[dict[str, tuple[str, str]]] = {
 
 
 def plugin_class(name: str) -> type[Plugin]:
-    """Return what works with a kind of database.
+    """Return the class of a plugin.
 
     Raises:
         InvalidRequest: there is no such plugin.

@@ -1,7 +1,7 @@
-"""Connections to one database that are used again, whatever the driver.
+"""Connections to one database that are reused, for any driver.
 
 `max_open` at most are open at once, `max_idle` of them stay open unused, none longer than `lifetime_seconds`. A connection
-whose use ended in an error that may have left it half way is closed.
+is closed after an error, because its state is then unknown.
 """
 
 import asyncio
@@ -18,8 +18,8 @@ from conclave.sdk.formats import parse_seconds
 C = TypeVar("C")
 OPEN_MAX: Final = 100
 WAIT_SECONDS_MAX: Final = CALL_SECONDS_MAX
-"""How old an order can be when it is given. A request is cancelled by then, unless its process could not run at all."""
-CLOSED: Final = "this request had its turn at the database too late; try again"
+"""The longest wait for a connection. A request is cancelled by then, unless its process could not run at all."""
+CLOSED: Final = "this request waited too long for a connection to the database; try again"
 
 
 class Limits(Struct, frozen=True):
@@ -73,13 +73,13 @@ class Pool(Generic[C]):
         """Yield a connection; `is_fresh`: one that was just opened.
 
         Raises:
-            Unavailable: nothing may be ordered any more. The pool was closed meanwhile, perhaps because another node leads,
-                or this process was frozen for longer than an order can be under way.
+            Unavailable: it is too late to send a statement. The pool was closed meanwhile, perhaps because another node
+                leads, or this process was frozen for longer than a request can last.
         """
-        asked_at = time.monotonic()
+        requested_at = time.monotonic()
         async with self._free:
-            held, born = await self._take(is_fresh=is_fresh)
-            if self._is_closed or time.monotonic() - asked_at > WAIT_SECONDS_MAX:
+            held, opened_at = await self._take(is_fresh=is_fresh)
+            if self._is_closed or time.monotonic() - requested_at > WAIT_SECONDS_MAX:
                 await self._dropped(held)
                 raise Unavailable(CLOSED)
             try:
@@ -90,14 +90,14 @@ class Pool(Generic[C]):
             if self._is_closed or len(self._idle) >= self._bounds.max_idle:
                 await self._dropped(held)
             else:
-                self._idle.append((held, born))
+                self._idle.append((held, opened_at))
 
     async def _take(self, *, is_fresh: bool) -> tuple[C, float]:
         while self._idle and not is_fresh:
-            held, born = self._idle.pop()
+            held, opened_at = self._idle.pop()
             lifetime_seconds = self._bounds.lifetime_seconds
-            if not self._is_lost(held) and (not lifetime_seconds or time.monotonic() - born < lifetime_seconds):
-                return held, born
+            if not self._is_lost(held) and (not lifetime_seconds or time.monotonic() - opened_at < lifetime_seconds):
+                return held, opened_at
             await self._dropped(held)
         return await self._connect(), time.monotonic()
 

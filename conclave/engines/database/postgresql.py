@@ -1,8 +1,8 @@
 """PostgreSQL, by the driver asyncpg.
 
 * All statements of an operation are one message to the database, and one transaction: if one fails, nothing has changed.
-* Accounts can be made at the same time. PostgreSQL rejects some grants on the same objects then; these are tried again.
-* The database ends an account by itself (`VALID UNTIL`) a few seconds after the lease.
+* Accounts can be created concurrently. PostgreSQL rejects some grants on the same objects then; these are tried again.
+* The database expires an account by itself (`VALID UNTIL`) a few seconds after the lease.
 * If an account cannot be deleted, it loses its login and its rights, each in a transaction of its own.
 * No prepared statement outlives its transaction, so a pooler such as PgBouncer may be in between.
 
@@ -21,7 +21,7 @@ import unicodedata
 from collections.abc import AsyncIterator, Sequence
 from typing import Any, ClassVar, Final
 
-from conclave.engines.database.places import POSTGRESQL, Syntax
+from conclave.engines.database.placeholders import POSTGRESQL, Syntax
 from conclave.engines.database.plugins import (
     NameTaken,
     NotReached,
@@ -49,7 +49,7 @@ SCRAM_ROUNDS: Final = 4096
 _CONFLICTS: Final = frozenset({"40001", "40P01", "XX000"})
 """Serialization failure, deadlock, and "tuple concurrently updated", which has no code of its own."""
 _AWAY: Final = ("08", "25006", "53", "57P", "58")
-"""How the codes of errors begin that say that the server cannot work: it ends, begins, lacks something or is a replica."""
+"""Prefixes of the error codes of a server that is stopping, starting, out of resources or a replica."""
 _DENIED: Final = ("28", "08P01")
 """How the codes of a rejected login begin; the second is PgBouncer's."""
 _WRONG_PASSWORD: Final = "28P01"  # noqa: S105  # a code
@@ -82,7 +82,7 @@ _MEMBERSHIPS: Final = """
 SELECT 'REVOKE ' || roleid::regrole FROM pg_auth_members JOIN pg_roles ON member = pg_roles.oid
 WHERE rolname = $1::text::name
 """
-_END_SESSIONS: Final = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1::text::name"
+_TERMINATE_SESSIONS: Final = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1::text::name"
 
 
 class PostgreSql:
@@ -116,7 +116,7 @@ class PostgreSql:
     # -- connecting --
 
     async def _connect(self) -> Any:
-        if self._addresses[self._password].parameters.get("service"):  # its parameters may ask for TLS
+        if self._addresses[self._password].parameters.get("service"):  # its parameters may require TLS
             raise NotReached("the service of connection_url is not in the node's service file")
         tls = self._addresses[self._password].tls
         if tls is not None and (self._context is None or tls.has_files):  # files may have been renewed
@@ -133,16 +133,16 @@ class PostgreSql:
         raise NotReached(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
 
     async def _first_host(self, address: Address, failures: list[Exception]) -> Any:
-        """Return a connection to the first host that lets the engine in; None if there is none."""
+        """Return a connection to the first host that accepts the engine's login; None if there is none."""
         asyncpg = driver("asyncpg", "postgresql")
         wanted = address.parameters.get("target_session_attrs", "any")
         kinds = ("standby", "any") if wanted == "prefer-standby" else (wanted,)
         candidates = [(host, kind) for kind in kinds for host in address.hosts]
-        ends = time.monotonic() + CONNECT_SECONDS_MAX
+        deadline = time.monotonic() + CONNECT_SECONDS_MAX
         for number, (host, kind) in enumerate(candidates):
-            share_seconds = (ends - time.monotonic()) / (
+            share_seconds = (deadline - time.monotonic()) / (
                 len(candidates) - number
-            )  # a silent host leaves time for the rest
+            )  # an unresponsive host leaves time for the rest
             for uses_tls in address.uses_tls:
                 try:
                     return await self._log_in(address, host, kind, share_seconds, uses_tls=uses_tls)
@@ -290,17 +290,17 @@ class PostgreSql:
             await self._run([_LOCK_TIMEOUT, drop], None)
 
     async def _lock_out(self, role: str) -> None:
-        """Forbid a role's logins, take its rights, and end its sessions, as far as the engine's account may."""
-        await self._end_sessions(role)  # they may hold locks
+        """Forbid a role's logins, revoke its rights, and terminate its sessions, as far as the engine's account may."""
+        await self._terminate_sessions(role)  # they may hold locks
         await self._run_possible([f"ALTER ROLE {_identifier(role)} NOLOGIN"])
-        await self._end_sessions(role)
+        await self._terminate_sessions(role)
         for query in (_MEMBERSHIPS, _RIGHTS):
             with contextlib.suppress(Rejected):
                 await self._run_possible(await self._revocations(query, role))
 
-    async def _end_sessions(self, role: str) -> None:
+    async def _terminate_sessions(self, role: str) -> None:
         with contextlib.suppress(Rejected):
-            await self._column(_END_SESSIONS, role)
+            await self._column(_TERMINATE_SESSIONS, role)
 
     async def _revocations(self, query: str, role: str) -> list[str]:
         return [f"{each} FROM {_identifier(role)} CASCADE" for each in await self._column(query, role) if each]
@@ -352,5 +352,5 @@ def scram_verifier(password: str, salt: bytes = b"") -> str:
     salted = hashlib.pbkdf2_hmac("sha256", prepared, salt, SCRAM_ROUNDS)
     client_key = hmac.digest(salted, b"Client Key", "sha256")
     stored, server_key = hashlib.sha256(client_key).digest(), hmac.digest(salted, b"Server Key", "sha256")
-    texts = (base64.b64encode(each).decode() for each in (salt, stored, server_key))
-    return "SCRAM-SHA-256${}:{}${}:{}".format(SCRAM_ROUNDS, *texts)
+    strings = (base64.b64encode(each).decode() for each in (salt, stored, server_key))
+    return "SCRAM-SHA-256${}:{}${}:{}".format(SCRAM_ROUNDS, *strings)

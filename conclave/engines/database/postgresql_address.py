@@ -4,7 +4,7 @@
     host=db1,db2 port=5432,5433 user={{username}} password={{password}} dbname=shop
 
 * Parameters of drivers are applied or dropped here; only the others are sent to the server.
-* A parameter that asks for a protection which asyncpg lacks is rejected.
+* A parameter that requires a protection which asyncpg lacks is rejected.
 * The fields `tls_ca` and `tls_certificate` make TLS mandatory.
 * In a namespace, nothing of the node is used: no file, socket or variable.
 * Messages never quote the address, because any part of a malformed one may be a password.
@@ -119,7 +119,7 @@ def address_of(settings: Settings, password: str) -> Address:
     """Return how to connect with one of the passwords.
 
     Raises:
-        InvalidRequest: the address is malformed, or asks for something that is not possible.
+        InvalidRequest: the address is malformed, or requests an unsupported feature.
     """
     text = clean_value(str(settings.details.get("connection_url") or ""))
     if not text:
@@ -231,16 +231,16 @@ def _hosts(given: Mapping[str, str]) -> list[tuple[str | None, int]]:
 def _mode(given: Mapping[str, str], settings: Settings) -> str:
     """Return the `sslmode` that satisfies all parameters and fields."""
     mode, details = given.get("sslmode", "prefer"), settings.details
-    asked = [mode]
+    requested = [mode]
     if details.get("tls_certificate") or given.get("sslnegotiation") == "direct":
-        asked.append("require")
+        requested.append("require")
     if details.get("tls_ca") or ("sslrootcert" in given and _MODES.index(mode) >= _MODES.index("require")):
-        asked.append("verify-ca")
+        requested.append("verify-ca")
     if given.get("sslrootcert") == "system":
-        asked.append("verify-full")
-    strictest = max(asked, key=_MODES.index)
+        requested.append("verify-full")
+    strictest = max(requested, key=_MODES.index)
     if mode == "disable" and strictest != mode and settings.is_new:
-        raise InvalidRequest("connection_url has sslmode=disable, but another parameter or field asks for TLS")
+        raise InvalidRequest("connection_url has sslmode=disable, but another parameter or field requires TLS")
     return mode if mode == "disable" else strictest
 
 

@@ -13,7 +13,7 @@ class Connection(Struct, frozen=True, array_like=True):
         details: the fields of the plugin that were written, without passwords.
         username: of the engine's own account.
         password: of that account.
-        next_password: written down before the database hears of it; either may be the valid one until it is empty again.
+        next_password: stored before it is sent to the database; either may be the valid one until it is empty again.
         opened: grows when the connections are to be opened again.
         is_verified: whether a write logs in first.
         skips_import_rotation: the default of its static roles.
@@ -38,7 +38,7 @@ class Connection(Struct, frozen=True, array_like=True):
 
 
 class Role(Struct, frozen=True, array_like=True):
-    """What dynamic accounts are like."""
+    """The settings of dynamic accounts."""
 
     db_name: str
     creation_statements: list[str] = []
@@ -52,10 +52,10 @@ class Role(Struct, frozen=True, array_like=True):
 
 
 class Account(Struct, frozen=True, array_like=True):
-    """What a lease stands for; it can be undone without its role.
+    """The data of a lease; the account can be revoked without its role.
 
     Attributes:
-        revocation_statements: those of the role when the account was made; they count if the role is gone.
+        revocation_statements: those of the role when the account was created; they apply if the role is gone.
         hosts: from which the account may log in, in MySQL.
     """
 
@@ -66,8 +66,8 @@ class Account(Struct, frozen=True, array_like=True):
     hosts: list[str] = []
 
 
-class Spared(Struct, frozen=True, array_like=True):
-    """Marks a failed request whose account existed before, so that the end of its lease must not delete it."""
+class PreexistingAccount(Struct, frozen=True, array_like=True):
+    """Marks a failed request whose account existed before, so that revoking its lease does not delete it."""
 
     expires_ns: int
 
@@ -80,7 +80,7 @@ class StaticRole(Struct, frozen=True, array_like=True):
         schedule: when to change it, in cron's notation.
         window_seconds: how long after a scheduled time it may still happen; 0: any time.
         password: the one that is shown.
-        next_password: written down before the database hears of it; either may be the valid one until it is empty again.
+        next_password: stored before it is sent to the database; either may be the valid one until it is empty again.
         attempts: how often `next_password` was tried.
         rotated_ns: when the password was last changed; 0: the role is not complete yet, and nobody sees it.
         skips_import_rotation: whether the account kept its password at first; `password` is empty until the first change.

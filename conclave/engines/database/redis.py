@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any, ClassVar, Final
 from urllib.parse import parse_qsl, urlsplit
 
-from conclave.engines.database.places import Syntax
+from conclave.engines.database.placeholders import Syntax
 from conclave.engines.database.plugins import NotReached, Rejected, Settings, driver, hidden, reason
 from conclave.engines.database.pool import limits
 from conclave.engines.database.statements import expanded
@@ -39,7 +39,7 @@ class Redis:
         if details.get("username_template"):
             raise InvalidRequest("username_template is not supported for this database")
         if url := clean_value(str(details.get("connection_url") or "")):
-            details |= _server_of(url, asks_for_tls=bool(details.get("tls")))
+            details |= _server_of(url, requires_tls=bool(details.get("tls")))
         for name, value in {
             "host": details.get("host"),
             "port": details.get("port"),
@@ -118,12 +118,12 @@ class Redis:
             raise Unavailable(f"the connection to the database broke: {text}") from None
 
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """See `Plugin`. The database keeps no time of its own."""
+        """The database has no expiry time of its own."""
         del expires_ns
         await self._run("SETUSER", name, "RESET", "ON", f">{password}", *expanded(statements), secret=password)
 
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """See `Plugin`: there is nothing to do."""
+        """Do nothing: Redis accounts have no expiry time."""
 
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
         """See `Plugin`."""
@@ -144,7 +144,7 @@ class Redis:
         self._clients.clear()
 
 
-def _server_of(url: str, *, asks_for_tls: bool) -> dict[str, Any]:
+def _server_of(url: str, *, requires_tls: bool) -> dict[str, Any]:
     """Return the fields that an address stands for. No message quotes it, because it may contain a password."""
     try:
         parts = urlsplit(url)
@@ -153,8 +153,8 @@ def _server_of(url: str, *, asks_for_tls: bool) -> dict[str, Any]:
         raise InvalidRequest("connection_url has an invalid host or port") from None
     if parts.scheme not in _SCHEMES:
         raise InvalidRequest("connection_url must begin with redis://, rediss://, valkey:// or valkeys://")
-    has_tls = asks_for_tls or _SCHEMES[parts.scheme]
-    asked = (value.lower() for name, value in parse_qsl(parts.query) if name.lower().startswith(("ssl", "tls")))
-    if not has_tls and any(value not in {"0", "false"} for value in asked):
+    has_tls = requires_tls or _SCHEMES[parts.scheme]
+    requested = (value.lower() for name, value in parse_qsl(parts.query) if name.lower().startswith(("ssl", "tls")))
+    if not has_tls and any(value not in {"0", "false"} for value in requested):
         raise InvalidRequest("connection_url must begin with rediss:// or valkeys:// for TLS")
     return {"host": host, "port": port, "tls": has_tls}

@@ -1,8 +1,8 @@
-"""Changing passwords of existing accounts, so that none is ever lost, whichever process dies.
+"""Password rotation for existing accounts. No password is lost, whichever process crashes.
 
-1. The new password is written down beside the old one, and a task is planned that finishes the work.
+1. The new password is stored beside the old one, and a task is scheduled that finishes the work.
 2. The database changes it.
-3. The new password takes the place of the old one.
+3. The new password replaces the old one.
 
 If the work stops after step 1, either password may be valid. The task then sets the new password again. After two failures it
 takes another one, because a database may reject a password for good. The engine's own account tries both passwords.
@@ -22,7 +22,7 @@ from conclave.sdk.formats import NANOSECONDS
 STATIC_TASK: Final = "static/"
 ROOT_TASK: Final = "root/"
 RESUME_NS: Final = 10 * NANOSECONDS
-"""How long after its beginning an interrupted change is taken up again."""
+"""How long after its start an interrupted rotation is resumed."""
 SAME_ATTEMPTS_MAX: Final = 2
 
 
@@ -86,7 +86,7 @@ async def rotate(ctx: MountContext, name: str, *, new_role: StaticRole | None = 
     Args:
         ctx: of the request or task.
         name: of the role.
-        new_role: a role that begins with this change; if the database was not told, it never was.
+        new_role: a role that begins with this change; it is removed if nothing was sent to the database.
         is_task: whether the task itself runs, which is called again after a failure.
     """
 
@@ -127,7 +127,7 @@ def _forget(ctx: MountContext, name: str, role: StaticRole) -> Response:
 
 
 def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
-    """Let the new password take the place of the old one, and plan the next change."""
+    """Replace the old password with the new one, and schedule the next rotation."""
     role = ctx.storage.get(static_path(name), StaticRole)
     if role is not None and role.next_password == changed.next_password:
         role = structs.replace(role, password=role.next_password, next_password="", attempts=0, rotated_ns=ctx.now_ns)
@@ -185,7 +185,7 @@ def shown_credentials(role: StaticRole, now_ns: int) -> dict[str, Any]:
 
 
 async def rotate_root(ctx: MountContext, name: str) -> Step:
-    """Change the password of the engine's own account."""
+    """Rotate the password of the engine's own account."""
     connection = ctx.storage.get(connection_path(name), Connection)
     if connection is None:
         raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
@@ -207,10 +207,10 @@ async def rotate_root(ctx: MountContext, name: str) -> Step:
     changed: Connection = (await ctx.atomically(write_down)).data
     opened = database(ctx, name, changed)
     await opened.set_password(changed.username, changed.next_password, changed.root_rotation_statements)
-    return lambda step: _settle_root(step, name, changed, changed.next_password)
+    return lambda step: _commit_root(step, name, changed, changed.next_password)
 
 
-def _settle_root(ctx: MountContext, name: str, changed: Connection, valid: str) -> Response:
+def _commit_root(ctx: MountContext, name: str, changed: Connection, valid: str) -> Response:
     """Keep the one password of the engine's account that is valid."""
     found = ctx.storage.get(connection_path(name), Connection)
     if found is not None and found.next_password == changed.next_password:
@@ -231,13 +231,13 @@ async def run_task(ctx: MountContext, task: str) -> Step | None:
         if connection is None or not connection.next_password:
             return None
         valid = await database(ctx, name, connection).verify()
-        return lambda step: _settle_root(step, name, connection, valid)
+        return lambda step: _commit_root(step, name, connection, valid)
     name = task.removeprefix(STATIC_TASK)
     role = ctx.storage.get(static_path(name), StaticRole)
     if role is None:
         return None
     if _is_too_late(role, ctx.now_ns):
-        return lambda step: _plan_next(step, name)
+        return lambda step: _schedule_next(step, name)
     return await rotate(ctx, name, is_task=True)
 
 
@@ -248,7 +248,7 @@ def _is_too_late(role: StaticRole, now_ns: int) -> bool:
     return next_ns(role.schedule, now_ns - role.window_seconds * NANOSECONDS - 1) > now_ns
 
 
-def _plan_next(ctx: MountContext, name: str) -> Response:
+def _schedule_next(ctx: MountContext, name: str) -> Response:
     role = ctx.storage.get(static_path(name), StaticRole)
     if role is not None:
         ctx.schedule(STATIC_TASK + name, next_ns(role.schedule, ctx.now_ns), target=role.db_name)

@@ -2,8 +2,8 @@
 
     CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';
 
-A value is quoted for a place that is read once. Other places (see `places`) accept only values that need no quoting there. If
-a value contains `$`, dollar-quoted texts get another delimiter.
+A value is quoted for a place that is read once. Other places (see `placeholders.py`) accept only values that need no
+quoting there. If a value contains `$`, dollar-quoted strings get another delimiter.
 
 A statement may also be a JSON list of statements, or either in Base64, as Vault takes them. Pure.
 """
@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import msgspec
 
-from conclave.engines.database.places import QUOTES, Kind, Place, Syntax, places
+from conclave.engines.database.placeholders import QUOTES, Kind, Span, Syntax, scan
 from conclave.sdk import InvalidRequest
 from conclave.sdk.formats import NANOSECONDS, TextError, clean_value, decode_text
 
@@ -56,11 +56,11 @@ def statement_list(value: Any, name: str) -> list[str]:
         raise InvalidRequest(f"{name} can have {FIELD_CHARACTERS_MAX} characters in all")
     marks = 0
     for statement in given:
-        texts = _decoded(statement)
-        whole = "".join(texts)
+        strings = _decoded(statement)
+        whole = "".join(strings)
         if "\0" in statement or "\0" in whole:
             raise InvalidRequest(f"{name} contains a null character; save the statements as text in UTF-8")
-        marks += len(texts) + whole.count(";") + whole.count("{{")
+        marks += len(strings) + whole.count(";") + whole.count("{{")
         if marks > MARKS_MAX:
             raise InvalidRequest(f"{name} can have {MARKS_MAX} statements and placeholders at the most")
     return given
@@ -116,7 +116,7 @@ def takes_any_name(statements: Sequence[str], syntax: Syntax) -> bool:
     return all(
         _CALLS.search(text.lower()) is None
         and _OTHER_LANGUAGE.search(text.lower()) is None
-        and all(place.kind is Kind.DIRECT for place in places(text, syntax) if place.name in {"name", "username"})
+        and all(span.kind is Kind.DIRECT for span in scan(text, syntax) if span.name in {"name", "username"})
         for text in expanded(statements)
     )
 
@@ -129,18 +129,18 @@ def filled(statements: Sequence[str], values: Mapping[str, str], syntax: Syntax)
     """
     if any("\0" in value for value in values.values()):
         raise InvalidRequest("a name or password has a null character")
-    texts = expanded(statements)
-    filling = _Filling(texts, values)
-    singles = [single.strip() for text in texts for single in filling.singles(text, syntax)]
+    strings = expanded(statements)
+    substitution = _Substitution(strings, values)
+    singles = [single.strip() for text in strings for single in substitution.singles(text, syntax)]
     return [single for single in singles if not _is_blank(single)]
 
 
-class _Filling:
-    """The values of one operation, and what its statements do with texts."""
+class _Substitution:
+    """The values of one operation, and how its statements use strings."""
 
-    def __init__(self, texts: Sequence[str], values: Mapping[str, str]) -> None:
+    def __init__(self, strings: Sequence[str], values: Mapping[str, str]) -> None:
         self._values = values
-        whole = "\n".join(texts).lower()
+        whole = "\n".join(strings).lower()
         self._joins_sql = bool(_EXECUTES.search(whole) and _JOINS.search(whole))
         self._has_other_language = _OTHER_LANGUAGE.search(whole) is not None
         self._has_format = _FORMATS.search(whole) is not None
@@ -148,21 +148,21 @@ class _Filling:
         taken = set(_BODY_TAG.findall(" ".join((whole, *values.values())))) if self._renames else set()
         self._free_tags = (f"$body{number}$" for number in count() if str(number) not in taken)
         self._tags: dict[str, str] = {}
-        self._room = FILLED_CHARACTERS_MAX
+        self._characters_left = FILLED_CHARACTERS_MAX
 
     def singles(self, text: str, syntax: Syntax) -> list[str]:
-        """Return the filled statements of a text, which are separated by semicolons."""
+        """Return the filled statements of a string, which are separated by semicolons."""
         singles, parts, at = [], [], 0
-        for place in places(text, syntax):
-            parts.append(text[at : place.start])
-            at, written = place.end, text[place.start : place.end]
-            if place.kind is Kind.END:
+        for span in scan(text, syntax):
+            parts.append(text[at : span.start])
+            at, written = span.end, text[span.start : span.end]
+            if span.kind is Kind.END:
                 singles.append("".join(parts))
                 parts.clear()
-            elif place.kind is Kind.DELIMITER:
+            elif span.kind is Kind.DELIMITER:
                 parts.append(self._delimiter(written))
-            elif place.name in self._values:
-                parts.append(self._value(place))
+            elif span.name in self._values:
+                parts.append(self._value(span))
             else:
                 parts.append(written)
         return [*singles, "".join(parts) + text[at:]]
@@ -172,30 +172,30 @@ class _Filling:
             self._tags[written] = next(self._free_tags)
         return self._tags.get(written, written)
 
-    def _value(self, place: Place) -> str:
-        value = self._values[place.name]
-        self._room -= len(value)
-        if self._room < 0:
+    def _value(self, span: Span) -> str:
+        value = self._values[span.name]
+        self._characters_left -= len(value)
+        if self._characters_left < 0:
             raise InvalidRequest(f"the values would add more than {FILLED_CHARACTERS_MAX} characters to the statements")
-        may_lose_quotes = self._has_other_language or (self._joins_sql and not place.is_protected)
-        kind = Kind.OPEN if may_lose_quotes and place.kind is not Kind.BARE else place.kind
+        may_lose_quotes = self._has_other_language or (self._joins_sql and not span.is_protected)
+        kind = Kind.OPEN if may_lose_quotes and span.kind is not Kind.BARE else span.kind
         if kind is Kind.DIRECT:
-            value = value.replace("\\", "\\\\") if place.has_escapes else value
-            return value.replace(place.quote, place.quote * 2) if place.quote else value
+            value = value.replace("\\", "\\\\") if span.has_escapes else value
+            return value.replace(span.quote, span.quote * 2) if span.quote else value
         if kind is Kind.BARE:
             if _NOT_PLAIN.search(value) or "--" in value:
                 raise InvalidRequest(
-                    f"{{{{{place.name}}}}} must stand in quotes: its value has characters that need them"
+                    f"{{{{{span.name}}}}} must stand in quotes: its value has characters that need them"
                 )
             return value
         forbidden = QUOTES + "\\"
-        if place.kind is not Kind.DIRECT:
-            forbidden += "%" * self._has_format + "$" * place.has_dollars
+        if span.kind is not Kind.DIRECT:
+            forbidden += "%" * self._has_format + "$" * span.has_dollars
         # The other values are useless without quotes around them, so they have some at every level.
-        is_unquoted = kind is Kind.OPEN and place.name not in {"password", "expiration"}
+        is_unquoted = kind is Kind.OPEN and span.name not in {"password", "expiration"}
         if any(each in value for each in forbidden) or (is_unquoted and _NOT_PLAIN.search(value)):
             raise InvalidRequest(
-                f"{{{{{place.name}}}}} stands in a text that may be executed, and its value has characters that cannot be "
-                f"quoted there; pass '{{{{{place.name}}}}}' to format() with %I or %L, or to QUOTE() in MySQL"
+                f"{{{{{span.name}}}}} is in a string that may be executed, and its value has characters that cannot be "
+                f"quoted there; pass '{{{{{span.name}}}}}' to format() with %I or %L, or to QUOTE() in MySQL"
             )
         return value

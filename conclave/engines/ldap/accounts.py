@@ -1,7 +1,7 @@
 """Existing accounts of the directory whose passwords the engine changes: those of static roles and of libraries.
 
     settled    `password` is the valid one
-    changing   `next_password` is written down, and the directory may have heard of it; a task is planned that sets it again
+    changing   `next_password` is stored, and the directory may have it; a scheduled task sets it again
     settled    the directory has it
 
 So a password is never lost, whichever node dies. A password that the directory rejects (its own rules) is replaced by another
@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from conclave.engines.ldap.calls import TARGET, ask, in_turn
+from conclave.engines.ldap.calls import TARGET, call_directory, locked
 from conclave.engines.ldap.config import RESUME_SECONDS, configured, new_password
 from conclave.sdk import Context, InvalidRequest, MountContext, RequestError, Response, Step, Storage
 from conclave.sdk.connectors.ldap_client import Directory
@@ -36,13 +36,13 @@ class Account(Struct, frozen=True, array_like=True):
     """An account, as it is stored. New fields come last, with defaults.
 
     Attributes:
-        username: as the role or the library has it; the directory does not tell capitals.
+        username: as the role or the library has it; the directory ignores case.
         owner: "static-role/web" or "library/team".
         dn: of the entry; empty: it is searched by the user's name.
         password: the one that is shown; empty: the engine does not know it.
         last_password: the one before.
         next_password: see above.
-        is_returned: its loan ends with the change that is under way.
+        is_returned: its loan ends with the pending change.
         period_seconds: of a static role: how long a password is valid.
         counted_ns: when that time began.
         rotated_ns: when the password was last changed; 0: never.
@@ -101,7 +101,7 @@ def find(storage: Storage, username: str) -> Account | None:
 
 
 def save(ctx: MountContext, account: Account) -> None:
-    """Keep an account, and plan the next change of its password."""
+    """Store an account, and schedule the next rotation of its password."""
     ctx.storage.put(f"account/{account.key}", account)
     due_ns = ctx.now_ns + RESUME_SECONDS * NANOSECONDS if account.next_password else account.due_ns
     if due_ns:
@@ -111,7 +111,7 @@ def save(ctx: MountContext, account: Account) -> None:
 
 
 def forget(ctx: MountContext, username: str) -> None:
-    """Let go of an account; the directory keeps it, with its last password."""
+    """Stop managing an account; the directory keeps it, with its last password."""
     ctx.storage.delete(f"account/{account_key(username)}")
     ctx.unschedule(TASK + account_key(username))
 
@@ -135,13 +135,13 @@ async def change_passwords(
     give_up: Callable[[MountContext], Response] | None = None,
     only_if_due: bool = False,
 ) -> Callable[[MountContext], None]:
-    """Give accounts new passwords, and return what writes down that it is done, for the last step.
+    """Give accounts new passwords, and return the function that records this in the last step.
 
     Args:
         ctx: of the request or the task.
         usernames: of accounts that are managed when `prepare` has run.
-        prepare: changes more in the step that writes down the new passwords.
-        give_up: undoes that if it fails and it is certain which passwords are valid; without it, a task goes on.
+        prepare: changes more in the step that stores the new passwords.
+        give_up: rolls that back after a failure if the valid passwords are known; without it, a task continues.
         only_if_due: for the task, which may have waited for a request that has changed the password.
 
     Raises:
@@ -162,7 +162,7 @@ async def change_passwords(
             save(step, account)
         return Response((config, begun))
 
-    async with in_turn(ctx, map(account_key, usernames)):
+    async with locked(ctx, map(account_key, usernames)):
         config, accounts = (await ctx.atomically(write_down)).data
         begun: list[Account] = []
         changed: list[Account] = []
@@ -177,7 +177,7 @@ async def change_passwords(
         try:
             if accounts:
                 secrets = [account.next_password for account in accounts]
-                await ask(ctx, config.settings(ctx.now_ns), change, secrets=secrets)
+                await call_directory(ctx, config.settings(ctx.now_ns), change, secrets=secrets)
         except RequestError as error:
             done = list(changed)
             is_rejected = isinstance(error, InvalidRequest)
@@ -187,12 +187,12 @@ async def change_passwords(
                 rejected = accounts[len(done) : len(done) + 1] if is_rejected else []
                 await ctx.atomically(lambda step: _after_failure(step, done, rejected))
             raise
-    return lambda step: _settle(step, accounts)
+    return lambda step: _commit_passwords(step, accounts)
 
 
 def _after_failure(ctx: MountContext, done: Sequence[Account], rejected: Sequence[Account]) -> Response:
     """Keep what was done, and let the next attempt use another password: it may be this one that the directory rejects."""
-    _settle(ctx, done)
+    _commit_passwords(ctx, done)
     for account in rejected:
         current = find(ctx.storage, account.username)
         if current is not None and current.next_password == account.next_password:
@@ -200,11 +200,11 @@ def _after_failure(ctx: MountContext, done: Sequence[Account], rejected: Sequenc
     return Response()
 
 
-def _settle(ctx: MountContext, accounts: Iterable[Account]) -> None:
-    """Write down that the directory has the new passwords."""
+def _commit_passwords(ctx: MountContext, accounts: Iterable[Account]) -> None:
+    """Record that the directory has the new passwords."""
     for account in accounts:
         current = find(ctx.storage, account.username)
-        if current is None:  # it was let go
+        if current is None:  # it is no longer managed
             continue
         if current.next_password == account.next_password:
             current = replace(
@@ -221,7 +221,7 @@ def _settle(ctx: MountContext, accounts: Iterable[Account]) -> None:
 
 
 async def run_password_task(ctx: MountContext, task: str) -> Step:
-    """Change a password that is due, or go on where a dead leader stopped."""
+    """Change a password that is due, or resume a rotation that a failed leader began."""
     path = f"account/{task.removeprefix(TASK)}"
     account = ctx.storage.get(path, Account)
     settle = None
@@ -233,7 +233,7 @@ async def run_password_task(ctx: MountContext, task: str) -> Step:
             settle(step)
         current = step.storage.get(path, Account)
         if current is not None:
-            save(step, current)  # plans the next change
+            save(step, current)  # schedules the next rotation
         return Response()
 
     return finish

@@ -1,4 +1,4 @@
-"""Calls to the directory, and the order in which passwords are changed."""
+"""Calls to the directory, and the locks that serialize password changes."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -14,19 +14,19 @@ from conclave.sdk.connectors.resources import Lasting
 
 T = TypeVar("T")
 TARGET: Final = "directory"
-"""What leases and planned tasks wait for if it cannot be reached."""
-TURN_SECONDS_MAX: Final = 1.5
-"""How long a request waits for its turn: with a call to the directory, it still ends within `contract.CALL_SECONDS_MAX`."""
+"""The target that leases and scheduled tasks wait for while the directory is unreachable."""
+LOCK_SECONDS_MAX: Final = 1.5
+"""How long a request waits for a lock: with a call to the directory, it still finishes within `CALL_SECONDS_MAX`."""
 
 
-async def ask(
+async def call_directory(
     ctx: MountContext, settings: DirectorySettings, work: Callable[[Directory], T], *, secrets: Iterable[str] = ()
 ) -> T:
-    """Do something in the directory; `secrets` are passwords that no message may quote.
+    """Run `work` on a connection to the directory; `secrets` are passwords that no message may quote.
 
     Raises:
         InvalidRequest: the directory rejects.
-        Unavailable: it cannot be reached, or does not let the engine in.
+        Unavailable: it is unreachable, or rejects the engine's login.
     """
 
     def run() -> T:
@@ -41,18 +41,18 @@ async def ask(
 
 
 def failure(text: str) -> InternalError:
-    """Return an error that Vault answers with 500, in its form."""
+    """Return an error that Vault returns with status 500, in its form."""
     return InternalError(f"1 error occurred:\n\t* {text}\n\n")
 
 
-class _Nothing(Struct, frozen=True):
-    """Turns need no settings."""
+class _NoSettings(Struct, frozen=True):
+    """The locks need no settings."""
 
 
-class _Turns(Lasting):
+class _PasswordLocks(Lasting):
     """A lock for each account whose password is being changed."""
 
-    def __init__(self, _: _Nothing) -> None:
+    def __init__(self, _: _NoSettings) -> None:
         self.locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def aclose(self) -> None:
@@ -60,18 +60,18 @@ class _Turns(Lasting):
 
 
 @asynccontextmanager
-async def in_turn(ctx: MountContext, names: Iterable[str]) -> AsyncIterator[None]:
-    """Wait until nobody else changes the passwords of these accounts: the last one that is set must be the one that is kept.
+async def locked(ctx: MountContext, names: Iterable[str]) -> AsyncIterator[None]:
+    """Lock these accounts against other password changes: the last password that is set must be the one that is stored.
 
     Raises:
         Unavailable: that takes too long.
     """
-    turns = ctx.resource("turns", _Nothing(), _Turns)
+    passwords = ctx.resource("password-locks", _NoSettings(), _PasswordLocks)
     async with AsyncExitStack() as stack:
         try:
-            async with asyncio.timeout(TURN_SECONDS_MAX):
+            async with asyncio.timeout(LOCK_SECONDS_MAX):
                 for name in sorted(set(names)):
-                    await stack.enter_async_context(turns.locks.setdefault(name, asyncio.Lock()))
+                    await stack.enter_async_context(passwords.locks.setdefault(name, asyncio.Lock()))
         except TimeoutError:
             raise Unavailable("the password is being changed by another request; try again") from None
         yield

@@ -1,7 +1,7 @@
 """How the directory is reached, and the password of the engine's own entry.
 
-`rotate-root` writes the new password down before the directory hears of it. If the leader dies in between, either may be the
-valid one: connections try both, and a planned task sets the new one again.
+`rotate-root` stores the new password before it sends it to the directory. If the leader dies in between, either may be the
+valid one: connections try both, and a scheduled task sets the new one again.
 """
 
 import re
@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from conclave.engines.ldap.calls import TARGET, ask, failure, in_turn
+from conclave.engines.ldap.calls import TARGET, call_directory, failure, locked
 from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, NotFound, Response, Step, operation
 from conclave.sdk.connectors.ldap_client import (
     CALL_SECONDS_MAX,
@@ -32,7 +32,7 @@ PASSWORD_CHARACTERS_MAX: Final = 1_024
 OLD_PASSWORD_SECONDS: Final = 600
 """How long the former password of the engine's entry is tried as well: replicas learn of the new one later."""
 RESUME_SECONDS: Final = 3
-"""When a change of a password is taken up again that a dead leader began."""
+"""The delay before an interrupted rotation is resumed."""
 ROOT_TASK: Final = "root"
 USER_ATTRIBUTES: Final = {"openldap": "cn", "racf": "racfid", "ad": "userPrincipalName"}
 """By schema, the attribute that holds a user's name."""
@@ -64,7 +64,7 @@ class Config(Struct, frozen=True, array_like=True):
     """The configuration, as it is stored: Vault's fields by their names. New fields come last, with defaults.
 
     Attributes:
-        next_password: of the engine's entry, written down before the directory hears of it; empty when it is in use.
+        next_password: of the engine's entry, stored before it is sent to the directory; empty when it is in use.
         last_password: the former one.
         rotated_ns: when the engine last changed the password; 0: never.
         only_shown: the fields of `_ONLY_SHOWN` that were written.
@@ -164,14 +164,14 @@ class WriteConfig(RootRotation):
         str | None, Meta(description="The domain that is put behind binddn to log in to Active Directory.")
     ] = None
     starttls: Annotated[bool | None, Meta(description="Whether ldap:// connections are secured by StartTLS.")] = None
-    insecure_tls: Annotated[bool | None, Meta(description="Whether any certificate will do.")] = None
+    insecure_tls: Annotated[bool | None, Meta(description="Whether any certificate is accepted.")] = None
     certificate: Annotated[str | None, Meta(description="Authorities of the directory's certificate, as PEM.")] = None
     client_tls_cert: Annotated[str | None, Meta(description="The engine's own certificate, as PEM.")] = None
     client_tls_key: Annotated[str | None, Meta(description="The private key of that certificate, as PEM.")] = None
     tls_min_version: Annotated[str | None, Meta(description="tls10, tls11, tls12 (the default) or tls13.")] = None
     tls_max_version: Annotated[str | None, Meta(description="tls10, tls11, tls12 (the default) or tls13.")] = None
     request_timeout: Annotated[
-        Seconds | None, Meta(description="How long the directory may take to answer; never more than 8 seconds.")
+        Seconds | None, Meta(description="How long the directory may take to respond; never more than 8 seconds.")
     ] = None
     connection_timeout: Annotated[
         Seconds | None, Meta(description="How long connecting may take; never more than 8 seconds.")
@@ -197,7 +197,7 @@ class ConfigOperations(Engine):
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
-        """Set how the directory is reached; nothing is tried."""
+        """Set how the directory is reached; the connection is not verified."""
         reject_schedule(body)
         if body.ttl or body.max_ttl:
             raise InvalidRequest(
@@ -250,19 +250,19 @@ class ConfigOperations(Engine):
 
     @operation("config", delete=True)
     def delete_config(self, ctx: MountContext) -> Response:
-        """Delete the configuration. Leases cannot end until there is a new one."""
+        """Delete the configuration. Leases cannot be revoked until there is a new one."""
         ctx.storage.delete("config")
         ctx.unschedule(ROOT_TASK)
         return Response()
 
     @operation("rotate-root", update=True)
     async def rotate_root(self, ctx: MountContext) -> Step:
-        """Change the password of the engine's own entry; nobody else knows the new one."""
+        """Rotate the password of the engine's own entry; nobody else knows the new one."""
         return await renew_root(ctx)
 
 
 async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
-    """Change the password of the engine's own entry; as a task, go on where a dead leader stopped."""
+    """Rotate the password of the engine's own entry; as a task, resume a rotation that a failed leader began."""
 
     def write_down(step: MountContext) -> Response:
         config = configured(step)
@@ -289,13 +289,13 @@ async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
             step.unschedule(ROOT_TASK)
         return Response()
 
-    async with in_turn(ctx, [ROOT_TASK]):
+    async with locked(ctx, [ROOT_TASK]):
         config: Config = (await ctx.atomically(write_down)).data
         password = config.next_password
         settings = config.settings(ctx.now_ns)
 
         def change(directory: Directory) -> None:
-            if directory.password == password:  # a dead leader has done it
+            if directory.password == password:  # an earlier leader has done it
                 return
             dn = (
                 directory.find_one(config.userdn, "userPrincipalName", settings.user)
@@ -306,7 +306,7 @@ async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
 
         if password:
             try:
-                await ask(ctx, settings, change)
+                await call_directory(ctx, settings, change)
             except InvalidRequest:
                 await ctx.atomically(forget)
                 raise

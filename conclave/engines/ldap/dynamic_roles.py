@@ -1,10 +1,10 @@
-"""Dynamic roles: entries that are made for a lease, and end with it.
+"""Dynamic roles: entries that are created for a lease, and deleted with it.
 
-A role has LDIF texts, which are templates: one makes the entries, one deletes them, and one tidies up after a failure. If an
+A role has three LDIF templates: one creates the entries, one deletes them, and one rolls back after a failure. If an
 entry is already gone, that is a success. An entry that cannot be deleted loses its password.
 
-The role's present deletion counts. The first one is kept with the lease, for when the role is gone, or has changed so that it
-no longer finds the entries.
+The role's current deletion applies. The first one is kept with the lease, for when the role is gone, or has changed so
+that it no longer finds the entries.
 """
 
 import binascii
@@ -18,7 +18,7 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from conclave.engines.ldap.calls import TARGET, ask, failure
+from conclave.engines.ldap.calls import TARGET, call_directory, failure
 from conclave.engines.ldap.config import PASSWORD_CHARACTERS, Config, configured, new_password
 from conclave.engines.ldap.ldif import LdifError, parse_ldif
 from conclave.engines.ldap.names import checked
@@ -71,10 +71,10 @@ class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
     creation_ldif: Annotated[
-        str | None, Meta(description="LDIF that makes the entries: a template, as it is or in Base64.")
+        str | None, Meta(description="LDIF that creates the entries: a template, as it is or in Base64.")
     ] = None
     deletion_ldif: Annotated[str | None, Meta(description="LDIF that deletes the entries.")] = None
-    rollback_ldif: Annotated[str | None, Meta(description="LDIF that tidies up if making them fails.")] = None
+    rollback_ldif: Annotated[str | None, Meta(description="LDIF that rolls back if their creation fails.")] = None
     username_template: Annotated[str | None, Meta(description="A template for the users' names.")] = None
     default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of the entries; 0 for the mount's default.")] = (
         None
@@ -89,8 +89,8 @@ class WriteRole(Struct):
     ] = None
 
 
-class Subject(Struct, frozen=True, array_like=True):
-    """For whom entries are made, and when; what templates are filled with. New fields come last, with defaults."""
+class TemplateData(Struct, frozen=True, array_like=True):
+    """The values that LDIF templates are filled with. New fields come last, with defaults."""
 
     username: str
     password: str
@@ -104,7 +104,7 @@ class Subject(Struct, frozen=True, array_like=True):
         """Return what an LDIF template says for this user.
 
         Raises:
-            InvalidRequest: the template is broken, or makes no LDIF.
+            InvalidRequest: the template is invalid, or produces no LDIF.
         """
         names = (self.username, self.display_name, self.role)
         text = self._text(template, str)
@@ -128,17 +128,17 @@ class Subject(Struct, frozen=True, array_like=True):
         numbers = count()
 
         def random(length: int) -> bytes:
-            """Give each text of a lease the same letters, so that a deletion finds what a creation has named."""
+            """Use the same random letters in each template of a lease, so that the deletion finds the created entries."""
             return hashlib.shake_256(self.seed + next(numbers).to_bytes(8, "big")).digest(length)
 
         return account_text(template, fields, self.issued_ns, random, {"utf16le": _utf16le})
 
 
-class Made(Struct, frozen=True, array_like=True, tag="made"):
-    """What a lease stands for. New fields come last, with defaults.
+class DynamicLease(Struct, frozen=True, array_like=True, tag="made"):
+    """The data of a lease. New fields come last, with defaults.
 
     Attributes:
-        deletion: by the role's LDIF when the entries were made.
+        deletion: by the role's LDIF when the entries were created.
         deletion_hash: of that LDIF.
         subject: without the password, for a later LDIF; None in the leases of older programs.
     """
@@ -146,7 +146,7 @@ class Made(Struct, frozen=True, array_like=True, tag="made"):
     role: str
     deletion: list[EntryChange]
     deletion_hash: str = ""
-    subject: Subject | None = None
+    subject: TemplateData | None = None
 
 
 class DynamicRoleOperations(Engine):
@@ -179,7 +179,7 @@ class DynamicRoleOperations(Engine):
 
     @operation("role/{name...}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its entries live on until their leases end."""
+        """Delete a role. Its entries stay until their leases expire or are revoked."""
         ctx.storage.delete(f"role/{checked(name)}")
         return Response()
 
@@ -195,7 +195,7 @@ class DynamicRoleOperations(Engine):
 
     @operation("creds/{name...}", read=True, writes=True)
     async def credentials(self, ctx: MountContext, name: str) -> Response:
-        """Make the entries of a role for a new user."""
+        """Create the entries of a role for a new user."""
         name = checked(name)
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
@@ -203,7 +203,9 @@ class DynamicRoleOperations(Engine):
         config = configured(ctx)
         subject = _subject(ctx, role, name, _writable_password(ctx, config, role))
         lease = await ctx.begin_lease(
-            Made(name, subject.changes(role.deletion_ldif), _hash(role.deletion_ldif), replace(subject, password="")),
+            DynamicLease(
+                name, subject.changes(role.deletion_ldif), _hash(role.deletion_ldif), replace(subject, password="")
+            ),
             ttl_seconds=role.default_ttl,
             max_ttl_seconds=role.max_ttl,
             target=TARGET,
@@ -213,7 +215,9 @@ class DynamicRoleOperations(Engine):
         rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
         settings, secrets = config.settings(ctx.now_ns), [subject.password]
         try:
-            await ask(ctx, settings, lambda directory: _make(directory, creation, rollback), secrets=secrets)
+            await call_directory(
+                ctx, settings, lambda directory: _create_entries(directory, creation, rollback), secrets=secrets
+            )
         except InvalidRequest as error:
             raise InvalidRequest(f"failed to create user: {error}") from None
         response = {
@@ -224,54 +228,54 @@ class DynamicRoleOperations(Engine):
         return Response(response, lease=lease)
 
 
-async def delete_entries(ctx: MountContext, made: Made) -> None:
-    """Delete what was made for a lease."""
-    config, role = configured(ctx), ctx.storage.get(f"role/{made.role}", Role)
-    present = []
-    if role is not None and made.subject is not None and _hash(role.deletion_ldif) != made.deletion_hash:
+async def delete_entries(ctx: MountContext, leased: DynamicLease) -> None:
+    """Delete the entries of a lease."""
+    config, role = configured(ctx), ctx.storage.get(f"role/{leased.role}", Role)
+    current = []
+    if role is not None and leased.subject is not None and _hash(role.deletion_ldif) != leased.deletion_hash:
         with suppress(InvalidRequest):  # it cannot be filled for this user
-            present = made.subject.changes(role.deletion_ldif)
+            current = leased.subject.changes(role.deletion_ldif)
     unknown = new_base62(ctx.random, PASSWORD_CHARACTERS)
 
     def delete(directory: Directory) -> None:
-        undone = _undo(directory, present)
-        failures = undone.failures
-        if not present or undone.done < undone.tried:
-            first = _undo(directory, made.deletion)
-            failures = failures or ([] if undone.done else first.failures)
-            for change, _ in (*undone.failures, *first.failures):
+        applied = _apply_all(directory, current)
+        failures = applied.failures
+        if not current or applied.done < applied.tried:
+            first = _apply_all(directory, leased.deletion)
+            failures = failures or ([] if applied.done else first.failures)
+            for change, _ in (*applied.failures, *first.failures):
                 if change.kind == "delete":
                     with suppress(DirectoryRejection):
                         config.remove_password(directory, change.dn, unknown)
         if failures:
             raise failures[0][1]
 
-    await ask(ctx, config.settings(ctx.now_ns), delete, secrets=[unknown])
+    await call_directory(ctx, config.settings(ctx.now_ns), delete, secrets=[unknown])
 
 
 def _hash(ldif: str) -> str:
     return hash_text(ldif, "ldap deletion")
 
 
-def renewed(ctx: MountContext, lease: HeldLease, made: Made) -> Lease:
-    """Return a lease that lives on as the role says now."""
-    role = ctx.storage.get(f"role/{made.role}", Role)
+def renewed(ctx: MountContext, lease: HeldLease, leased: DynamicLease) -> Lease:
+    """Return the lease, renewed by the role's current settings."""
+    role = ctx.storage.get(f"role/{leased.role}", Role)
     if role is None:
         raise InvalidRequest("unable to renew: role does not exist")
     return ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
 
 
-def _make(directory: Directory, creation: Iterable[EntryChange], rollback: Sequence[EntryChange]) -> None:
+def _create_entries(directory: Directory, creation: Iterable[EntryChange], rollback: Sequence[EntryChange]) -> None:
     try:
         for change in creation:
             directory.change(change)
     except DirectoryRejection as rejection:
-        if failures := _undo(directory, rollback).failures:
+        if failures := _apply_all(directory, rollback).failures:
             raise DirectoryRejection(f"{rejection}; failed to roll back: {failures[0][1]}", rejection.code) from None
         raise
 
 
-class _Undone(NamedTuple):
+class _Applied(NamedTuple):
     """How many changes were tried and done, and those that the directory has rejected. The others were done before."""
 
     tried: int
@@ -279,7 +283,7 @@ class _Undone(NamedTuple):
     failures: list[tuple[EntryChange, DirectoryRejection]]
 
 
-def _undo(directory: Directory, changes: Iterable[EntryChange]) -> _Undone:
+def _apply_all(directory: Directory, changes: Iterable[EntryChange]) -> _Applied:
     """Do as many of the changes as possible; a change that is already done is no failure."""
     tried, done, failures = 0, 0, []
     for change in changes:
@@ -293,10 +297,10 @@ def _undo(directory: Directory, changes: Iterable[EntryChange]) -> _Undone:
             except DirectoryRejection as rejection:
                 if rejection.code not in GONE[part.kind]:
                     failures.append((part, rejection))
-    return _Undone(tried, done, failures)
+    return _Applied(tried, done, failures)
 
 
-def _subject(ctx: Context, role: Role, name: str, password: str) -> Subject:
+def _subject(ctx: Context, role: Role, name: str, password: str) -> TemplateData:
     display_name = ctx.token.display_name if ctx.token else ""
     fields = {"DisplayName": display_name, "RoleName": name}
     username = account_text(role.username_template or NAME_TEMPLATE, fields, ctx.now_ns, ctx.random)
@@ -304,22 +308,22 @@ def _subject(ctx: Context, role: Role, name: str, password: str) -> Subject:
         raise InvalidRequest("failed to generate username: the name is empty, or has characters that cannot be printed")
     seconds = min(role.default_ttl or ctx.mount.default_lease_ttl_seconds, ctx.mount.max_lease_ttl_seconds)
     expires_ns = ctx.now_ns + seconds * NANOSECONDS
-    return Subject(username, password, display_name, name, ctx.now_ns, expires_ns, ctx.random(32))
+    return TemplateData(username, password, display_name, name, ctx.now_ns, expires_ns, ctx.random(32))
 
 
 def _writable_password(ctx: MountContext, config: Config, role: Role) -> str:
-    """Return a password that stands in LDIF as it is: one that begins with a space or a colon would be changed."""
+    """Return a password that LDIF can hold unchanged: one that begins with a space or a colon would be changed."""
     for _ in range(PASSWORD_TRIES_MAX):
         password = new_password(ctx, config, role.password_policy)
         if password[0] not in " :<" and not password.endswith(" "):
             return password
     raise InvalidRequest(
-        "the password policy makes passwords that LDIF cannot hold: they begin with a space, ':' or '<'"
+        "the password policy generates passwords that LDIF cannot hold: they begin with a space, ':' or '<'"
     )
 
 
 def _check(ctx: Context, role: Role) -> None:
-    """Check that templates can be filled, and make LDIF."""
+    """Check that templates can be filled, and produce LDIF."""
     for field in ("creation_ldif", "deletion_ldif"):
         if not getattr(role, field):
             raise failure(f"missing {field}")
@@ -336,7 +340,7 @@ def _check(ctx: Context, role: Role) -> None:
 
 
 def _without_base64(text: str) -> str:
-    """Return a text that may be written in Base64; LDIF itself has colons, so it is none."""
+    """Return a string, decoded if it is Base64; LDIF itself has colons, so it never is."""
     try:
         return b64decode("".join(text.split()), validate=True).decode()
     except (binascii.Error, ValueError):

@@ -8,7 +8,7 @@
 A record without `changetype` adds its entry. Lines can be folded, and values can be in Base64. Values from files and URLs are
 rejected, as are controls. Pure.
 
-Templates put names of accounts into such texts. So a text comes in two forms: with names as they are, and with names escaped
+Templates put names of accounts into LDIF. So it comes in two forms: with names as they are, and with names escaped
 for DNs. Lines that hold a DN are taken from the second.
 """
 
@@ -35,7 +35,7 @@ _KINDS: Final[dict[str, Literal["add", "delete", "replace", "increment"]]] = {
 
 
 class LdifError(ValueError):
-    """A text is no LDIF; the message has the line and never a value."""
+    """The LDIF is invalid; the message has the line and never a value."""
 
 
 class _Line(NamedTuple):
@@ -59,14 +59,14 @@ class _Line(NamedTuple):
 
 
 def parse_ldif(text: str, with_escaped_names: str = "") -> list[EntryChange]:
-    """Return the changes of a text, in their order.
+    """Return the changes in LDIF, in their order.
 
     Args:
         text: with or without the line `version: 1`.
         with_escaped_names: the same text with names escaped for DNs; empty: the text itself.
 
     Raises:
-        LdifError: it is no LDIF, or beyond a limit.
+        LdifError: it is invalid, or exceeds a limit.
     """
     if len(text) > CHARACTERS_MAX:
         raise LdifError(f"the text has more than {CHARACTERS_MAX} characters")

@@ -1,6 +1,7 @@
 """Libraries: accounts that are lent to one borrower at a time.
 
-A loan ends by check-in, or with its lease. Either way the account gets a new password before anybody else can borrow it.
+A loan ends at check-in, or when its lease is revoked. Either way the account gets a new password before anybody else
+can borrow it.
 """
 
 from collections.abc import Sequence
@@ -45,8 +46,8 @@ class Library(Struct, frozen=True, array_like=True):
     disable_check_in_enforcement: bool = False
 
 
-class Lent(Struct, frozen=True, array_like=True, tag="lent"):
-    """What a lease stands for. New fields come last, with defaults."""
+class LibraryLease(Struct, frozen=True, array_like=True, tag="lent"):
+    """The data of a lease. New fields come last, with defaults."""
 
     library: str
     username: str
@@ -76,7 +77,7 @@ class CheckIn(Struct):
     """The fields of a check-in."""
 
     service_account_names: Annotated[
-        list[UserName], Meta(description="The users to give back; not needed for a single one.")
+        list[UserName], Meta(description="The users to check in; not needed for a single one.")
     ] = []
 
 
@@ -95,7 +96,7 @@ class LibraryOperations(Engine):
 
     @operation("library/{name...}/check-out", update=CheckOut)
     def check_out(self, ctx: MountContext, name: str, body: CheckOut) -> Response:
-        """Borrow an account."""
+        """Check out an account."""
         name = checked(name)
         library = _library(ctx, name)
         assert ctx.token is not None, "the path takes a token"
@@ -106,8 +107,8 @@ class LibraryOperations(Engine):
             loan = Loan(ctx.random(16).hex(), _borrower(ctx), ctx.token.entity_id)
             save(ctx, replace(account, loan=loan))
             ttl = library.ttl if body.ttl is None else min(filter(None, (body.ttl, library.ttl)), default=0)
-            lent = Lent(name, username, loan.id)
-            lease = ctx.lease(lent, ttl_seconds=ttl, max_ttl_seconds=library.max_ttl, target=TARGET)
+            leased = LibraryLease(name, username, loan.id)
+            lease = ctx.lease(leased, ttl_seconds=ttl, max_ttl_seconds=library.max_ttl, target=TARGET)
             return Response({"password": account.password, "service_account_name": username}, lease=lease)
         raise InvalidRequest("No service accounts available for check-out.")
 
@@ -172,7 +173,7 @@ class LibraryOperations(Engine):
         path = f"library/{checked(name)}"
         library = ctx.storage.get(path, Library)
         if library is not None:
-            _let_go(ctx, library.service_account_names)
+            _release(ctx, library.service_account_names)
             ctx.storage.delete(path)
         return Response()
 
@@ -187,19 +188,19 @@ class LibraryOperations(Engine):
         return list_names(ctx.storage, f"library/{path.lower()}", body)
 
 
-async def end_loan(ctx: MountContext, lent: Lent) -> Step | None:
-    """Take back an account whose lease has ended, if it is still borrowed."""
-    account = find(ctx.storage, lent.username)
-    if account is None or account.loan is None or account.loan.id != lent.loan:
+async def revoke_loan(ctx: MountContext, leased: LibraryLease) -> Step | None:
+    """Check in an account whose lease is being revoked, if it is still borrowed."""
+    account = find(ctx.storage, leased.username)
+    if account is None or account.loan is None or account.loan.id != leased.loan:
         return None
     return await _take_back(ctx, [account], Response())
 
 
-def renewed_loan(ctx: MountContext, lease: HeldLease, lent: Lent) -> Lease:
-    """Return a lease that lives on as the library says now."""
-    library, account = _library(ctx, lent.library), find(ctx.storage, lent.username)
-    if account is None or account.loan is None or account.loan.id != lent.loan:
-        raise InvalidRequest(f"{lent.username} is already checked in, please call check-out to regain it")
+def renewed_loan(ctx: MountContext, lease: HeldLease, leased: LibraryLease) -> Lease:
+    """Return the lease, renewed by the library's current settings."""
+    library, account = _library(ctx, leased.library), find(ctx.storage, leased.username)
+    if account is None or account.loan is None or account.loan.id != leased.loan:
+        raise InvalidRequest(f"{leased.username} is already checked in, please call check-out to regain it")
     return ctx.renewed(lease, ttl_seconds=library.ttl, max_ttl_seconds=library.max_ttl)
 
 
@@ -309,21 +310,21 @@ def _added(ctx: Context, name: str, body: WriteLibrary) -> list[str]:
 
 
 def _write(ctx: MountContext, name: str, body: WriteLibrary, added: Sequence[str]) -> list[Account]:
-    """Change a library, and return the accounts that it lets go."""
+    """Change a library, and return the accounts that it releases."""
     if _added(ctx, name, body) != added:
         raise InvalidRequest("the library was changed by another request meanwhile")
     before = ctx.storage.get(f"library/{name}", Library)
     library = _changed(before, body)
     keeps = {each.casefold() for each in library.service_account_names}
     dropped = [] if before is None else [each for each in before.service_account_names if each.casefold() not in keeps]
-    let_go = _let_go(ctx, dropped)
+    let_go = _release(ctx, dropped)
     for each in added:
         save(ctx, Account(each, f"library/{name}"))
     ctx.storage.put(f"library/{name}", library)
     return let_go
 
 
-def _let_go(ctx: MountContext, usernames: Sequence[str]) -> list[Account]:
+def _release(ctx: MountContext, usernames: Sequence[str]) -> list[Account]:
     accounts = [account for each in usernames if (account := find(ctx.storage, each)) is not None]
     for account in accounts:
         if account.loan is not None:

@@ -1,4 +1,4 @@
-"""Static roles: existing accounts whose passwords the engine changes again and again, and shows."""
+"""Static roles: existing accounts whose passwords the engine rotates and returns."""
 
 from typing import Annotated, Final
 
@@ -51,7 +51,7 @@ class WriteStaticRole(Struct):
         None
     )
     skip_import_rotation: Annotated[
-        bool | None, Meta(description="Whether the user keeps the present password until it is due.")
+        bool | None, Meta(description="Whether the user keeps the current password until it is due.")
     ] = None
     password_policy: Annotated[
         str | None,
@@ -65,7 +65,7 @@ class StaticRoleOperations(Engine):
 
     @operation("static-role/{name...}", update=WriteStaticRole)
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
-        """Take over an account, which changes its password, or change its role."""
+        """Create a static role, which rotates the account's password, or change it."""
         name = checked(name)
         if body.password_policy:
             ctx.password(body.password_policy)
@@ -101,7 +101,7 @@ class StaticRoleOperations(Engine):
 
     @operation("static-role/{name...}", delete=True)
     def delete_static_role(self, ctx: MountContext, name: str) -> Response:
-        """Let go of an account. It keeps its last password."""
+        """Delete a static role. Its account keeps its last password."""
         return _remove(ctx, checked(name))
 
     @operation("static-role", list=Page)
@@ -116,7 +116,7 @@ class StaticRoleOperations(Engine):
 
     @operation("static-cred/{name...}", read=True)
     def read_static_credentials(self, ctx: Context, name: str) -> Response:
-        """Return the present password of a static role, and how long it is valid."""
+        """Return the current password of a static role, and how long it is valid."""
         account = _account(ctx, checked(name))
         if account is None:
             raise InvalidRequest(f"unknown role: {name.lower()}")
@@ -134,7 +134,7 @@ class StaticRoleOperations(Engine):
 
     @operation("rotate-role/{name...}", update=True)
     async def rotate_static_role(self, ctx: MountContext, name: str) -> Step:
-        """Change the password of a static role now."""
+        """Rotate the password of a static role now."""
         account = _account(ctx, checked(name))
         if account is None:
             raise InvalidRequest(f"role doesn't exist: {name.lower()}")
@@ -154,7 +154,7 @@ class StaticRoleOperations(Engine):
 
 
 def _account(ctx: Context, name: str) -> Account | None:
-    """Return the account of a role; None if there is no role, or its creation was cut off."""
+    """Return the account of a role; None if there is no role, or its creation was interrupted."""
     role = ctx.storage.get(f"static-role/{name}", StaticRole)
     account = None if role is None else find(ctx.storage, role.username)
     return None if account is None or account.is_incomplete else account
@@ -187,7 +187,7 @@ def _create(ctx: MountContext, name: str, account: Account) -> Response:
     if _account(ctx, name) is not None:
         raise InvalidRequest("the role was created by another request meanwhile")
     check_free(ctx, account.username, account.owner)
-    _remove(ctx, name)  # the remains of a creation that was cut off
+    _remove(ctx, name)  # the remains of a creation that was interrupted
     ctx.storage.put(f"static-role/{name}", StaticRole(account.username))
     save(ctx, account)
     return Response()

@@ -26,7 +26,7 @@ def settings(kind: str, url: str, *, is_confined: bool = False, **fields: str) -
         ("postgresql", "host=db.invalid sslmode=requre", {}, "sslmode"),
         ("postgresql", "host=db.invalid channel_binding=require", {}, "channel_binding"),
         ("postgresql", "postgres://db.invalid?sslmode=require&sslmode=disable", {}, "several values"),
-        ("postgresql", "host=db.invalid sslmode=disable", {"tls_ca": AUTHORITY.pem}, "asks for TLS"),
+        ("postgresql", "host=db.invalid sslmode=disable", {"tls_ca": AUTHORITY.pem}, "requires TLS"),
         ("postgresql", "host=db.invalid", {"tls_ca": "hunter"}, "tls_ca"),
         ("postgresql", "host=db.invalid", {"tls_certificate": HOLDER.pem}, "both"),
         ("mysql", "u:hunter@db.invalid:3306/", {}, "must have the form"),

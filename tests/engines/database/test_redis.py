@@ -1,4 +1,4 @@
-"""The database engine with a real Redis; its account has only `+@admin`, as Vault's documentation asks."""
+"""The database engine with a real Redis; its account has only `+@admin`, as Vault's documentation requires."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""A vault whose database engine manages a real server, with the connection `db` and the role `app`."""
+"""A server whose database engine manages a real server, with the connection `db` and the role `app`."""
 
 import asyncio
 from collections.abc import Callable, Iterator

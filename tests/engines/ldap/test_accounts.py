@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from conclave.core.request.outcomes import Outcome
-from conclave.engines.ldap.calls import ask, in_turn
+from conclave.engines.ldap.calls import call_directory, locked
 from conclave.sdk.engine import Operation, Response
 from tests.clients import is_done, rejection
 from tests.core.node.test_forwarding import Pair
@@ -100,19 +100,19 @@ def test_a_task_that_has_waited_for_a_slow_request_changes_nothing(
     is_released = asyncio.Event()
 
     @asynccontextmanager
-    async def late_turn(*_: object) -> AsyncIterator[None]:
-        monkeypatch.setattr("conclave.engines.ldap.accounts.in_turn", in_turn)
+    async def late_lock(*_: object) -> AsyncIterator[None]:
+        monkeypatch.setattr("conclave.engines.ldap.accounts.locked", locked)
         await is_released.wait()
         yield
 
     async def slow_ask(*arguments: Any, **named: Any) -> None:
-        monkeypatch.setattr("conclave.engines.ldap.accounts.ask", ask)
-        monkeypatch.setattr("conclave.engines.ldap.accounts.in_turn", late_turn)
+        monkeypatch.setattr("conclave.engines.ldap.accounts.call_directory", call_directory)
+        monkeypatch.setattr("conclave.engines.ldap.accounts.locked", late_lock)
         world.pass_time(4)
         await come_about(lambda: bool(world.vault.fake.vault.jobs._running))
-        await ask(*arguments, **named)
+        await call_directory(*arguments, **named)
 
-    monkeypatch.setattr("conclave.engines.ldap.accounts.ask", slow_ask)
+    monkeypatch.setattr("conclave.engines.ldap.accounts.call_directory", slow_ask)
     assert is_done(take_over(world))
 
     is_released.set()

@@ -1,4 +1,4 @@
-"""engines/ldap: the configuration, and entries that end with their lease."""
+"""engines/ldap: the configuration, and entries that are deleted with their lease."""
 
 import re
 from base64 import b64encode

@@ -1,4 +1,4 @@
-"""Texts as RFC 2849 describes them."""
+"""LDIF as RFC 2849 describes it."""
 
 import pytest
 

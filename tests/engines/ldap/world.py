@@ -1,4 +1,4 @@
-"""A vault whose ldap engine manages a directory in memory."""
+"""A server whose ldap engine manages a directory in memory."""
 
 import asyncio
 import time

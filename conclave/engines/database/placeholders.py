@@ -1,11 +1,11 @@
-r"""Finds the placeholders of a statement, and how the database will read the text at each of them.
+r"""Scans an SQL statement for placeholders, and finds the quoting that applies to each.
 
     CREATE ROLE "{{name}}"                      direct: read once, within quotes, so any value can be quoted for it
     EXECUTE 'CREATE ROLE "{{name}}"'            nested: the text may be read again as SQL, so no value may contain a quote
     EXECUTE 'CREATE ROLE ' || '{{name}}'        open: as nested, and it may be read without any quotes around it
     CREATE ROLE {{name}}                        bare: no quotes at all
 
-Whether a text is executed later cannot be known, so every doubt counts against the value. The time is linear. Pure.
+Whether a string is executed later cannot be known, so in doubt the value is restricted. The time is linear. Pure.
 
 Source: the chapters on lexical structure in the manuals of PostgreSQL and MySQL.
 """
@@ -47,25 +47,26 @@ MYSQL: Final = Syntax(is_mysql=True, escaping="'\"")
 
 
 class Kind(Enum):
-    """What a place holds. The first four are placeholders, as described above."""
+    """What a span holds. The first four are placeholders, as described above."""
 
     DIRECT = auto()
     NESTED = auto()
     OPEN = auto()
     BARE = auto()
-    DELIMITER = auto()  # of a dollar-quoted text with placeholders
+    DELIMITER = auto()  # of a dollar-quoted string with placeholders
     END = auto()  # a semicolon between statements
 
 
-class Place(NamedTuple):
+class Span(NamedTuple):
     """A part of a statement.
 
     Attributes:
         name: of a placeholder.
         quote: the character around a direct placeholder; empty within dollar quotes.
         has_escapes: whether a backslash escapes there.
-        is_protected: whether it keeps its quotes if SQL is joined from texts: an identifier, or an argument of `quote_ident`.
-        has_dollars: whether the longer text around it may have dollar quotes of its own.
+        is_protected: whether it keeps its quotes if SQL is joined from strings: an identifier, or an argument of
+        `quote_ident`.
+        has_dollars: whether the longer string around it may have dollar quotes of its own.
     """
 
     kind: Kind
@@ -78,17 +79,17 @@ class Place(NamedTuple):
     has_dollars: bool = False
 
 
-def places(text: str, syntax: Syntax, start: int = 0, end: int | None = None) -> Iterator[Place]:
-    """Yield the places of a statement in their order; `start` and `end` select the body of a function or block."""
+def scan(text: str, syntax: Syntax, start: int = 0, end: int | None = None) -> Iterator[Span]:
+    """Yield the spans of a statement in their order; `start` and `end` select the body of a function or block."""
     is_body, end = end is not None, len(text) if end is None else end
     pattern, at = _MYSQL if syntax.is_mysql else _POSTGRESQL, start
     while found := pattern.search(text, at, end):
         begin, at = found.span()
         match found.lastgroup:
             case "placeholder":
-                yield Place(Kind.BARE, begin, at, found[0][2:-2].strip())
+                yield Span(Kind.BARE, begin, at, found[0][2:-2].strip())
             case "end" if not is_body:
-                yield Place(Kind.END, begin, at)
+                yield Span(Kind.END, begin, at)
             case "block":
                 inner, at = at, _comment_end(text, at, end, syntax)
                 if syntax.is_mysql and text.startswith(("!", "M!"), inner):  # MySQL executes such a comment
@@ -125,7 +126,7 @@ def _closing_quote(text: str, quote: str, at: int, end: int, *, has_escapes: boo
     return next((mark.start() for mark in marks.finditer(text, at, end) if mark[0] == quote), end)
 
 
-def _within_quotes(text: str, opening: int, closing: int, syntax: Syntax, *, has_escapes: bool) -> Iterator[Place]:
+def _within_quotes(text: str, opening: int, closing: int, syntax: Syntax, *, has_escapes: bool) -> Iterator[Span]:
     quote = text[opening]
     is_identifier = quote == ("`" if syntax.is_mysql else '"')
     # DO '…' and EXECUTE '…' run their text.
@@ -136,33 +137,33 @@ def _within_quotes(text: str, opening: int, closing: int, syntax: Syntax, *, has
         return
     for found in PLACEHOLDER.finditer(text, opening + 1, closing):
         is_protected = is_identifier or _follows(_BEFORE_QUOTED, text, opening)
-        yield Place(Kind.DIRECT, *found.span(), found[1], quote, has_escapes, is_protected)
+        yield Span(Kind.DIRECT, *found.span(), found[1], quote, has_escapes, is_protected)
 
 
 def _within_dollars(
     text: str, opening: re.Match[str], closing: int, syntax: Syntax, *, may_be_body: bool
-) -> Iterator[Place]:
+) -> Iterator[Span]:
     if text.find("{{", opening.end(), closing) < 0:
         return
-    yield Place(Kind.DELIMITER, *opening.span())
+    yield Span(Kind.DELIMITER, *opening.span())
     if may_be_body and _follows(_BEFORE_BODY, text, opening.start()):
-        yield from places(text, syntax, opening.end(), closing)
+        yield from scan(text, syntax, opening.end(), closing)
     elif found := PLACEHOLDER.fullmatch(text, opening.end(), closing):
-        yield Place(Kind.DIRECT, *found.span(), found[1], is_protected=_follows(_BEFORE_QUOTED, text, opening.start()))
+        yield Span(Kind.DIRECT, *found.span(), found[1], is_protected=_follows(_BEFORE_QUOTED, text, opening.start()))
     else:
         yield from _within_text(text, opening.end(), closing)
-    yield Place(Kind.DELIMITER, closing, closing + len(opening[0]))
+    yield Span(Kind.DELIMITER, closing, closing + len(opening[0]))
 
 
-def _within_text(text: str, start: int, end: int, *, is_open: bool = False) -> Iterator[Place]:
-    """Yield the placeholders of a longer text, which may be SQL itself."""
+def _within_text(text: str, start: int, end: int, *, is_open: bool = False) -> Iterator[Span]:
+    """Yield the placeholders of a longer string, which may be SQL itself."""
     has_dollars = text.find("$", start, end) >= 0
     for found in PLACEHOLDER.finditer(text, start, end):
         before = text[found.start() - 1] if found.start() > start else ""
         after = text[found.end() : min(found.end() + 2, end)].lstrip("\\")[:1]
         is_enclosed = not is_open and before != "" and before in QUOTES and before == after
         kind, is_protected = Kind.NESTED if is_enclosed else Kind.OPEN, is_enclosed and before != "'"
-        yield Place(kind, *found.span(), found[1], is_protected=is_protected, has_dollars=has_dollars)
+        yield Span(kind, *found.span(), found[1], is_protected=is_protected, has_dollars=has_dollars)
 
 
 def _follows(pattern: re.Pattern[str], text: str, at: int) -> bool:

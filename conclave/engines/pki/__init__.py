@@ -1,23 +1,15 @@
-"""A certificate authority: X.509 certificates, their revocation, CRLs and OCSP.
+"""The pki engine, a certificate authority: X.509 certificates, their revocation, CRLs, OCSP and ACME.
 
-Operations:
+Start with `operations/issuing.py`. Each layer imports only those below it:
 
-* `authorities`, `imports`   create and import roots and intermediates
-* `issuers`, `keys`          manage them
-* `config`, `roles`          settings and roles
-* `issuing`                  issue, sign, sign-verbatim
-* `revocation`               revoke, leases, rotation of CRLs
-* `downloads`, `ocsp`        certificates, CRLs and status, without a token
-* `listings`, `tidy`         list certificates, remove expired ones (`tidy_runs`)
+* `tidy.py`, `tidy_runs.py`  removal of expired records
 * `acme/`                    certificates for clients that prove their names
-* `external_crls`            sign CRLs whose entries come from the client
+* `operations/`              the other paths, except those of roles
+* `issuance/`                roles and their paths; from a request to a checked certificate
+* `store/`                   issuers, keys, certificates and CRLs in storage
+* `encoding/`                keys, names and extensions, between the API's fields and DER
 
-A request becomes a certificate in `leaves`: `names` reads the names, `rules` and `validity` apply the role, `extensions` and
-`drafts` build the result within the issuers' `name_constraints`, with a key from `new_keys` and a number from `serials`.
-`catalog`, `settings`, `inventory` and `ledger` hold the records, and `crl` builds CRLs from the ledger.
-`algorithms`, `formats`, `der` and `keystores` adapt the library; `fields` and `authority_fields` declare shared fields.
-
-Sources: RFC 5280; Vault's page "PKI secrets engine (API)"; answers and messages measured on a real server.
+Sources: RFC 5280; Vault's page "PKI secrets engine (API)"; responses and messages measured on a real server.
 """
 
 from conclave.engines.pki import tidy, tidy_runs

@@ -22,7 +22,7 @@ COUNTS: Final = (
     "cmpv2_nonce_deleted_count",
     *cleanup.Progress().counts(),
 )
-_IDLE_SECONDS: Final = {
+_IGNORED_SECONDS: Final = {
     "min_startup_backoff_duration": 300,
     "max_startup_backoff_duration": 900,
     "revocation_queue_safety_buffer": 48 * 3600,
@@ -101,12 +101,12 @@ class TidyOperations(Engine):
     @operation("config/auto-tidy", update=AutoTidy)
     def write_auto_tidy(self, ctx: MountContext, body: AutoTidy) -> Response:
         """Change the settings of automatic tidy."""
-        present = _settings(ctx)
-        changed = merged(ctx, present, body)
+        current = _settings(ctx)
+        changed = merged(ctx, current, body)
         changed.tidy_revoked_certs |= changed.tidy_revocation_list
         changed.tidy_revocation_list = False
         duration_seconds(changed.pause_duration, "pause_duration")
-        _check_idle_durations(ctx, changed)
+        _check_ignored_durations(ctx, changed)
         if changed.enabled and not changed.has_targets:
             raise InvalidRequest(
                 "Auto-tidy enabled but no tidy operations were requested; set tidy_cert_store, for example"
@@ -114,8 +114,8 @@ class TidyOperations(Engine):
         ctx.storage.put(_SETTINGS, changed)
         if not changed.enabled:
             ctx.unschedule(AUTOMATIC_TASK)
-        elif not present.enabled or changed.interval_duration != present.interval_duration:
-            _plan(ctx, changed)
+        elif not current.enabled or changed.interval_duration != current.interval_duration:
+            _schedule(ctx, changed)
         return Response(_shown(changed))
 
 
@@ -124,12 +124,12 @@ def start_automatically(ctx: MountContext) -> None:
     settings = _settings(ctx)
     if settings.enabled:
         start(ctx, settings, is_automatic=True)
-        _plan(ctx, settings)
+        _schedule(ctx, settings)
 
 
-def _check_idle_durations(ctx: Context, settings: AutoTidy) -> None:
-    seconds = {name: value for name, value in _shown(settings).items() if name in _IDLE_SECONDS}
-    if seconds != _IDLE_SECONDS:
+def _check_ignored_durations(ctx: Context, settings: AutoTidy) -> None:
+    seconds = {name: value for name, value in _shown(settings).items() if name in _IGNORED_SECONDS}
+    if seconds != _IGNORED_SECONDS:
         ctx.require(Feature.VAULT_FIELDS)
     for name, value in seconds.items():
         if value < 1:
@@ -138,7 +138,7 @@ def _check_idle_durations(ctx: Context, settings: AutoTidy) -> None:
         raise InvalidRequest("max_startup_backoff_duration must be greater or equal to min_startup_backoff_duration")
 
 
-def _plan(ctx: MountContext, settings: AutoTidy) -> None:
+def _schedule(ctx: MountContext, settings: AutoTidy) -> None:
     ctx.schedule(AUTOMATIC_TASK, ctx.now_ns + settings.interval_duration * NANOSECONDS)
 
 
@@ -148,7 +148,7 @@ def _settings(ctx: Context) -> AutoTidy:
 
 def _shown(options: TidyOptions) -> dict[str, Any]:
     data: dict[str, Any] = {
-        name: _IDLE_SECONDS.get(name) if value is None else value for name, value in structs.asdict(options).items()
+        name: _IGNORED_SECONDS.get(name) if value is None else value for name, value in structs.asdict(options).items()
     }
     data["tidy_revoked_certs"] |= data.pop("tidy_revocation_list")
     return data | {"revoked_safety_buffer": options.revoked_safety_buffer or options.safety_buffer}

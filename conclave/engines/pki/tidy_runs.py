@@ -12,12 +12,12 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct, field
 
 from conclave.engines.pki.acme import cleanup
-from conclave.engines.pki.encoding.fields import Text
+from conclave.engines.pki.encoding.fields import String
 from conclave.engines.pki.operations.issuers import remove_issuers
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import editable_catalog
+from conclave.engines.pki.store.crl_store import FULL, CrlStore
 from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS
-from conclave.engines.pki.store.ledger import FULL, Book
 from conclave.sdk import Feature, MountContext, Response, Step, Storage, ignored, needs
 from conclave.sdk.formats import NANOSECONDS, Seconds, parse_duration_ns
 
@@ -47,7 +47,7 @@ class TidyOptions(Struct):
     revoked_safety_buffer: Annotated[Seconds, Meta(description="The same for revocations; 0: `safety_buffer`.")] = 0
     issuer_safety_buffer: Annotated[_Buffer, Meta(description="The same for issuers.")] = 365 * _DAY
     page_size: Annotated[int, Meta(description="Records per step; the server uses 48 at most.", ge=5)] = 1000
-    pause_duration: Annotated[Text, Meta(description="A pause between two steps.")] = "0s"
+    pause_duration: Annotated[String, Meta(description="A pause between two steps.")] = "0s"
     tidy_revoked_cert_issuer_associations: Annotated[bool, ignored("revocations never lose their issuer")] = False
     tidy_invalid_certs: Annotated[bool, ignored("only well-formed certificates are stored")] = False
     tidy_move_legacy_ca_bundle: Annotated[bool, ignored("there is no legacy bundle")] = False
@@ -181,14 +181,14 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
     for serial in serials:
         revocation = REVOCATIONS.get(ctx.storage, serial)
         assert revocation is not None, "a record and its index entry change together"
-        book = Book(ctx.storage, revocation.authority)
-        if book.ledger().cutoff < cutoff:
+        store = CrlStore(ctx.storage, revocation.authority)
+        if store.state().cutoff < cutoff:
             crl.refresh(ctx, [revocation.authority], cutoff)
             return Progress.MORE
-        published = book.published(FULL)
+        published = store.published(FULL)
         if published is not None and published.selection.cutoff < cutoff:
             return Progress.WAITING
-        book.remove(revocation.position)
+        store.remove(revocation.position)
         REVOCATIONS.remove(ctx.storage, serial)
         stored = CERTIFICATES.get(ctx.storage, serial)
         if stored is not None and stored.authority == revocation.authority:

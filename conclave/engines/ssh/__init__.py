@@ -1,12 +1,6 @@
-"""SSH without permanent keys: short-lived certificates for users and hosts, and one-time passwords.
+"""The ssh engine: short-lived certificates for users and hosts, and one-time passwords (`passwords.py`).
 
-* `keys`          reads and generates keys
-* `certificates`  OpenSSH's certificate format, and its signatures
-* `issuers`       the certificate authorities of a mount
-* `roles`         roles of both types
-* `rules`         the content of a certificate, decided by role and request
-* `signing`       sign and issue
-* `passwords`     one-time passwords
+Start with `signing.py`. There, `rules.py` applies the role, and `certificates.py` encodes and signs the result.
 
 Source: the page "SSH secrets engine (API)" of OpenBao; messages and JSON measured on a real server.
 """

@@ -21,7 +21,7 @@ from conclave.sdk.formats import base64_text
 
 NONCE_BYTES: Final = 32
 RSA_HASHES: Final[dict[str, hashes.HashAlgorithm]] = {
-    "ssh-rsa": hashes.SHA1(),  # noqa: S303  (only if a role asks for it, for servers older than OpenSSH 7.2)
+    "ssh-rsa": hashes.SHA1(),  # noqa: S303  (only if a role requests it, for servers older than OpenSSH 7.2)
     "rsa-sha2-256": hashes.SHA256(),
     "rsa-sha2-512": hashes.SHA512(),
 }

@@ -1,7 +1,7 @@
 """One-time passwords: a client gets one for a user and a host, and the host's PAM helper verifies it here.
 
 Only a hash of the password is stored. The verification deletes it in the same atomic step, so it works once in the whole
-cluster. An unused password ends with its lease.
+cluster. An unused password expires with its lease.
 """
 
 import ipaddress
@@ -91,7 +91,7 @@ class PasswordOperations(Engine):
 
     @operation("tidy/dynamic-keys", delete=True)
     def tidy_dynamic_keys(self, ctx: Context) -> Response:
-        """Answer scripts that clean up after Vault's former dynamic keys; Conclave has no such keys."""
+        """Respond to scripts that clean up after Vault's former dynamic keys; Conclave has no such keys."""
         del ctx
         return Response({"message": "Removed 0 of 0 host keys."})
 

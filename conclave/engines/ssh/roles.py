@@ -119,7 +119,7 @@ def zero_address_roles(ctx: Context) -> list[str]:
 
 
 async def each_role(ctx: Context, page: Page) -> AsyncIterator[tuple[str, Role]]:
-    """Yield the roles in the order of their names, with turns for other requests in between."""
+    """Yield the roles in the order of their names, letting other requests run in between."""
     listed = list_names(ctx.storage, "roles", page, Response)
     for name in (listed if isinstance(listed, Response) else await listed).data:
         role = ctx.storage.get(f"roles/{name}", Role)

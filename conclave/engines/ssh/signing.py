@@ -1,4 +1,4 @@
-"""ssh/sign and ssh/issue. Certificates are not stored, so every node signs, and a certificate ends only by its lifetime."""
+"""ssh/sign and ssh/issue. Certificates are not stored, so every node signs, and a certificate cannot be revoked."""
 
 from typing import Annotated
 
@@ -42,10 +42,10 @@ class SigningOperations(Engine):
         key = keys.parse_public(body.public_key)
         if problem := rules.key_problem(role, key.kind):
             raise InvalidRequest(f"public_key failed to meet the key requirements: {problem}")
-        order = _Order(ctx, name, role, body)
-        if order.issuer.signer.is_slow:
-            return ctx.in_thread(lambda: Response(order.certify(key)))
-        return Response(order.certify(key))
+        issuance = _Issuance(ctx, name, role, body)
+        if issuance.issuer.signer.is_slow:
+            return ctx.in_thread(lambda: Response(issuance.certify(key)))
+        return Response(issuance.certify(key))
 
     @operation("issue/{name}", update=Issue, writes=False, body_bytes_max=BODY_BYTES_MAX)
     def issue(self, ctx: MountContext, name: str, body: Issue) -> Later:
@@ -56,17 +56,17 @@ class SigningOperations(Engine):
         kind = keys.kind_to_generate(body.key_type, body.key_bits)
         if problem := rules.key_problem(role, kind):
             raise InvalidRequest(f"provided key_type value not in allowed_user_key_types: {problem}")
-        order = _Order(ctx, name, role, body)
+        issuance = _Issuance(ctx, name, role, body)
 
         def issued() -> Response:
             private = keys.generate(kind)
-            data = order.certify(keys.parse_public(keys.public_line(private)))
+            data = issuance.certify(keys.parse_public(keys.public_line(private)))
             return Response(data | {"private_key": keys.private_text(private), "private_key_type": body.key_type})
 
         return ctx.in_thread(issued)
 
 
-class _Order:
+class _Issuance:
     """A request that its role allows, with all data from the context, so that a thread can complete it."""
 
     def __init__(self, ctx: MountContext, role_name: str, role: Role, request: CertificateRequest) -> None:

@@ -1,1 +1,1 @@
-"""ACME: a small client, the hosts that answer challenges, and the tests."""
+"""ACME: a small client, the hosts that respond to challenges, and the tests."""

@@ -1,4 +1,4 @@
-"""A pki mount with ACME in a vault in memory, and the hosts that answer its challenges."""
+"""A pki mount with ACME in a server in memory, and the hosts that respond to its challenges."""
 
 import asyncio
 from collections.abc import Iterator

@@ -116,7 +116,7 @@ def test_a_silent_host_fails(acme: Acme, hosts: Hosts, monkeypatch: pytest.Monke
     with socket.create_server(("127.0.0.1", 0)) as silent:
         hosts.ports["http"] = silent.getsockname()[1]
 
-        assert "did not answer" in acme.attempt(challenge(acme)[0])["error"]["detail"]
+        assert "did not respond" in acme.attempt(challenge(acme)[0])["error"]["detail"]
 
 
 def test_the_next_address_is_tried(acme: Acme, hosts: Hosts) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.engines.pki.operations import listings
-from conclave.engines.pki.store import ledger
+from conclave.engines.pki.store import crl_store
 from tests.clients import rejection
 from tests.engines.pki.world import HOUR, Mount, opened_records
 
@@ -17,7 +17,7 @@ def test_pages_list_every_certificate_once_and_in_order(pki: Mount, monkeypatch:
         found += pki.vault.keys("pki/certs", query={"after": found[-1], "limit": "5"})
 
     assert found[1:] == serials
-    assert "ask for pages" in rejection(pki.vault.list("pki/certs"))
+    assert "request pages" in rejection(pki.vault.list("pki/certs"))
 
 
 def test_tidy_removes_exactly_the_certificates_that_are_past_the_buffer(pki: Mount) -> None:
@@ -37,7 +37,7 @@ def test_the_crl_stays_valid_while_tidy_removes_revocations(
     pki: Mount, monkeypatch: pytest.MonkeyPatch, small_pages: int
 ) -> None:
     serials = [pki.revoked(ttl=ttl) for ttl in ["1h"] * 130 + ["9h", "1h"]]
-    monkeypatch.setattr(ledger, "SMALL_PAGES_MAX", small_pages)
+    monkeypatch.setattr(crl_store, "SMALL_PAGES_MAX", small_pages)
     pki.pass_time(2 * HOUR)
 
     status = pki.tidy(tidy_revoked_certs=True)

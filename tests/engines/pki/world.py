@@ -1,4 +1,4 @@
-"""A pki mount in a vault in memory, and the keys and requests that clients bring."""
+"""A pki mount in a server in memory, and the keys and requests that clients bring."""
 
 import asyncio
 import time

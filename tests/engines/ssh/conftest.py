@@ -1,4 +1,4 @@
-"""A vault with an ssh engine that has an issuer."""
+"""A server with an ssh engine that has an issuer."""
 
 from collections.abc import Iterator
 

@@ -36,33 +36,33 @@ class _KeyChange(Struct, rename="camel"):
 
 def register(call: Call) -> Response:
     """Create an account, or return the one that has the request's key."""
-    ctx, asked = call.ctx, call.message.read(_Registration)
+    ctx, requested = call.ctx, call.message.read(_Registration)
     account = _with_key(call, call.key)
     if account is not None:
         check_usable(account, call.directory)
         return _shown(call, account)
-    if asked.only_return_existing:
+    if requested.only_return_existing:
         raise Problem("accountDoesNotExist", "no account has this key")
-    binding_id = bindings.verified_id(call, asked.external_account_binding)
-    contact = _checked(asked.contact or [])
+    binding_id = bindings.verified_id(call, requested.external_account_binding)
+    contact = _checked(requested.contact or [])
     account = Account(new_uuid(ctx.random), call.directory.path, call.key, ctx.now_ns, ctx.now_ns, contact, binding_id)
     limits.count(ctx.storage, account, accounts=1)
     account.save(ctx.storage)
     ctx.storage.put(key_path(account.directory, account.key), account.id.encode())
     if binding_id:
         ctx.storage.delete(BINDINGS + binding_id)
-    return _shown(call, account, status=201, binding=asked.external_account_binding)
+    return _shown(call, account, status=201, binding=requested.external_account_binding)
 
 
 def update(call: Call, account_id: str) -> Response:
     """Return an account, after changing its contacts or deactivating it on request."""
-    account, asked = call.account, call.message.read(_Update)
+    account, requested = call.account, call.message.read(_Update)
     if account.id != account_id:
         raise Problem("unauthorized", "the request is signed by another account")
-    if asked.contact is not None:
-        account.contact = _checked(asked.contact)
-    if asked.status == Status.DEACTIVATED:
-        cleanup.end_account(call.ctx, account, Status.DEACTIVATED)
+    if requested.contact is not None:
+        account.contact = _checked(requested.contact)
+    if requested.status == Status.DEACTIVATED:
+        cleanup.close_account(call.ctx, account, Status.DEACTIVATED)
     elif call.message.payload:
         account.save(call.ctx.storage)
     return _shown(call, account)
@@ -76,8 +76,8 @@ def change_key(call: Call) -> Response:
         raise Problem("malformed", "the inner message needs the new key as 'jwk'")
     key = jws.Key.of(inner.header.jwk)
     inner.verify(key)
-    asked = inner.read(_KeyChange)
-    if asked.account != call.message.header.kid or jws.Key.of(asked.old_key) != account.key:
+    requested = inner.read(_KeyChange)
+    if requested.account != call.message.header.kid or jws.Key.of(requested.old_key) != account.key:
         raise Problem("malformed", "'account' and 'oldKey' must be those of the signing account")
     if (other := _with_key(call, key)) is not None:
         raise Problem("malformed", "an account already has the new key", status=409, location=_url(call, other))

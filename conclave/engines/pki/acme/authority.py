@@ -30,8 +30,8 @@ COMMON_NAME_CHARACTERS_MAX: Final = 64
 """RFC 5280, appendix A."""
 
 
-class Terms(NamedTuple):
-    """Everything that decides about the certificates of a directory."""
+class IssuancePolicy(NamedTuple):
+    """The role, issuer and limits that apply to the certificates of a directory."""
 
     role: Role
     issuer: Issuer
@@ -65,18 +65,20 @@ def issuer_id(ctx: Context, reference: str) -> str:
     return "" if issuer is None else issuer.id
 
 
-def check_names(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier]) -> None:
+def check_names(ctx: MountContext, policy: IssuancePolicy, identifiers: Sequence[Identifier]) -> None:
     """Reject identifiers that the role or the issuer's name constraints forbid."""
     names, subject = _names(identifiers), x509.Name([])
-    NameRules(ctx, terms.role).check(names, "the order")
-    catalog_of(ctx.storage).check_constraints(terms.issuer, subject, names.alternatives(subject))
+    NameRules(ctx, policy.role).check(names, "the order")
+    catalog_of(ctx.storage).check_constraints(policy.issuer, subject, names.alternatives(subject))
 
 
-def draft(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier], request: SigningRequest) -> Draft:
-    """Return the draft of a certificate, for a request that asks for exactly these identifiers."""
-    role = terms.role if terms.keeps_usages else _for_servers(terms.role)
+def draft(
+    ctx: MountContext, policy: IssuancePolicy, identifiers: Sequence[Identifier], request: SigningRequest
+) -> Draft:
+    """Return the draft of a certificate, for a request that names exactly these identifiers."""
+    role = policy.role if policy.keeps_usages else _for_servers(policy.role)
     check_key(role, request.kind)
-    rules, names = NameRules(ctx, terms.role), _names(identifiers)
+    rules, names = NameRules(ctx, policy.role), _names(identifiers)
     # Most clients send no common name. If the role wants one, it is the first identifier that fits.
     candidates = [each.value for each in (*common_names(request), *(identifiers if role.require_cn else ()))]
     fitting = (name for name in candidates if len(name) <= COMMON_NAME_CHARACTERS_MAX and rules.allows_name(name))
@@ -84,18 +86,18 @@ def draft(ctx: MountContext, terms: Terms, identifiers: Sequence[Identifier], re
     rules.check(names, "the order")
     subject = names.subject(role.fixed_subject)
     return new_draft(
-        ctx, terms.issuer, role, subject, _validity(ctx, terms), role.fixed_extensions + names.alternatives(subject)
+        ctx, policy.issuer, role, subject, _validity(ctx, policy), role.fixed_extensions + names.alternatives(subject)
     )
 
 
-def _validity(ctx: Context, terms: Terms) -> tuple[int, int]:
-    # A client cannot ask for a shorter lifetime, so an issuer that ends soon shortens it instead of rejecting.
-    behavior = "truncate" if terms.issuer.settings.leaf_not_after_behavior == "err" else ""
+def _validity(ctx: Context, policy: IssuancePolicy) -> tuple[int, int]:
+    # A client cannot request a shorter lifetime, so an issuer that expires soon shortens it instead of rejecting.
+    behavior = "truncate" if policy.issuer.settings.leaf_not_after_behavior == "err" else ""
     role = structs.replace(
-        terms.role, ttl=min(terms.role.ttl or ctx.mount.default_lease_ttl_seconds, terms.max_ttl_seconds)
+        policy.role, ttl=min(policy.role.ttl or ctx.mount.default_lease_ttl_seconds, policy.max_ttl_seconds)
     )
-    start, end = validity(ctx, role, CertificateFields(), terms.issuer, behavior)
-    end = min(end, ctx.now_ns // NANOSECONDS + terms.max_ttl_seconds)  # The role may have a fixed not_after.
+    start, end = validity(ctx, role, CertificateFields(), policy.issuer, behavior)
+    end = min(end, ctx.now_ns // NANOSECONDS + policy.max_ttl_seconds)  # The role may have a fixed not_after.
     if start >= end:
         raise InvalidRequest("the role's not_before is beyond the max_ttl of config/acme")
     return start, end

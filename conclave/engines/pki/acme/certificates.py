@@ -33,17 +33,17 @@ async def finalize(call: Call, order_id: str) -> Responder:
     with reported_as("badCSR"):
         if request.key == call.key.public().key:
             raise Problem("badCSR", "the certificate's key must differ from the account's key")
-        draft = authority.draft(call.ctx, call.directory.terms, identifiers, request)
+        draft = authority.draft(call.ctx, call.directory.policy, identifiers, request)
         certificate = await call.ctx.in_thread(lambda: draft.sign(request.key))
     return lambda later: _keep(later, order_id, certificate)
 
 
 def _keep(call: Call, order_id: str, certificate: Issued) -> Response:
-    ctx, terms = call.ctx, call.directory.terms
+    ctx, policy = call.ctx, call.directory.policy
     order = _with_status(call, order_id, Status.READY)  # Another request may have finalized it in the meantime.
     with reported_as("malformed"):
-        leaves.keep(ctx, catalog_of(ctx.storage), terms.issuer, terms.role, certificate)
-    order.serial, order.issuer_id = serial_text(certificate.serial), terms.issuer.id
+        leaves.keep(ctx, catalog_of(ctx.storage), policy.issuer, policy.role, certificate)
+    order.serial, order.issuer_id = serial_text(certificate.serial), policy.issuer.id
     order.certificate_expires_seconds = certificate.not_after
     order.save(ctx.storage)
     ctx.storage.put(SERIALS + order.serial, order.id.encode())
@@ -73,10 +73,10 @@ def _with_status(call: Call, order_id: str, needed: Status) -> Order:
 
 def revoke(call: Call) -> Response:
     """Revoke a stored certificate."""
-    asked = call.message.read(_Revocation)
-    if asked.reason:
+    requested = call.message.read(_Revocation)
+    if requested.reason:
         raise Problem("badRevocationReason", "the CRLs contain no reasons; omit the reason, or use 0 (unspecified)")
-    certificate = _stored(call, jws.decode(asked.certificate, "certificate"))
+    certificate = _stored(call, jws.decode(requested.certificate, "certificate"))
     with reported_as("malformed"):
         if not _may_revoke(call, certificate):
             raise Problem(

@@ -2,7 +2,8 @@
 
 * An account that is revoked or deactivated loses its unfinished orders (RFC 8555, section 7.3.6).
 * An order goes `safety_buffer` after its certificate has expired.
-* An account without orders is revoked at the age `acme_account_safety_buffer`. It goes that long after it has ended.
+* An account without orders is revoked at the age `acme_account_safety_buffer`. It is removed that long after its
+  revocation or deactivation.
 * An unused binding goes at the same age.
 
 Source: Vault's API page "PKI secrets engine", section "Tidy".
@@ -29,12 +30,12 @@ from conclave.sdk import Context, MountContext, Records, Storage
 from conclave.sdk.formats import NANOSECONDS
 
 TASK: Final = "acme/expire/"
-"""The prefix of the task that ends an order."""
+"""The prefix of the task that expires an order."""
 ACCOUNT_TASK: Final = "acme/cancel/"
-"""The prefix of the task that ends the remaining orders of an account."""
+"""The prefix of the task that cancels the remaining orders of an account."""
 STEP_RECORDS_MAX: Final = 32
 STEP_ORDERS_MAX: Final = 64
-"""Orders of one account that a step ends."""
+"""Orders of one account that a step cancels."""
 _DIRECTORIES: Final = (ORDERS, ACCOUNTS, BINDINGS)
 
 
@@ -65,7 +66,7 @@ def expire(ctx: Context, order_id: str) -> None:
         _remove_orders(ctx.storage, order.owner(ctx.storage), [order])
 
 
-def end_account(ctx: MountContext, account: Account, status: Status) -> None:
+def close_account(ctx: MountContext, account: Account, status: Status) -> None:
     """Store an account as revoked or deactivated, and remove its unfinished orders; a task continues if there are many."""
     account.status, account.since_ns = status, ctx.now_ns
     _cancel_orders(ctx, account, account.recent_orders)
@@ -140,7 +141,7 @@ def _tidy_account(ctx: MountContext, path: str, before_ns: int, progress: Progre
     if account is None or account.order_count or account.since_ns >= before_ns:
         return
     if account.status is Status.VALID:
-        end_account(ctx, account, Status.REVOKED)
+        close_account(ctx, account, Status.REVOKED)
         progress.revoked_accounts += 1
     else:
         limits.count(ctx.storage, account, accounts=-1)

@@ -1,6 +1,6 @@
 """Directories: the role and the issuer behind a URL, and whether the settings allow them.
 
-Source: Vault's API page "PKI secrets engine", section "ACME directories". A closed directory answers 403 instead of Vault's
+Source: Vault's API page "PKI secrets engine", section "ACME directories". A closed directory returns 403 instead of Vault's
 500, because clients repeat a 500.
 """
 
@@ -19,7 +19,7 @@ class Directory(NamedTuple):
     path: str
     mount_url: str
     settings: Settings
-    terms: authority.Terms
+    policy: authority.IssuancePolicy
 
     def url(self, resource: str) -> str:
         """Return the URL of a resource, such as "new-order"."""
@@ -63,8 +63,8 @@ def find(ctx: Context, issuer_ref: str, role_name: str) -> Directory:
     allowed_ids = (authority.issuer_id(ctx, each) for each in settings.allowed_issuers)
     if issuer_ref and settings.allowed_issuers != ALL and issuer.id not in allowed_ids:
         raise _closed("specified issuer")
-    terms = authority.Terms(role, issuer, settings.max_ttl, settings.allow_role_ext_key_usage)
-    return Directory(path_of(issuer_ref, role_name), url, settings, terms)
+    policy = authority.IssuancePolicy(role, issuer, settings.max_ttl, settings.allow_role_ext_key_usage)
+    return Directory(path_of(issuer_ref, role_name), url, settings, policy)
 
 
 def _closed(what: str) -> Problem:

@@ -83,7 +83,7 @@ def _authenticated(ctx: MountContext, directory: Directory, message: jws.Message
 
 
 def check_usable(account: Account, directory: Directory) -> None:
-    """Reject an account that has ended, or that lacks a required binding."""
+    """Reject an account that is revoked or deactivated, or that lacks a required binding."""
     if account.status is not Status.VALID:
         raise Problem("unauthorized", f"the account is {account.status}")
     if directory.settings.eab_policy == "always-required" and not account.binding_id:

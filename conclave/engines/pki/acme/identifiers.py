@@ -61,7 +61,7 @@ def canonical(given: Identifier) -> Identifier:
 
 
 def of_text(text: str) -> Identifier:
-    """Return a text as an address, or else as a name. IPv6 with a zone or a mapped IPv4 address counts as a name."""
+    """Return a string as an address, or else as a name. IPv6 with a zone or a mapped IPv4 address counts as a name."""
     with suppress(ValueError):
         address = ip_address(text)
         if not isinstance(address, IPv6Address) or (address.scope_id is None and address.ipv4_mapped is None):
@@ -76,17 +76,17 @@ def _is_host_name(name: Identifier) -> bool:
 
 
 def read_request(der: bytes, ordered: Collection[Identifier]) -> SigningRequest:
-    """Parse a signing request, and check that it asks for exactly the ordered identifiers.
+    """Parse a signing request, and check that it names exactly the ordered identifiers.
 
     Raises:
-        Problem: it is invalid, or asks for something else.
+        Problem: it is invalid, or names other identifiers.
     """
     with reported_as("badCSR"):
         request = check_csr(der)
-    asked = {*common_names(request), *alternative_names(request.extensions)}
+    requested = {*common_names(request), *alternative_names(request.extensions)}
     if any(isinstance(each.value, x509.BasicConstraints) and each.value.ca for each in request.extensions):
-        raise Problem("badCSR", "the CSR asks for a CA certificate")
-    if different := asked.symmetric_difference(ordered):
+        raise Problem("badCSR", "the CSR requests a CA certificate")
+    if different := requested.symmetric_difference(ordered):
         raise Problem(
             "badCSR", f"the CSR and the order differ in: {', '.join(sorted(each.value for each in different))}"
         )

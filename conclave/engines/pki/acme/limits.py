@@ -25,7 +25,7 @@ USAGE_MAX: Final = {"unbound": Usage(50_000, 50_000, 250_000), "bound": Usage(50
 ACCOUNT_OPEN_NAMES_MAX: Final = 5000
 """One client that fails in a loop must not exhaust the limit of the mount."""
 RETRY_SECONDS: Final = 3600
-"""The advice to a rejected client (RFC 8555, section 6.6). Room comes from expiry or from an operator, and both take time."""
+"""The advice to a rejected client (RFC 8555, section 6.6). Only expiry or an operator frees capacity, and both take time."""
 
 
 def count(storage: Storage, account: Account, *, accounts: int = 0, open_names: int = 0, names: int = 0) -> None:

@@ -48,7 +48,7 @@ class ManagementOperations(Engine):
 
     @operation("acme/mgmt/account/keyid/{keyid}", update=WriteStatus)
     def write_acme_account(self, ctx: MountContext, keyid: str, body: WriteStatus) -> Response:
-        """Revoke or restore an ACME account; its unfinished orders end, and its certificates stay valid."""
+        """Revoke or restore an ACME account; its unfinished orders are cancelled, and its certificates stay valid."""
         account = find(ctx.storage, ACCOUNTS, keyid, Account)
         if account is None:
             raise InvalidRequest(f"ACME account {keyid} did not exist")
@@ -57,7 +57,7 @@ class ManagementOperations(Engine):
         if account.status is Status.DEACTIVATED:
             raise InvalidRequest("the account's owner has deactivated it, which is final")
         if account.status is Status.VALID and body.status == Status.REVOKED:
-            cleanup.end_account(ctx, account, Status.REVOKED)
+            cleanup.close_account(ctx, account, Status.REVOKED)
         elif account.status != body.status:
             account.status, account.since_ns = Status.VALID, ctx.now_ns
             account.save(ctx.storage)

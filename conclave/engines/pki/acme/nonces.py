@@ -1,7 +1,7 @@
 """Nonces: each signed request needs one, and none is accepted twice (RFC 8555, section 6.5).
 
 A nonce is a number with a MAC. The leader keeps one bit for each of the latest numbers, in memory. So nonces cost no write,
-and their memory is constant. A new leader has a new key: it answers older nonces with `badNonce`, and clients then retry.
+and their memory is constant. A new leader has a new key: it rejects older nonces with `badNonce`, and clients then retry.
 """
 
 from typing import Final

@@ -50,14 +50,14 @@ def create(call: Call) -> Response:
 
 
 def _identifiers(call: Call) -> list[Identifier]:
-    asked = call.message.read(_NewOrder)
-    if asked.not_before or asked.not_after:
+    requested = call.message.read(_NewOrder)
+    if requested.not_before or requested.not_after:
         raise Problem("malformed", "notBefore and notAfter are not supported; the role decides the lifetime")
-    if not 1 <= len(asked.identifiers) <= IDENTIFIERS_MAX:
+    if not 1 <= len(requested.identifiers) <= IDENTIFIERS_MAX:
         raise Problem("malformed", f"an order needs 1 to {IDENTIFIERS_MAX} identifiers")
-    identifiers = list(dict.fromkeys(map(canonical, asked.identifiers)))
+    identifiers = list(dict.fromkeys(map(canonical, requested.identifiers)))
     with reported_as("rejectedIdentifier", "the server will not issue certificates for the identifier: "):
-        authority.check_names(call.ctx, call.directory.terms, identifiers)
+        authority.check_names(call.ctx, call.directory.policy, identifiers)
     return identifiers
 
 

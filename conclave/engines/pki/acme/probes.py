@@ -5,7 +5,7 @@ Clients without a token choose the hosts, so these rules apply:
 * Connections go only to ports 80 and 443, without proxies, and never to link-local, multicast or unspecified addresses.
 * Every address must be within the mount's permitted ranges, and outside its excluded ones.
 * A name is resolved once, and the checked address is the one that is used. The same holds for each redirect.
-* Answers have limits of time and size, and their content never appears in an error.
+* Responses have limits of time and size, and their content never appears in an error.
 
 Source: RFC 8555, sections 8.3, 8.4 and 10.4; RFC 8737 (tls-alpn-01).
 """
@@ -75,9 +75,9 @@ class Prober:
             async with asyncio.timeout(ATTEMPT_SECONDS_MAX):
                 await probe(host, key_authorization)
         except TimeoutError:
-            raise Problem("connection", f"{host} did not answer within {ATTEMPT_SECONDS_MAX:g} seconds") from None
+            raise Problem("connection", f"{host} did not respond within {ATTEMPT_SECONDS_MAX:g} seconds") from None
         except (httpx.HTTPError, httpx.InvalidURL, ValueError):
-            raise Problem("connection", f"{host} sent an invalid answer or redirect") from None
+            raise Problem("connection", f"{host} sent an invalid response or redirect") from None
 
     async def _http_01(self, host: str, expected: str) -> None:
         path = f"/.well-known/acme-challenge/{expected.partition('.')[0]}"
@@ -88,7 +88,7 @@ class Prober:
                     url = url.join(reply.headers["location"])
                     continue
                 if not reply.is_success:
-                    raise Problem("incorrectResponse", f"{first} answered with the status {reply.status_code}")
+                    raise Problem("incorrectResponse", f"{first} responded with the status {reply.status_code}")
                 if (await _body(reply)).strip() != expected.encode():
                     raise Problem("incorrectResponse", f"{first} did not return the key authorization")
                 return
@@ -111,10 +111,10 @@ class Prober:
 
     async def _dns_01(self, host: str, expected: str) -> None:
         name = f"_acme-challenge.{host}"
-        texts = [b"".join(record.strings).strip() for record in await self._records(name, "TXT")]
-        if not texts:
+        strings = [b"".join(record.strings).strip() for record in await self._records(name, "TXT")]
+        if not strings:
             raise Problem("dns", f"{name} has no TXT record")
-        if jws.encode(sha256(expected.encode()).digest()).encode() not in texts:
+        if jws.encode(sha256(expected.encode()).digest()).encode() not in strings:
             raise Problem("incorrectResponse", f"no TXT record of {name} matches the key authorization")
 
     async def _tls_alpn_01(self, host: str, expected: str) -> None:

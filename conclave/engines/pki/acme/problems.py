@@ -20,7 +20,7 @@ _STATUS: Final = {
 class Problem(Exception):
     """A rejected request or a failed challenge.
 
-    It becomes an ordinary answer, which does not undo changes. So handlers check everything before they write.
+    It becomes an ordinary response, which does not roll back changes. So handlers check everything before they write.
 
     Args:
         kind: the last part of its type, such as "badNonce".

@@ -85,7 +85,7 @@ class AcmeOperations(ManagementOperations):
 
     @_in_directories("new-nonce", read=True, writes=True, authenticated=False)
     def acme_nonce(self, ctx: MountContext, issuer_ref: str = "", role: str = "") -> Response:
-        """Return a nonce for an ACME request; also answers HEAD."""
+        """Return a nonce for an ACME request; also serves HEAD."""
         empty = Response(raw=b"", status=200 if ctx.request.query.get("method") == "HEAD" else 204)
         return _within(ctx, issuer_ref, role, lambda found: exchange.with_nonce(ctx, found, empty))
 

@@ -61,7 +61,7 @@ class Settings(Struct, frozen=True, array_like=True):
 class WriteSettings(Struct):
     """The fields of `config/acme`."""
 
-    enabled: Annotated[bool | None, Meta(description="Whether the mount answers ACME requests.")] = None
+    enabled: Annotated[bool | None, Meta(description="Whether the mount serves ACME requests.")] = None
     allowed_issuers: Annotated[list[str] | None, Meta(description="Issuers that a directory's URL may name, or *.")] = (
         None
     )
@@ -122,9 +122,9 @@ def change(ctx: Context, body: WriteSettings) -> None:
     ctx.storage.put(_PATH, new)
 
 
-def _checked_ranges(field: str, texts: list[str]) -> list[str]:
+def _checked_ranges(field: str, strings: list[str]) -> list[str]:
     try:
-        return cidrs.check_cidrs(texts, keeps_length=True)
+        return cidrs.check_cidrs(strings, keeps_length=True)
     except InvalidRequest as error:
         raise InvalidRequest(f"invalid CIDR or IP address in {field}: {error}") from None
 

@@ -60,8 +60,8 @@ def enqueue(ctx: MountContext, account: Account, order_id: str, position: int) -
 async def run(ctx: MountContext, task: str) -> Step:
     """Validate the due challenges of a queue; the returned step records the results."""
     due = [each for each in _load(ctx, task)[:BATCH_MAX] if each.due_ns <= ctx.now_ns]
-    present = settings.load(ctx)
-    prober = await ctx.in_thread(lambda: _prober(ctx, present))
+    current = settings.load(ctx)
+    prober = await ctx.in_thread(lambda: _prober(ctx, current))
     results = dict(zip(due, await asyncio.gather(*(_attempt(ctx, prober, each) for each in due)), strict=True))
 
     def record(step: MountContext) -> Response:
@@ -72,17 +72,17 @@ async def run(ctx: MountContext, task: str) -> Step:
     return record
 
 
-def _prober(ctx: MountContext, present: settings.Settings) -> "Prober":
+def _prober(ctx: MountContext, current: settings.Settings) -> "Prober":
     from conclave.engines.pki.acme.probes import Prober  # noqa: PLC0415  # its libraries take half a second to import
 
-    return Prober(present, ctx.call)
+    return Prober(current, ctx.call)
 
 
 async def _attempt(ctx: MountContext, prober: "Prober", waiting: _Waiting) -> Problem | None:
     order = _pending(ctx, waiting)
     account = None if order is None else order.owner(ctx.storage)
     if order is None or account is None or account.status is not Status.VALID or not settings.load(ctx).enabled:
-        return Problem("unauthorized", "the authorization or its account has ended, or ACME is disabled")
+        return Problem("unauthorized", "the authorization or its account is no longer valid, or ACME is disabled")
     proof = order.authorizations[waiting.position]
     try:
         await prober.check(proof.challenge, proof.identifier.host, f"{proof.token}.{account.key.thumbprint}")

@@ -59,7 +59,7 @@ def read_text(encoded: bytes) -> str:
     try:
         return asn1.decode_der(str, _TEXT_TAGS[0] + encoded[1:] if encoded.startswith(_TEXT_TAGS) else encoded)
     except ValueError:
-        raise InvalidRequest("could not parse an other SAN of the CSR: its value is not a text") from None
+        raise InvalidRequest("could not parse an other SAN of the CSR: its value is not a string") from None
 
 
 def _algorithm(scheme: Scheme) -> bytes:

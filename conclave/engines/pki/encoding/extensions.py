@@ -82,7 +82,7 @@ def is_authority(certificate: Certificate) -> bool:
 
 
 def key_usages_of(csr: SigningRequest) -> list[str]:
-    """Return the names of the key usages that a signing request asks for."""
+    """Return the names of the key usages that a signing request contains."""
     usage = find(csr, x509.KeyUsage)
     if usage is None:
         return []

@@ -16,51 +16,51 @@ TEXT_CHARACTERS_MAX: Final = 1024
 KEYSTORE_FORMATS: Final = ("pkcs12_bundle", "jks_bundle")
 KEYSTORE_PASSWORD: Final = "changeit"  # noqa: S105  # Java's well-known default
 
-Text: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
-Texts: TypeAlias = Annotated[list[Text], Meta(max_length=NAMES_MAX)]
+String: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
+Strings: TypeAlias = Annotated[list[String], Meta(max_length=NAMES_MAX)]
 Csr: TypeAlias = Annotated[str, Meta(description="The certificate signing request, in PEM form.")]
-IssuerRef: TypeAlias = Annotated[Text, Meta(description="The name or id of the issuer, or `default`.")]
+IssuerRef: TypeAlias = Annotated[String, Meta(description="The name or id of the issuer, or `default`.")]
 IssuerName: TypeAlias = Annotated[str, Meta(description="A name for the issuer, unique in the mount.")]
 KeyName: TypeAlias = Annotated[str, Meta(description="A name for the key, unique in the mount.")]
-KeyRef: TypeAlias = Annotated[Text, Meta(description="For the type `existing`: the name or id of the key.")]
-KeyType: TypeAlias = Annotated[Text, Meta(description="`rsa`, `ec` or `ed25519`.")]
+KeyRef: TypeAlias = Annotated[String, Meta(description="For the type `existing`: the name or id of the key.")]
+KeyType: TypeAlias = Annotated[String, Meta(description="`rsa`, `ec` or `ed25519`.")]
 KeyBits: TypeAlias = Annotated[
     int, Meta(description="RSA: 2048 (default), 3072, 4096 or 8192. EC: 224, 256 (default), 384 or 521.")
 ]
 SignatureBits: TypeAlias = Annotated[int, Meta(description="The hash of RSA signatures: 256 (default), 384 or 512.")]
 UsePss: TypeAlias = Annotated[bool, Meta(description="Use PSS instead of PKCS#1 v1.5 for RSA signatures.")]
-KeyUsages: TypeAlias = Annotated[Texts, Meta(description="Key usages, such as `DigitalSignature`.")]
-Purposes: TypeAlias = Annotated[Texts, Meta(description="Extended key usages, such as `ServerAuth`.")]
-PurposeOids: TypeAlias = Annotated[Texts, Meta(description="Further extended key usages, as OIDs.")]
+KeyUsages: TypeAlias = Annotated[Strings, Meta(description="Key usages, such as `DigitalSignature`.")]
+Purposes: TypeAlias = Annotated[Strings, Meta(description="Extended key usages, such as `ServerAuth`.")]
+PurposeOids: TypeAlias = Annotated[Strings, Meta(description="Further extended key usages, as OIDs.")]
 Backdating: TypeAlias = Annotated[Seconds, Meta(description="How far in the past the validity starts.")]
-SubjectPart: TypeAlias = Annotated[Texts, Meta(description="The values of this attribute in the subject.")]
+SubjectPart: TypeAlias = Annotated[Strings, Meta(description="The values of this attribute in the subject.")]
 MarksLeaf: TypeAlias = Annotated[bool, Meta(description="Add basic constraints that say `CA:FALSE`.")]
 
 
 class CertificateFields(Struct):
     """The names, lifetime and format of a requested certificate."""
 
-    common_name: Annotated[Text, Meta(description="The common name.")] = ""
-    alt_names: Annotated[Texts, Meta(description="Further host names and email addresses.")] = []
-    ip_sans: Annotated[Texts, Meta(description="IP addresses.")] = []
-    uri_sans: Annotated[Texts, Meta(description="URIs.")] = []
-    other_sans: Annotated[Texts, Meta(description="Other names, each as `OID;UTF8:value`.")] = []
-    serial_number: Annotated[Text, Meta(description="The subject's serial number, not the certificate's.")] = ""
-    user_ids: Annotated[Texts, Meta(description="User ids in the subject.")] = []
+    common_name: Annotated[String, Meta(description="The common name.")] = ""
+    alt_names: Annotated[Strings, Meta(description="Further host names and email addresses.")] = []
+    ip_sans: Annotated[Strings, Meta(description="IP addresses.")] = []
+    uri_sans: Annotated[Strings, Meta(description="URIs.")] = []
+    other_sans: Annotated[Strings, Meta(description="Other names, each as `OID;UTF8:value`.")] = []
+    serial_number: Annotated[String, Meta(description="The subject's serial number, not the certificate's.")] = ""
+    user_ids: Annotated[Strings, Meta(description="User ids in the subject.")] = []
     exclude_cn_from_sans: Annotated[bool, Meta(description="Omit the common name from the alternative names.")] = False
     ttl: Annotated[Seconds, Meta(description="The lifetime; by default that of the role or mount.")] = 0
-    not_before: Annotated[Text, Meta(description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
-    not_after: Annotated[Text, Meta(description="The end of the validity, instead of `ttl`.")] = ""
+    not_before: Annotated[String, Meta(description="The start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
+    not_after: Annotated[String, Meta(description="The end of the validity, instead of `ttl`.")] = ""
     format: Annotated[
         str, Meta(description="`pem`, `pem_bundle`; in Base64: `der`, `pkcs12_bundle` or `jks_bundle`.")
     ] = "pem"
     private_key_format: Annotated[str, Meta(description="`pkcs8` returns a private key as PKCS#8.")] = "der"
-    pkcs12_password: Annotated[Text, Meta(description="The password of a `pkcs12_bundle`.")] = KEYSTORE_PASSWORD
+    pkcs12_password: Annotated[String, Meta(description="The password of a `pkcs12_bundle`.")] = KEYSTORE_PASSWORD
     pkcs12_encoder: Annotated[
-        Text, Meta(description="`modern2026` uses PBMAC1; programs that lack it need `modern2023`.")
+        String, Meta(description="`modern2026` uses PBMAC1; programs that lack it need `modern2023`.")
     ] = "modern2026"
-    jks_password: Annotated[Text, Meta(description="The password of a `jks_bundle`.")] = KEYSTORE_PASSWORD
-    jks_private_key_alias: Annotated[Text, Meta(description="The name of the key in a `jks_bundle`.")] = "1"
+    jks_password: Annotated[String, Meta(description="The password of a `jks_bundle`.")] = KEYSTORE_PASSWORD
+    jks_private_key_alias: Annotated[String, Meta(description="The name of the key in a `jks_bundle`.")] = "1"
 
     def check_formats(self) -> None:
         """Reject unknown formats and options."""
@@ -78,8 +78,8 @@ class CertificateFields(Struct):
             raise InvalidRequest('"jks_private_key_alias" must have only printable characters of 16 bits')
 
 
-def merged(ctx: Context, present: S, body: S) -> S:
+def merged(ctx: Context, current: S, body: S) -> S:
     """Return settings with the fields that the request contains. In a PATCH, null restores a field's default."""
     is_patch = ctx.request.operation is Operation.PATCH
     sent = {name for name, value in ctx.request.parameters().items() if is_patch or value is not None}
-    return structs.replace(present, **{name: getattr(body, name) for name in body.__struct_fields__ if name in sent})
+    return structs.replace(current, **{name: getattr(body, name) for name in body.__struct_fields__ if name in sent})

@@ -1,4 +1,4 @@
-"""Certificates, requests, keys, serial numbers and times as they appear in fields and answers. Pure.
+"""Certificates, requests, keys, serial numbers and times as they appear in fields and responses. Pure.
 
 Everything from a client is parsed completely here, so that later code meets no parsing errors.
 """
@@ -21,7 +21,7 @@ from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, Request
 OBJECT_CHARACTERS_MAX: Final = 64 * 1024
 """The longest certificate, request or key in PEM form; one with 256 usual names has a fifth of that."""
 SUBJECT_ATTRIBUTES_MAX: Final = 512
-"""Room for 256 user ids. Copying thousands into a certificate would hold the event loop."""
+"""Enough for 256 user ids. Copying thousands into a certificate would hold the event loop."""
 _CSR_BEGIN: Final = "-----BEGIN CERTIFICATE REQUEST-----\n"
 _CSR_END: Final = "\n-----END CERTIFICATE REQUEST-----"
 _SERIAL: Final = re.compile(r"[0-9a-fA-F]{1,64}")

@@ -103,10 +103,10 @@ class Names(Struct):
 
     def check_form(self) -> None:
         """Reject too many names, and names that other programs could misread, such as "a.org", NUL, ".example.com"."""
-        texts = [*dict.fromkeys(self.hosts), *self.emails, *self.uris, *(value for _, value in self.others)]
-        if max(len(texts) + len(self.addresses), len(self.user_ids)) > NAMES_MAX:
+        strings = [*dict.fromkeys(self.hosts), *self.emails, *self.uris, *(value for _, value in self.others)]
+        if max(len(strings) + len(self.addresses), len(self.user_ids)) > NAMES_MAX:
             raise InvalidRequest(f"a certificate has at most {NAMES_MAX} alternative names, and as many user ids")
-        for text in (self.common_name, self.serial_number, *self.user_ids, *texts):
+        for text in (self.common_name, self.serial_number, *self.user_ids, *strings):
             if len(text) > TEXT_CHARACTERS_MAX:
                 raise InvalidRequest(f"a name has at most {TEXT_CHARACTERS_MAX} characters")
             if _CONTROL.search(text):
@@ -215,8 +215,8 @@ def _ascii_label(label: str) -> str:
     return "xn--" + lower.encode("punycode").decode()
 
 
-def _cleaned(texts: Sequence[str]) -> list[str]:
-    return [text for text in map(clean_value, texts) if text] if texts else []
+def _cleaned(strings: Sequence[str]) -> list[str]:
+    return [text for text in map(clean_value, strings) if text] if strings else []
 
 
 def _uri(text: str) -> str:

@@ -21,7 +21,7 @@ BATCH_KEYS_MAX: Final = 16
 SPARE_NS_MAX: Final = 100_000_000
 
 
-class KeyOrder(NamedTuple):
+class KeySpec(NamedTuple):
     """The kind of a key, and its format in the response."""
 
     kind: KeyKind
@@ -38,34 +38,34 @@ class NewKey(Struct, frozen=True):
     identifier: Extension
 
 
-def new_keys(order: KeyOrder, count: int) -> list[NewKey]:
+def new_keys(spec: KeySpec, count: int) -> list[NewKey]:
     """Generate keys."""
-    privates = [order.kind.generate() for _ in range(count)]
-    texts = [written_key(key, order.form, order.private_key_format) for key in privates]
+    privates = [spec.kind.generate() for _ in range(count)]
+    strings = [written_key(key, spec.form, spec.private_key_format) for key in privates]
     publics = [key.public_key() for key in privates]
-    return [NewKey(order.kind.type, text, key, key_identifier(key)) for text, key in zip(texts, publics, strict=True)]
+    return [NewKey(spec.kind.type, text, key, key_identifier(key)) for text, key in zip(strings, publics, strict=True)]
 
 
 class _Batch(Struct):
-    made_ns: int
+    generated_ns: int
     size: int
     keys: list[NewKey]
 
 
 class SpareKeys:
-    """The rest of the last batch for each order."""
+    """The rest of the last batch for each key specification."""
 
     def __init__(self) -> None:
-        self._batches: dict[KeyOrder, _Batch] = {}
+        self._batches: dict[KeySpec, _Batch] = {}
 
-    def take(self, order: KeyOrder, now_ns: int) -> NewKey:
+    def take(self, spec: KeySpec, now_ns: int) -> NewKey:
         """Return an unused key of a quick kind."""
-        batch = self._batches.get(order)
-        if batch is None or now_ns - batch.made_ns > SPARE_NS_MAX:
+        batch = self._batches.get(spec)
+        if batch is None or now_ns - batch.generated_ns > SPARE_NS_MAX:
             size = 1
         elif batch.keys:
             return batch.keys.pop()
         else:
             size = min(2 * batch.size, BATCH_KEYS_MAX)
-        batch = self._batches[order] = _Batch(now_ns, size, new_keys(order, size))
+        batch = self._batches[spec] = _Batch(now_ns, size, new_keys(spec, size))
         return batch.keys.pop()

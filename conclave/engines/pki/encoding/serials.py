@@ -18,7 +18,7 @@ _EXPIRY_END: Final = 1 << 38  # after the year 9999
 
 
 def new_serial(random: Callable[[int], bytes], not_after: int, now: int) -> int:
-    """Return the serial number for a certificate that ends at `not_after`; times are seconds since 1970."""
+    """Return the serial number for a certificate that expires at `not_after`; times are seconds since 1970."""
     return first_serial(not_after) | (now % 256) << 8 * RANDOM_BYTES | int.from_bytes(random(RANDOM_BYTES))
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.engines.pki.encoding.fields import Text
+from conclave.engines.pki.encoding.fields import String
 from conclave.sdk import Feature, InvalidRequest, Storage, ignored, needs
 from conclave.sdk.formats import parse_seconds
 
@@ -20,15 +20,15 @@ URLS_MAX: Final = 16
 """URLs of one kind; each certificate contains them all."""
 CRL_ENTRIES_DEFAULT: Final = 100_000
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[!-z|~][ -z|~]*")  # paths of LDAP URLs often have spaces
-_UrlList: TypeAlias = Annotated[list[Text], Meta(max_length=URLS_MAX)]
+_UrlList: TypeAlias = Annotated[list[String], Meta(max_length=URLS_MAX)]
 _Replicated: TypeAlias = Annotated[bool, ignored("there is no replication between clusters")]
 
 
 class Cluster(Struct):
     """The addresses at which clients reach this mount."""
 
-    path: Annotated[Text, Meta(description="The URL of this mount, such as `https://vault.example.com/v1/pki`.")] = ""
-    aia_path: Annotated[Text, Meta(description="The URL for downloads of issuers and CRLs; may be plain HTTP.")] = ""
+    path: Annotated[String, Meta(description="The URL of this mount, such as `https://vault.example.com/v1/pki`.")] = ""
+    aia_path: Annotated[String, Meta(description="The URL for downloads of issuers and CRLs; may be plain HTTP.")] = ""
 
 
 class Locations(Struct):
@@ -91,14 +91,16 @@ class Urls(Locations):
 class CrlSettings(Struct):
     """The options of CRLs and OCSP. Durations keep the form in which they were written."""
 
-    expiry: Annotated[Text, Meta(description="The lifetime of a CRL.")] = "72h"
+    expiry: Annotated[String, Meta(description="The lifetime of a CRL.")] = "72h"
     disable: Annotated[bool, Meta(description="Publish empty CRLs; revocations are still recorded.")] = False
-    ocsp_disable: Annotated[bool, Meta(description="Answer OCSP requests with `unauthorized`.")] = False
-    ocsp_expiry: Annotated[Text, Meta(description="The lifetime of an OCSP response; 0 states none.")] = "12h"
+    ocsp_disable: Annotated[bool, Meta(description="Respond to OCSP requests with `unauthorized`.")] = False
+    ocsp_expiry: Annotated[String, Meta(description="The lifetime of an OCSP response; 0 states none.")] = "12h"
     auto_rebuild: Annotated[bool, Meta(description="Rebuild CRLs before they expire, not at each revocation.")] = False
-    auto_rebuild_grace_period: Annotated[Text, Meta(description="How long before its expiry a CRL is rebuilt.")] = "12h"
+    auto_rebuild_grace_period: Annotated[String, Meta(description="How long before its expiry a CRL is rebuilt.")] = (
+        "12h"
+    )
     enable_delta: Annotated[bool, Meta(description="Publish delta CRLs; needs `auto_rebuild`.")] = False
-    delta_rebuild_interval: Annotated[Text, Meta(description="The shortest time between two delta CRLs.")] = "15m"
+    delta_rebuild_interval: Annotated[String, Meta(description="The shortest time between two delta CRLs.")] = "15m"
     allow_expired_cert_revocation: Annotated[bool, Meta(description="Also revoke expired certificates.")] = False
     cross_cluster_revocation: _Replicated = False
     unified_crl: _Replicated = False
@@ -142,13 +144,13 @@ def crl_settings_of(storage: Storage) -> CrlSettings:
 
 
 def check_url(url: str, field: str) -> None:
-    """Reject a text that is not an absolute URL in ASCII."""
+    """Reject a string that is not an absolute URL in ASCII."""
     if not _URL.fullmatch(url):
         raise InvalidRequest(f"invalid URL found in {field}: {url}")
 
 
 def duration_seconds(text: str, field: str) -> int:
-    """Return the value of a duration in a text field; it must not be negative."""
+    """Return the value of a duration in a string field; it must not be negative."""
     try:
         seconds = parse_seconds(text)
     except ValueError as error:

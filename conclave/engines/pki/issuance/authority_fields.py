@@ -9,7 +9,7 @@ from msgspec import Meta
 
 from conclave.engines.pki.encoding import extensions, fields
 from conclave.engines.pki.encoding.extensions import Extension, extension
-from conclave.engines.pki.encoding.fields import Text, Texts
+from conclave.engines.pki.encoding.fields import String, Strings
 from conclave.engines.pki.encoding.names import names_in, organization_parts
 from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.store.catalog import DEFAULT
@@ -51,7 +51,7 @@ class GenerateCsr(AuthorityFields):
     managed_key_name: ManagedKey = ""
     managed_key_id: ManagedKey = ""
     external_key_ref: ManagedKey = ""
-    add_basic_constraints: Annotated[bool, Meta(description="Ask for `CA:TRUE`, as Active Directory requires.")] = False
+    add_basic_constraints: Annotated[bool, Meta(description="Request `CA:TRUE`, as Active Directory requires.")] = False
     ttl: Annotated[Seconds, ignored("the signer chooses the validity")] = 0
     not_before_duration: Annotated[Seconds, ignored("the signer chooses the validity")] = 0
     not_before: Annotated[str, ignored("the signer chooses the validity")] = ""
@@ -67,14 +67,14 @@ class ConstrainedFields(AuthorityFields):
     max_path_length: Annotated[
         int, Meta(description="Levels of authorities below it; -1: as many as its issuer allows.")
     ] = -1
-    permitted_dns_domains: Annotated[Texts, Meta(description="Name constraint: the only allowed domains.")] = []
-    excluded_dns_domains: Annotated[Texts, Meta(description="Name constraint: forbidden domains.")] = []
-    permitted_ip_ranges: Annotated[Texts, Meta(description="Name constraint: the only allowed address ranges.")] = []
-    excluded_ip_ranges: Annotated[Texts, Meta(description="Name constraint: forbidden address ranges.")] = []
-    permitted_email_addresses: Annotated[Texts, Meta(description="Name constraint: the only allowed mailboxes.")] = []
-    excluded_email_addresses: Annotated[Texts, Meta(description="Name constraint: forbidden mailboxes.")] = []
-    permitted_uri_domains: Annotated[Texts, Meta(description="Name constraint: the only allowed hosts of URIs.")] = []
-    excluded_uri_domains: Annotated[Texts, Meta(description="Name constraint: forbidden hosts of URIs.")] = []
+    permitted_dns_domains: Annotated[Strings, Meta(description="Name constraint: the only allowed domains.")] = []
+    excluded_dns_domains: Annotated[Strings, Meta(description="Name constraint: forbidden domains.")] = []
+    permitted_ip_ranges: Annotated[Strings, Meta(description="Name constraint: the only allowed address ranges.")] = []
+    excluded_ip_ranges: Annotated[Strings, Meta(description="Name constraint: forbidden address ranges.")] = []
+    permitted_email_addresses: Annotated[Strings, Meta(description="Name constraint: the only allowed mailboxes.")] = []
+    excluded_email_addresses: Annotated[Strings, Meta(description="Name constraint: forbidden mailboxes.")] = []
+    permitted_uri_domains: Annotated[Strings, Meta(description="Name constraint: the only allowed hosts of URIs.")] = []
+    excluded_uri_domains: Annotated[Strings, Meta(description="Name constraint: forbidden hosts of URIs.")] = []
 
     def as_role(self) -> Role:
         """Return the settings that a leaf would take from its role."""
@@ -85,7 +85,7 @@ class ConstrainedFields(AuthorityFields):
             use_pss=self.use_pss,
         )
 
-    def powers(self, ctx: Context, path_length: int, more_usages: Iterable[str] = ()) -> list[Extension]:
+    def ca_extensions(self, ctx: Context, path_length: int, more_usages: Iterable[str] = ()) -> list[Extension]:
         """Return the extensions that make a certificate an authority, and limit it; a negative length is unlimited."""
         for warning in extensions.usage_warnings(self.key_usage, self.ext_key_usage):
             ctx.warn(warning)
@@ -128,9 +128,9 @@ class SignIntermediate(ConstrainedFields):
 
     csr: fields.Csr = ""
     issuer_ref: fields.IssuerRef = DEFAULT
-    issuer_name: Annotated[Text, ignored("the certificate becomes an issuer only by an import")] = ""
+    issuer_name: Annotated[String, ignored("the certificate becomes an issuer only by an import")] = ""
     use_csr_values: Annotated[bool, Meta(description="Take the subject and the extensions from the CSR.")] = False
-    skid: Annotated[Text, Meta(description="The subject key identifier in hexadecimal; computed by default.")] = ""
+    skid: Annotated[String, Meta(description="The subject key identifier in hexadecimal; computed by default.")] = ""
     enforce_leaf_not_after_behavior: Annotated[
         bool, Meta(description="Apply the issuer's `leaf_not_after_behavior`.")
     ] = False

@@ -1,4 +1,4 @@
-"""Drafts: certificates that have passed all checks and lack only their public key and signature.
+"""Drafts: certificates that have passed all checks and lack only their public key and signature (`tbsCertificate`).
 
 Signing a draft needs no storage, so it can run in a thread.
 """

@@ -56,7 +56,7 @@ def draft_verbatim(ctx: Context, issuer: Issuer, role: Role, fields: Certificate
     check_key(role, csr.kind)
     constraints = find(csr, x509.BasicConstraints)
     if constraints is not None and constraints.ca:
-        ctx.warn("the CSR asks for a CA certificate, which only sign-intermediate issues; this was ignored")
+        ctx.warn("the CSR requests a CA certificate, which only sign-intermediate issues; this was ignored")
     copied = [each for each in copied_extensions(ctx, csr) if each.oid != x509.BasicConstraints.oid]
     return new_draft(
         ctx, issuer, role, csr.subject, validity(ctx, role, fields, issuer), role.fixed_extensions + copied

@@ -13,7 +13,7 @@ from msgspec import Meta, Struct, field, structs
 
 from conclave.engines.pki.encoding import extensions, fields
 from conclave.engines.pki.encoding.algorithms import check_signature_bits, key_kind
-from conclave.engines.pki.encoding.fields import Text, Texts, merged
+from conclave.engines.pki.encoding.fields import String, Strings, merged
 from conclave.engines.pki.encoding.formats import parse_time
 from conclave.engines.pki.encoding.names import folded, organization_parts, other_name
 from conclave.engines.pki.store.catalog import DEFAULT, NAME, catalog_of
@@ -58,17 +58,17 @@ class Role(Struct, dict=True):
     ttl: Annotated[Seconds, Meta(description="The default lifetime; 0: the mount's.")] = 0
     max_ttl: Annotated[Seconds, Meta(description="The longest `ttl`; 0: the mount's.")] = 0
     not_before_duration: fields.Backdating = 30
-    not_before: Annotated[Text, Meta(description="A fixed start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
-    not_after: Annotated[Text, Meta(description="A fixed end of the validity.")] = ""
+    not_before: Annotated[String, Meta(description="A fixed start of the validity, as `YYYY-MM-DDTHH:MM:SSZ`.")] = ""
+    not_after: Annotated[String, Meta(description="A fixed end of the validity.")] = ""
     not_before_bound: Annotated[
-        Text, Meta(description="For a request's `not_before`: `permit`, `duration` or `forbid`.")
+        String, Meta(description="For a request's `not_before`: `permit`, `duration` or `forbid`.")
     ] = "permit"
     not_after_bound: Annotated[
-        Text, Meta(description="For a request's `not_after`: `permit`, `ttl-limited`, `forbid`, or the latest time.")
+        String, Meta(description="For a request's `not_after`: `permit`, `ttl-limited`, `forbid`, or the latest time.")
     ] = "permit"
 
     allowed_domains: Annotated[
-        list[Text], Meta(description="Domains, for the three `allow_…domains` options.", max_length=DOMAINS_MAX)
+        list[String], Meta(description="Domains, for the three `allow_…domains` options.", max_length=DOMAINS_MAX)
     ] = []
     allowed_domains_template: Annotated[bool, Meta(description="Fill identity templates in the domains.")] = False
     allow_bare_domains: Annotated[bool, Meta(description="Allow the domains themselves.")] = False
@@ -81,23 +81,23 @@ class Role(Struct, dict=True):
     allow_token_displayname: Annotated[bool, Meta(description="Allow the display name of the client's token.")] = False
     enforce_hostnames: Annotated[bool, Meta(description="Allow only well-formed host names.")] = True
     allow_ip_sans: Annotated[bool, Meta(description="Allow IP addresses.")] = True
-    allowed_ip_sans_cidr: Annotated[Texts, Meta(description="The ranges of these addresses; empty: all.")] = []
-    allowed_uri_sans: Annotated[Texts, Meta(description="Allowed URIs, with globs.")] = []
+    allowed_ip_sans_cidr: Annotated[Strings, Meta(description="The ranges of these addresses; empty: all.")] = []
+    allowed_uri_sans: Annotated[Strings, Meta(description="Allowed URIs, with globs.")] = []
     allowed_uri_sans_template: Annotated[bool, Meta(description="Fill identity templates in the URIs.")] = False
-    allowed_other_sans: Annotated[Texts, Meta(description="Allowed other names, as `OID;UTF8:glob`; `*`: all.")] = []
-    allowed_serial_numbers: Annotated[Texts, Meta(description="Allowed serial numbers of subjects, with globs.")] = []
-    allowed_user_ids: Annotated[Texts, Meta(description="Allowed user ids, with globs.")] = []
+    allowed_other_sans: Annotated[Strings, Meta(description="Allowed other names, as `OID;UTF8:glob`; `*`: all.")] = []
+    allowed_serial_numbers: Annotated[Strings, Meta(description="Allowed serial numbers of subjects, with globs.")] = []
+    allowed_user_ids: Annotated[Strings, Meta(description="Allowed user ids, with globs.")] = []
     require_cn: Annotated[bool, Meta(description="Reject requests without a common name.")] = True
     cn_validations: Annotated[
-        Texts, Meta(description="Kinds of common names: `email`, `hostname`; `disabled` allows any text.")
+        Strings, Meta(description="Kinds of common names: `email`, `hostname`; `disabled` allows any text.")
     ] = field(default_factory=lambda: ["email", "hostname"])
     use_csr_common_name: Annotated[bool, Meta(description="Take the common name from the CSR.")] = True
     use_csr_sans: Annotated[bool, Meta(description="Take the alternative names from the CSR.")] = True
     serial_number_source: Annotated[
-        Text, Meta(description="`json` ignores the serial number in a CSR's subject; `json-csr` uses it.")
+        String, Meta(description="`json` ignores the serial number in a CSR's subject; `json-csr` uses it.")
     ] = "json-csr"
 
-    key_type: Annotated[Text, Meta(description="`rsa`, `ec`, `ed25519` or `any`.")] = "rsa"
+    key_type: Annotated[String, Meta(description="`rsa`, `ec`, `ed25519` or `any`.")] = "rsa"
     key_bits: fields.KeyBits = 0
     signature_bits: fields.SignatureBits = 0
     use_pss: fields.UsePss = False
@@ -109,7 +109,7 @@ class Role(Struct, dict=True):
     code_signing_flag: Annotated[bool, Meta(description="Add the usage `CodeSigning`.")] = False
     email_protection_flag: Annotated[bool, Meta(description="Add the usage `EmailProtection`.")] = False
     policy_identifiers: Annotated[
-        Texts, Meta(description="Policy OIDs, or a JSON list of objects with `oid`, `cps` and `notice`.")
+        Strings, Meta(description="Policy OIDs, or a JSON list of objects with `oid`, `cps` and `notice`.")
     ] = []
     basic_constraints_valid_for_non_ca: fields.MarksLeaf = False
 
@@ -121,7 +121,9 @@ class Role(Struct, dict=True):
     organization: fields.SubjectPart = []
     ou: fields.SubjectPart = []
 
-    generate_lease: Annotated[bool, Meta(description="Give each certificate a lease, whose end revokes it.")] = False
+    generate_lease: Annotated[
+        bool, Meta(description="Give each certificate a lease, whose expiry or revocation revokes it.")
+    ] = False
     no_store: Annotated[bool, Meta(description="Do not store the certificates.")] = False
 
     @cached_property
@@ -181,9 +183,9 @@ class RoleOperations(Engine):
     @operation("roles/{name}", patch=Role)
     def patch_role(self, ctx: Context, name: str, body: Role) -> Response:
         """Change some fields of a role."""
-        present = role_of(ctx.storage, name)
-        role = merged(ctx, present, body)
-        if role.key_type != present.key_type:  # the size of the old type does not fit the new one
+        current = role_of(ctx.storage, name)
+        role = merged(ctx, current, body)
+        if role.key_type != current.key_type:  # the size of the old type does not fit the new one
             role.key_bits = body.key_bits
         return _store(ctx, name, role)
 
@@ -195,7 +197,7 @@ class RoleOperations(Engine):
 
 
 def find_role(storage: Storage, name: str) -> Role | None:
-    """Return a cached role, which must not be changed; `structs.replace` makes variants."""
+    """Return a cached role, which must not be changed; `structs.replace` creates variants."""
     return storage.recall(f"roles/{name}", Role) if NAME.fullmatch(name) else None
 
 
@@ -243,7 +245,7 @@ def _complete(ctx: Context, role: Role) -> None:
     if isinstance(policies, str) and policies.lstrip().startswith("["):  # its commas do not separate entries
         try:
             parsed = msgspec.json.decode(policies, type=list[extensions.Policy])
-            role.policy_identifiers = msgspec.convert([msgspec.json.encode(each).decode() for each in parsed], Texts)
+            role.policy_identifiers = msgspec.convert([msgspec.json.encode(each).decode() for each in parsed], Strings)
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidRequest(f"policy_identifiers: {error}") from None
 

@@ -197,7 +197,7 @@ async def _key_for(ctx: Context, exported: str, body: GenerateRoot | GenerateCsr
 async def _draft_root(ctx: Context, issuer_id: str, exported: str, body: GenerateRoot) -> Draft:
     subject, listed = body.identity(ctx)
     _check_subject(subject)
-    listed += body.powers(ctx, body.max_path_length)
+    listed += body.ca_extensions(ctx, body.max_path_length)
     try:
         listed += extensions.locations(locations_of(ctx.storage, issuer_id, IssuerSettings()))
     except InvalidRequest as error:
@@ -218,7 +218,7 @@ def _intermediate_content(
     else:
         subject, listed = body.identity(ctx, "" if body.common_name else attribute_of(csr.subject, NameOID.COMMON_NAME))
     _check_subject(subject)
-    listed += body.powers(ctx, _path_length(ctx, issuer, body.max_path_length), usages)
+    listed += body.ca_extensions(ctx, _path_length(ctx, issuer, body.max_path_length), usages)
     if body.skid:
         try:
             listed.append(extension(x509.SubjectKeyIdentifier(bytes.fromhex(body.skid.replace(":", "")))))

@@ -5,7 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, structs
 
 from conclave.engines.pki.encoding import settings
-from conclave.engines.pki.encoding.fields import Text, merged
+from conclave.engines.pki.encoding.fields import String, merged
 from conclave.engines.pki.encoding.settings import Cluster, CrlSettings, Urls
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, catalog_of, editable_catalog
@@ -16,7 +16,7 @@ from conclave.sdk.formats import clean_value
 class SetDefault(Struct):
     """The choice of a default issuer or key."""
 
-    default: Annotated[Text, Meta(description="The name or id of the new default.")] = ""
+    default: Annotated[String, Meta(description="The name or id of the new default.")] = ""
 
 
 class SetDefaultIssuer(SetDefault):
@@ -68,11 +68,11 @@ class ConfigOperations(Engine):
     @operation("config/crl", update=CrlSettings)
     def write_crl_settings(self, ctx: MountContext, body: CrlSettings) -> Response:
         """Set the options of CRLs and OCSP; a change rebuilds the CRLs."""
-        present = settings.crl_settings_of(ctx.storage)
-        changed = merged(ctx, present, body)
-        changed.max_crl_entries = changed.max_crl_entries or present.max_crl_entries  # Clients send 0 for no change.
+        current = settings.crl_settings_of(ctx.storage)
+        changed = merged(ctx, current, body)
+        changed.max_crl_entries = changed.max_crl_entries or current.max_crl_entries  # Clients send 0 for no change.
         changed.check()
-        if changed != present:
+        if changed != current:
             ctx.storage.put(settings.CRL, changed)
             crl.refresh(ctx, catalog_of(ctx.storage).authorities())
         return self.read_crl_settings(ctx)

@@ -1,7 +1,7 @@
 """Certificates, chains and CRLs for everybody: any node serves them, without a token.
 
-Paths that end in `pem`, `der` or `raw`, and the short ones (`ca`, `crl`), answer with a file; a missing one is a 204. The
-others answer with JSON.
+Paths that end in `pem`, `der` or `raw`, and the short ones (`ca`, `crl`), return a file; a missing one is a 204. The
+others return JSON.
 """
 
 from base64 import b64encode
@@ -17,8 +17,8 @@ from conclave.engines.pki.encoding.formats import written_der
 from conclave.engines.pki.operations.issuers import public_data
 from conclave.engines.pki.operations.revocation import revocation_times
 from conclave.engines.pki.store.catalog import CRL_SIGNING, DEFAULT, Issuer, catalog_of
+from conclave.engines.pki.store.crl_store import DELTA, FULL, SMALL_PAGES_MAX, CrlStore, Published
 from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
-from conclave.engines.pki.store.ledger import DELTA, FULL, SMALL_PAGES_MAX, Book, Published
 from conclave.sdk import (
     Context,
     Engine,
@@ -185,12 +185,14 @@ def _crl_file(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later
     if issuer is None:
         return _file(b"", _CRL_TYPES[form])
     exact = _TRIMMED if form == "pem" and not issuer_ref else form
-    return _with_crl(ctx, Book(ctx.storage, issuer.authority), kind, exact, lambda crl: _file(crl, _CRL_TYPES[form]))
+    return _with_crl(
+        ctx, CrlStore(ctx.storage, issuer.authority), kind, exact, lambda crl: _file(crl, _CRL_TYPES[form])
+    )
 
 
 def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later:
-    book = Book(ctx.storage, catalog_of(ctx.storage).issuer(issuer_ref or DEFAULT).authority)
-    crl = book.published(kind)
+    store = CrlStore(ctx.storage, catalog_of(ctx.storage).issuer(issuer_ref or DEFAULT).authority)
+    crl = store.published(kind)
     if crl is not None and crl.entry_bytes > JSON_CRL_BYTES_MAX:
         raise InvalidRequest(
             "this CRL is too large for JSON; download it from issuer/NAME/crl/der or issuer/NAME/crl/pem"
@@ -200,31 +202,31 @@ def _crl_json(ctx: MountContext, issuer_ref: str, kind: str) -> Response | Later
         text = pem.decode()
         return Response({"crl": text} if issuer_ref else {"certificate": text.rstrip(), **revocation_times(0)})
 
-    return _with_crl(ctx, book, kind, "pem", show)
+    return _with_crl(ctx, store, kind, "pem", show)
 
 
 def _with_crl(
-    ctx: MountContext, book: Book, kind: str, form: str, show: Callable[[bytes], Response]
+    ctx: MountContext, store: CrlStore, kind: str, form: str, show: Callable[[bytes], Response]
 ) -> Response | Later:
-    crl = book.published(kind)
+    crl = store.published(kind)
     if crl is None:
         raise InvalidRequest("unable to find CRL for issuer: it lacks its key or the usage crl-signing, or is very new")
     if unmodified := _unmodified(ctx, crl.this_update):
         return unmodified
     if form not in crl.assembled:
         if not crl.selection.is_small:
-            return _assemble_later(ctx, book, crl, form, show)
-        der = b"".join([crl.before, *book.read(crl.selection), crl.after])
+            return _assemble_later(ctx, store, crl, form, show)
+        der = b"".join([crl.before, *store.read(crl.selection), crl.after])
         crl.assembled[form] = der if form == "der" else b"".join(crl_pem(der, form))
     return show(crl.assembled[form])
 
 
 async def _assemble_later(
-    ctx: Context, book: Book, crl: Published, form: str, show: Callable[[bytes], Response]
+    ctx: Context, store: CrlStore, crl: Published, form: str, show: Callable[[bytes], Response]
 ) -> Response:
     async with crl.assembling:
         if "der" not in crl.assembled:
-            pages = [page async for page in cooperatively(book.read(crl.selection), SMALL_PAGES_MAX)]
+            pages = [page async for page in cooperatively(store.read(crl.selection), SMALL_PAGES_MAX)]
             if sum(map(len, pages)) != crl.entry_bytes:
                 raise Unavailable("tidy has replaced this CRL while it was being read; try again")
             crl.assembled["der"] = await ctx.in_thread(lambda: b"".join([crl.before, *pages, crl.after]))

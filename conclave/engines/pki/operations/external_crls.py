@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 from conclave.engines.pki.encoding import der
 from conclave.engines.pki.encoding.algorithms import supported
 from conclave.engines.pki.encoding.extensions import Extension, extension
-from conclave.engines.pki.encoding.fields import Text
+from conclave.engines.pki.encoding.fields import String
 from conclave.engines.pki.encoding.formats import first_object, parse_oid, parse_time, serial_number
 from conclave.engines.pki.operations.downloads import crl_pem
 from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, private_key_of
@@ -54,13 +54,13 @@ class SignRevocationList(CrlFields):
 
 
 class _GivenEntry(Struct):
-    serial_number: Text
-    revocation_time: Text
+    serial_number: String
+    revocation_time: String
     extensions: list[dict[str, Any]] = []
 
 
 class _GivenExtension(Struct):
-    id: Text
+    id: String
     value: str
     critical: bool = False
 

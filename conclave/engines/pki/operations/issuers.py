@@ -81,8 +81,8 @@ class IssuerOperations(Engine):
     @operation("issuer/{issuer_ref}", patch=IssuerSettings)
     def patch_issuer(self, ctx: MountContext, issuer_ref: str, body: IssuerSettings) -> Response:
         """Change some settings of an issuer."""
-        present = catalog_of(ctx.storage).issuer(issuer_ref).settings
-        return self.write_issuer(ctx, issuer_ref, merged(ctx, present, body))
+        current = catalog_of(ctx.storage).issuer(issuer_ref).settings
+        return self.write_issuer(ctx, issuer_ref, merged(ctx, current, body))
 
     @operation("issuer/{issuer_ref}", delete=True)
     def delete_issuer(self, ctx: MountContext, issuer_ref: str) -> Response:

@@ -12,7 +12,7 @@ from conclave.engines.pki.encoding import fields
 from conclave.engines.pki.encoding.algorithms import KeyKind, key_kind
 from conclave.engines.pki.encoding.extensions import LEAF_USAGES, usage_warnings
 from conclave.engines.pki.encoding.formats import SigningRequest, parse_csr
-from conclave.engines.pki.encoding.new_keys import KeyOrder, NewKey, new_keys
+from conclave.engines.pki.encoding.new_keys import KeySpec, NewKey, new_keys
 from conclave.engines.pki.issuance.drafts import Draft, Issued, add_keystore, add_written_key, certificate_data
 from conclave.engines.pki.issuance.leaves import draft_leaf, draft_verbatim, keep
 from conclave.engines.pki.issuance.roles import Role, role_of
@@ -30,7 +30,7 @@ class LeafFields(fields.CertificateFields):
 
     remove_roots_from_chain: Annotated[bool, Meta(description="Omit self-signed issuers from `ca_chain`.")] = False
     issuer_ref: Annotated[
-        fields.Text,
+        fields.String,
         Meta(description="The issuer for `sign-verbatim` without a role; else the path or the role names it."),
     ] = ""
     cert_metadata: Annotated[str, Meta(description="Must be empty: certificates have no metadata.")] = ""
@@ -52,7 +52,7 @@ class Sign(LeafFields):
 class SignVerbatim(Sign):
     """The fields of `sign-verbatim`. Usages in the CSR override those given here."""
 
-    role: Annotated[fields.Text, Meta(description="A role for the issuer, the lifetimes, leases and storage.")] = ""
+    role: Annotated[fields.String, Meta(description="A role for the issuer, the lifetimes, leases and storage.")] = ""
     key_usage: fields.KeyUsages = field(default_factory=lambda: list(LEAF_USAGES))
     ext_key_usage: fields.Purposes = []
     ext_key_usage_oids: fields.PurposeOids = []
@@ -76,11 +76,11 @@ class IssuingOperations(Engine):
         catalog = catalog_of(ctx.storage)
         issuer = _issuer_for(ctx, catalog, issuer_ref or rules.issuer_ref, body)
         kind = _kind_to_generate(ctx, rules, body)
-        draft, order = draft_leaf(ctx, issuer, rules, body), _Order(issuer, rules, body)
-        wanted = KeyOrder(kind, body.format, body.private_key_format)
+        draft, issuance = draft_leaf(ctx, issuer, rules, body), _Issuance(issuer, rules, body)
+        wanted = KeySpec(kind, body.format, body.private_key_format)
         if kind.is_quick and issuer.kind.is_quick:
-            return order.hand_out(ctx, catalog, *_certified(draft, issuer.spare_keys.take(wanted, ctx.now_ns)))
-        return ctx.in_thread(lambda: order.last_step(*_certified(draft, *new_keys(wanted, 1))))
+            return issuance.respond(ctx, catalog, *_certified(draft, issuer.spare_keys.take(wanted, ctx.now_ns)))
+        return ctx.in_thread(lambda: issuance.last_step(*_certified(draft, *new_keys(wanted, 1))))
 
     @operation("issuer/{issuer_ref}/sign/{role}", update=Sign)
     @operation("sign/{role}", update=Sign)
@@ -147,31 +147,31 @@ def _sign(
     role: Role,
     body: Sign,
     issuer_ref: str,
-    make_draft: Callable[[MountContext, Issuer, Role, Sign, SigningRequest], Draft],
+    build_draft: Callable[[MountContext, Issuer, Role, Sign, SigningRequest], Draft],
 ) -> Result:
     body.check_formats()
     catalog = catalog_of(ctx.storage)
     issuer = _issuer_for(ctx, catalog, issuer_ref or role.issuer_ref, body)
     csr = parse_csr(body.csr)
-    draft, order = make_draft(ctx, issuer, role, body, csr), _Order(issuer, role, body)
+    draft, issuance = build_draft(ctx, issuer, role, body, csr), _Issuance(issuer, role, body)
     if issuer.kind.is_quick:
-        return order.hand_out(ctx, catalog, draft.sign(csr.key))
-    return ctx.in_thread(lambda: order.last_step(draft.sign(csr.key)))
+        return issuance.respond(ctx, catalog, draft.sign(csr.key))
+    return ctx.in_thread(lambda: issuance.last_step(draft.sign(csr.key)))
 
 
 def _certified(draft: Draft, key: NewKey) -> tuple[Issued, NewKey]:
     return draft.sign(key.public, key.identifier), key
 
 
-class _Order(Struct, frozen=True):
+class _Issuance(Struct, frozen=True):
     """A request that its role and issuer allow."""
 
     issuer: Issuer
     role: Role
     body: LeafFields
 
-    def hand_out(self, ctx: MountContext, catalog: Catalog, certificate: Issued, key: NewKey | None = None) -> Response:
-        """Store its certificate and answer with it."""
+    def respond(self, ctx: MountContext, catalog: Catalog, certificate: Issued, key: NewKey | None = None) -> Response:
+        """Store its certificate and return it."""
         chain = keep(ctx, catalog, self.issuer, self.role, certificate)
         if self.body.remove_roots_from_chain:
             chain = [each for each in chain if not each.is_root]
@@ -187,5 +187,5 @@ class _Order(Struct, frozen=True):
         return Response(data, lease=lease)
 
     def last_step(self, certificate: Issued, key: NewKey | None = None) -> Step:
-        """Return `hand_out` as the step after a thread. The catalog may have changed in the meantime."""
-        return lambda ctx: self.hand_out(ctx, catalog_of(ctx.storage), certificate, key)
+        """Return `respond` as the step after a thread. The catalog may have changed in the meantime."""
+        return lambda ctx: self.respond(ctx, catalog_of(ctx.storage), certificate, key)

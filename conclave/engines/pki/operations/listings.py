@@ -11,7 +11,7 @@ from conclave.engines.pki.encoding.algorithms import kind_of, supported
 from conclave.engines.pki.encoding.extensions import find
 from conclave.engines.pki.encoding.formats import expiry_of
 from conclave.engines.pki.encoding.names import attribute_of
-from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS, Shelf, find_certificate
+from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS, SerialStore, find_certificate
 from conclave.sdk import (
     Context,
     Engine,
@@ -54,8 +54,8 @@ class ListingOperations(Engine):
         return _detailed_listing(ctx, body)
 
 
-async def _listing(ctx: Context, shelf: Shelf[Any], page: Page) -> Response:
-    return Response({"keys": await _serials(ctx, shelf, page, SERIALS_MAX)})
+async def _listing(ctx: Context, store: SerialStore[Any], page: Page) -> Response:
+    return Response({"keys": await _serials(ctx, store, page, SERIALS_MAX)})
 
 
 async def _detailed_listing(ctx: Context, page: Page) -> Response:
@@ -67,14 +67,14 @@ async def _detailed_listing(ctx: Context, page: Page) -> Response:
     return Response({"keys": list(details), "key_info": details})
 
 
-async def _serials(ctx: Context, shelf: Shelf[Any], page: Page, most: int) -> list[str]:
+async def _serials(ctx: Context, store: SerialStore[Any], page: Page, most: int) -> list[str]:
     wanted = page.limit if 0 < page.limit <= most else most + 1
     found: list[str] = []
-    for run in shelf.serials(ctx.storage, page.after.lower().replace("-", ":")):
+    for run in store.serials(ctx.storage, page.after.lower().replace("-", ":")):
         found += await _first(run, wanted)
     found = sorted(found)[:wanted]
     if len(found) > most:
-        raise InvalidRequest(f"a response lists at most {most} certificates; ask for pages with `limit` and `after`")
+        raise InvalidRequest(f"a response lists at most {most} certificates; request pages with `limit` and `after`")
     if not found:
         raise NotFound
     return found

@@ -1,4 +1,4 @@
-"""The OCSP responder (RFC 6960), for one certificate per request (RFC 5019). Any node answers, without a token.
+"""The OCSP responder (RFC 6960), for one certificate per request (RFC 5019). Any node responds, without a token.
 
 The issuer itself signs the response. A serial number without a revocation is `good`, because certificates need not be stored.
 """
@@ -37,21 +37,21 @@ class OcspOperations(Engine):
 
     @operation("ocsp", update=OcspRequest, writes=False, authenticated=False)
     def post_ocsp(self, ctx: Context, body: OcspRequest) -> Response | Later:
-        """Answer the OCSP request in the body."""
+        """Respond to the OCSP request in the body."""
         return self.get_ocsp(ctx, body.request)
 
     @operation("ocsp/{request...}", read=True, authenticated=False)
     def get_ocsp(self, ctx: Context, request: str) -> Response | Later:
-        """Answer the OCSP request in the path, which is in Base64."""
+        """Respond to the OCSP request in the path, which is in Base64."""
         if crl_settings_of(ctx.storage).ocsp_disable:
             return _rejection(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
         try:
-            asked = _parse(request)
-            authority = _authority(ctx, asked)
+            requested = _parse(request)
+            authority = _authority(ctx, requested)
             signer = _signer(ctx, authority)
             if signer is None:
                 return _rejection(ocsp.OCSPResponseStatus.UNAUTHORIZED, 401)
-            builder = _status(ctx, asked, authority).responder_id(_naming(signer), signer.certificate.view)
+            builder = _status(ctx, requested, authority).responder_id(_naming(signer), signer.certificate.view)
         except (NotImplementedError, *LIBRARY_ERRORS):  # the first: several certificates in one request
             return _rejection(ocsp.OCSPResponseStatus.MALFORMED_REQUEST, 400)
         key = private_key_of(ctx.storage, signer.key_id)
@@ -68,20 +68,20 @@ def _parse(text: str) -> ocsp.OCSPRequest:
     return ocsp.load_der_ocsp_request(b64decode(text.replace("_", "/").replace("-", "+"), validate=True))
 
 
-def _authority(ctx: Context, asked: ocsp.OCSPRequest) -> str:
+def _authority(ctx: Context, requested: ocsp.OCSPRequest) -> str:
     """Return the authority that a request names; empty if the mount does not have it with its key."""
     for issuer in catalog_of(ctx.storage).issuers.values():
         if not issuer.key_id:
             continue
-        name = hashlib.new(asked.hash_algorithm.name, issuer.certificate.subject_der).digest()
-        if name == asked.issuer_name_hash and _key_hash(issuer, asked) == asked.issuer_key_hash:
+        name = hashlib.new(requested.hash_algorithm.name, issuer.certificate.subject_der).digest()
+        if name == requested.issuer_name_hash and _key_hash(issuer, requested) == requested.issuer_key_hash:
             return issuer.authority
     return ""
 
 
-def _key_hash(issuer: Issuer, asked: ocsp.OCSPRequest) -> bytes:
+def _key_hash(issuer: Issuer, requested: ocsp.OCSPRequest) -> bytes:
     view = issuer.certificate.view
-    example = ocsp.OCSPRequestBuilder().add_certificate(view, view, asked.hash_algorithm)
+    example = ocsp.OCSPRequestBuilder().add_certificate(view, view, requested.hash_algorithm)
     return example.build().issuer_key_hash
 
 
@@ -98,26 +98,26 @@ def _naming(signer: Issuer) -> ocsp.OCSPResponderEncoding:
     return ocsp.OCSPResponderEncoding.NAME if signer.certificate.is_strict else ocsp.OCSPResponderEncoding.HASH
 
 
-def _status(ctx: Context, asked: ocsp.OCSPRequest, authority: str) -> ocsp.OCSPResponseBuilder:
-    if not 0 <= asked.serial_number < 2**256:
+def _status(ctx: Context, requested: ocsp.OCSPRequest, authority: str) -> ocsp.OCSPResponseBuilder:
+    if not 0 <= requested.serial_number < 2**256:
         raise ValueError("the serial number is out of range")
     now, lifetime = ctx.now_ns // NANOSECONDS, parse_seconds(crl_settings_of(ctx.storage).ocsp_expiry)
     status, revoked_at = ocsp.OCSPCertStatus.GOOD if authority else ocsp.OCSPCertStatus.UNKNOWN, None
-    revocation = REVOCATIONS.get(ctx.storage, asked.serial_number)
+    revocation = REVOCATIONS.get(ctx.storage, requested.serial_number)
     if revocation is not None and revocation.authority == authority:
         status, revoked_at = ocsp.OCSPCertStatus.REVOKED, moment(revocation.revoked_ns // NANOSECONDS)
     builder = ocsp.OCSPResponseBuilder().add_response_by_hash(
-        asked.issuer_name_hash,
-        asked.issuer_key_hash,
-        asked.serial_number,
-        asked.hash_algorithm,
+        requested.issuer_name_hash,
+        requested.issuer_key_hash,
+        requested.serial_number,
+        requested.hash_algorithm,
         status,
         this_update=moment(now),
         next_update=moment(now + lifetime) if lifetime else None,
         revocation_time=revoked_at,
         revocation_reason=None,
     )
-    for each in asked.extensions:
+    for each in requested.extensions:
         if isinstance(each.value, x509.OCSPNonce) and len(each.value.nonce) <= NONCE_BYTES_MAX:
             builder = builder.add_extension(each.value, critical=False)
     return builder

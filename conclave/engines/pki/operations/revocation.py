@@ -1,11 +1,11 @@
-"""Revocation of certificates: by serial number, by certificate, by proof of the private key, and at the end of a lease."""
+"""Revocation of certificates: by serial number, by certificate, by proof of the private key, and with their lease."""
 
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
 from conclave.engines.pki.encoding import der
-from conclave.engines.pki.encoding.fields import Text
+from conclave.engines.pki.encoding.fields import String
 from conclave.engines.pki.encoding.formats import (
     expiry_of,
     first_object,
@@ -16,6 +16,7 @@ from conclave.engines.pki.encoding.formats import (
 from conclave.engines.pki.encoding.settings import CRL_ENTRIES_DEFAULT, crl_settings_of
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import catalog_of
+from conclave.engines.pki.store.crl_store import DELTA, FULL, CrlStore
 from conclave.engines.pki.store.inventory import (
     CERTIFICATES,
     REVOCATIONS,
@@ -23,7 +24,6 @@ from conclave.engines.pki.store.inventory import (
     find_certificate,
     store_certificate,
 )
-from conclave.engines.pki.store.ledger import DELTA, FULL, Book
 from conclave.sdk import Context, Engine, Feature, HeldLease, InvalidRequest, MountContext, Response, operation
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 from conclave.sdk.x509 import Certificate
@@ -38,7 +38,7 @@ class LeasedCertificate(Struct, frozen=True, array_like=True):
 class Revoke(Struct):
     """The fields of `revoke`."""
 
-    serial_number: Annotated[Text, Meta(description="The serial number, in hexadecimal with colons or dashes.")] = ""
+    serial_number: Annotated[String, Meta(description="The serial number, in hexadecimal with colons or dashes.")] = ""
     certificate: Annotated[str, Meta(description="Or the certificate in PEM form; it need not be stored.")] = ""
 
 
@@ -117,7 +117,7 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
 
 def _check_capacity(ctx: Context, authority: str) -> None:
     """Enforce `max_crl_entries`. Its default does not stop a CRL that is larger already, as earlier releases allowed."""
-    settings, count = crl_settings_of(ctx.storage), Book(ctx.storage, authority).count()
+    settings, count = crl_settings_of(ctx.storage), CrlStore(ctx.storage, authority).count()
     limit = settings.max_crl_entries
     if 0 < limit <= count and not settings.disable and not CRL_ENTRIES_DEFAULT == limit < count:
         raise InvalidRequest(
@@ -143,8 +143,8 @@ def earlier_revocation(ctx: Context, serial: int, authority: str) -> Revocation 
 def record_revocation(ctx: Context, serial: int, not_after: int, authority: str) -> Revocation:
     """Store a new revocation and its CRL entry, without building a CRL."""
     now = ctx.now_ns // NANOSECONDS
-    expires_at = max(not_after, now)  # never before the ledger's cutoff
-    position = Book(ctx.storage, authority).append(expires_at, der.crl_entry(serial, now))
+    expires_at = max(not_after, now)  # never before the CRL store's cutoff
+    position = CrlStore(ctx.storage, authority).append(expires_at, der.crl_entry(serial, now))
     revocation = Revocation(expires_at, authority, ctx.now_ns, position)
     REVOCATIONS.put(ctx.storage, serial, revocation, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
     return revocation

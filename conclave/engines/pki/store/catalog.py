@@ -31,7 +31,7 @@ from conclave.engines.pki.encoding.algorithms import (
     scheme_for,
     supported,
 )
-from conclave.engines.pki.encoding.fields import IssuerName, Text, Texts
+from conclave.engines.pki.encoding.fields import IssuerName, String, Strings
 from conclave.engines.pki.encoding.formats import expiry_of, written_der
 from conclave.engines.pki.encoding.name_constraints import Budget, Constraints, constrained_names
 from conclave.engines.pki.encoding.new_keys import SpareKeys
@@ -58,15 +58,15 @@ class IssuerSettings(Locations):
     """The part of an issuer that operators change."""
 
     issuer_name: IssuerName = ""
-    usage: Annotated[Texts, Meta(description="`issuing-certificates`, `crl-signing`, `ocsp-signing`, `read-only`.")] = (
-        field(default_factory=lambda: list(USAGES))
-    )
+    usage: Annotated[
+        Strings, Meta(description="`issuing-certificates`, `crl-signing`, `ocsp-signing`, `read-only`.")
+    ] = field(default_factory=lambda: list(USAGES))
     leaf_not_after_behavior: Annotated[
-        Text,
+        String,
         Meta(description="For certificates that would outlive it: `err`, `truncate`, `permit`, `always_enforce_err`."),
     ] = "err"
-    manual_chain: Annotated[Texts, Meta(description="Issuers that replace the computed chain, `self` first.")] = []
-    revocation_signature_algorithm: Annotated[Text, Meta(description="For CRLs, such as `SHA384WithRSA`.")] = ""
+    manual_chain: Annotated[Strings, Meta(description="Issuers that replace the computed chain, `self` first.")] = []
+    revocation_signature_algorithm: Annotated[String, Meta(description="For CRLs, such as `SHA384WithRSA`.")] = ""
     enable_aia_url_templating: Annotated[bool, Meta(description="Replace templates, as in `config/urls`.")] = False
 
 

@@ -1,8 +1,8 @@
 """Builds the full and delta CRLs of each authority, and decides when.
 
-A small CRL is built in the step that makes it necessary. A large one is read in turns and signed in a thread, by the task
-`crl/<authority>`; revocations that arrive meanwhile share the next build. Of two concurrent builds, only the first to
-finish is published, so CRL numbers never repeat.
+A small CRL is built in the step that makes it necessary. A large one is read cooperatively and signed in a thread, by
+the task `crl/<authority>`; revocations that arrive meanwhile share the next build. Of two concurrent builds, only the
+first to finish is published, so CRL numbers never repeat.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,12 +17,12 @@ from conclave.engines.pki.encoding import der
 from conclave.engines.pki.encoding.extensions import Extension, delta_locations, extension
 from conclave.engines.pki.encoding.settings import crl_settings_of
 from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, locations_of, private_key_of
-from conclave.engines.pki.store.ledger import (
+from conclave.engines.pki.store.crl_store import (
     DELTA,
     FULL,
     PAGE_ENTRIES,
     SMALL_PAGES_MAX,
-    Book,
+    CrlStore,
     Entries,
     Published,
     Selection,
@@ -44,13 +44,13 @@ class _Build:
         settings, now = crl_settings_of(ctx.storage), ctx.now_ns // NANOSECONDS
         self._issuer = issuer
         self._key = private_key_of(ctx.storage, issuer.key_id)
-        self._book = Book(ctx.storage, issuer.authority)
-        self._ledger = ledger = self._book.ledger()
-        self._base = self._book.published(FULL) if kind == DELTA else None
+        self._store = CrlStore(ctx.storage, issuer.authority)
+        self._state = state = self._store.state()
+        self._base = self._store.published(FULL) if kind == DELTA else None
         self._validity = now, now + parse_seconds(settings.expiry)
         self._is_disabled = settings.disable
-        start = ledger.start if self._base is None else self._base.selection.end
-        self._selection = Selection(ledger.end if settings.disable else start, ledger.end, ledger.cutoff)
+        start = state.start if self._base is None else self._base.selection.end
+        self._selection = Selection(state.end if settings.disable else start, state.end, state.cutoff)
         self._delta_urls: list[Extension] = []
         with suppress(InvalidRequest):  # a template without a value must not prevent a revocation
             self._delta_urls = delta_locations(locations_of(ctx.storage, issuer.id, issuer.settings))
@@ -59,16 +59,16 @@ class _Build:
         """Build and publish the CRL now if that is quick; return whether it was."""
         if not self._selection.is_small or self._issuer.kind.bits > STEP_KEY_BITS_MAX:
             return False
-        self._sign(list(self._book.read_counted(self._selection)))(ctx)
+        self._sign(list(self._store.read_counted(self._selection)))(ctx)
         return True
 
     async def cooperatively(self, ctx: Context) -> Step:
         """Build the CRL while other requests go on, and return the step that publishes it."""
-        pages = [page async for page in cooperatively(self._book.read_counted(self._selection), SMALL_PAGES_MAX)]
+        pages = [page async for page in cooperatively(self._store.read_counted(self._selection), SMALL_PAGES_MAX)]
         return await ctx.in_thread(lambda: self._sign(pages))
 
     def _sign(self, pages: Sequence[Entries]) -> "partial[Response]":
-        number, selection, start = self._ledger.crl_number + 1, self._selection, self._ledger.start
+        number, selection, start = self._state.crl_number + 1, self._selection, self._state.start
         if self._base is not None:
             return partial(self._publish, {DELTA: self._signed(number, selection, pages, self._base.number)}, start)
         if not self._is_disabled:  # later builds skip the leading pages that tidy has emptied
@@ -87,17 +87,17 @@ class _Build:
             issuer.certificate.subject_der, self._key, issuer.revocation_scheme, self._validity, contents, listed
         )
         return Published(
-            number, self._ledger.revision, *self._validity, selection, *frame, sum(map(len, contents)), count
+            number, self._state.revision, *self._validity, selection, *frame, sum(map(len, contents)), count
         )
 
     def _publish(self, crls: dict[str, Published], start: int, ctx: Context) -> Response:
-        book = Book(ctx.storage, self._issuer.authority)
-        ledger = book.ledger()
-        if (ledger.crl_number, ledger.revision) == (self._ledger.crl_number, self._ledger.revision):
+        store = CrlStore(ctx.storage, self._issuer.authority)
+        state = store.state()
+        if (state.crl_number, state.revision) == (self._state.crl_number, self._state.revision):
             for kind, crl in crls.items():
-                book.publish(kind, crl)
-            ledger.crl_number, ledger.start = crls[DELTA].number, start
-            book.save(ledger)
+                store.publish(kind, crl)
+            state.crl_number, state.start = crls[DELTA].number, start
+            store.save(state)
         return Response()
 
 
@@ -111,25 +111,25 @@ def refresh(ctx: MountContext, authorities: Iterable[str], cutoff: int = 0) -> N
     """Replace the CRLs of authorities after a change; the new ones omit entries that expired before `cutoff`."""
     builds = 0
     for authority in dict.fromkeys(authorities):
-        book = Book(ctx.storage, authority)
-        ledger = book.ledger()
-        ledger.revision += 1
-        ledger.cutoff = max(ledger.cutoff, cutoff)
-        book.save(ledger)
+        store = CrlStore(ctx.storage, authority)
+        state = store.state()
+        state.revision += 1
+        state.cutoff = max(state.cutoff, cutoff)
+        store.save(state)
         if _signer(ctx, authority) is None:
-            book.withdraw()
+            store.withdraw()
         elif builds < STEP_BUILDS_MAX:
             builds += 1
             update(ctx, authority)
         else:
-            _plan(ctx, authority)
+            _schedule(ctx, authority)
 
 
 def update(ctx: MountContext, authority: str) -> bool:
     """Build a CRL that is due, and plan the next; return False if a due one is left to the task."""
     build = _due_build(ctx, authority)
     is_current = build is None or build.try_in_step(ctx)
-    _plan(ctx, authority)
+    _schedule(ctx, authority)
     return is_current
 
 
@@ -141,7 +141,7 @@ async def run_task(ctx: MountContext, authority: str) -> Step:
     def conclude(step: MountContext) -> Response:
         if publish is not None:
             publish(step)
-        _plan(step, authority)
+        _schedule(step, authority)
         return Response()
 
     return conclude
@@ -149,11 +149,11 @@ async def run_task(ctx: MountContext, authority: str) -> Step:
 
 async def rotate(ctx: MountContext, authority: str, kind: str) -> None:
     """Return when a new CRL of this kind is published that covers all revocations so far."""
-    book = Book(ctx.storage, authority)
-    first = book.ledger()
+    store = CrlStore(ctx.storage, authority)
+    first = store.state()
     while (issuer := _signer(ctx, authority)) is not None:
         await ctx.atomically(await _Build(ctx, issuer, kind).cooperatively(ctx))
-        crl = book.published(kind)
+        crl = store.published(kind)
         if crl is not None and crl.number > first.crl_number and crl.selection.end >= first.end:
             return
 
@@ -172,19 +172,19 @@ def _due_build(ctx: Context, authority: str) -> _Build | None:
 
 def _due_times(ctx: Context, authority: str) -> dict[str, int]:
     """Return the second at which each kind of CRL must be built next, the full one first."""
-    settings, book = crl_settings_of(ctx.storage), Book(ctx.storage, authority)
-    ledger, full, delta = book.ledger(), book.published(FULL), book.published(DELTA)
-    if full is None or delta is None or full.revision != ledger.revision:
+    settings, store = crl_settings_of(ctx.storage), CrlStore(ctx.storage, authority)
+    state, full, delta = store.state(), store.published(FULL), store.published(DELTA)
+    if full is None or delta is None or full.revision != state.revision:
         return {FULL: 0}
     if not settings.auto_rebuild:
-        return {FULL: 0} if full.selection.end < ledger.end and not settings.disable else {}
+        return {FULL: 0} if full.selection.end < state.end and not settings.disable else {}
     times = {FULL: full.next_update - parse_seconds(settings.auto_rebuild_grace_period)}
-    if settings.enable_delta and delta.selection.end < ledger.end:
+    if settings.enable_delta and delta.selection.end < state.end:
         times[DELTA] = delta.this_update + parse_seconds(settings.delta_rebuild_interval)
     return times
 
 
-def _plan(ctx: MountContext, authority: str) -> None:
+def _schedule(ctx: MountContext, authority: str) -> None:
     """Schedule the task, but never postpone it: a stream of revocations must not keep it from running."""
     times = _due_times(ctx, authority)
     if times and _signer(ctx, authority) is not None:

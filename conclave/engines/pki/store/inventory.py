@@ -5,7 +5,7 @@
     digits of its serial number certs-by-time/006b/1f/c4/07/<serial>    empty, for such a certificate; the directories
     spell the second of its expiry revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
 
-The sealed tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
+The encrypted tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
 covers, and tidy visits only expired records. The certificates of one second share a directory, so a flush writes few pages.
 """
 
@@ -21,7 +21,7 @@ from conclave.sdk.x509 import Certificate, Request
 
 _DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
 _Run: TypeAlias = Iterator[list[str]]
-"""Serial numbers as sorted texts, in pieces. Each piece takes bounded work, and may be empty."""
+"""Serial numbers as sorted strings, in pieces. Each piece takes bounded work, and may be empty."""
 
 
 class Expiring(Struct, frozen=True, array_like=True):
@@ -46,13 +46,13 @@ class Revocation(Expiring, frozen=True):
     """The revocation of a certificate. New fields go last, with defaults."""
 
     revoked_ns: int
-    position: int  # in the ledger of its authority
+    position: int  # in the CRL store of its authority
 
 
 R = TypeVar("R", bound=Expiring)
 
 
-class IndexedShelf(Generic[R]):
+class IndexedSerialStore(Generic[R]):
     """Records of one type, by any serial number, with an index by expiry."""
 
     def __init__(self, directory: str, record_type: type[R]) -> None:
@@ -91,13 +91,13 @@ class IndexedShelf(Generic[R]):
         return f"{self._directory}-by-time/{_time_directory(record.expires_at)}{serial:x}"
 
 
-class Shelf(Generic[R]):
+class SerialStore(Generic[R]):
     """Records of one type. A record needs no index entry if its serial number starts with its expiry."""
 
     def __init__(self, directory: str, record_type: type[R]) -> None:
         self._dated = f"{directory}-dated/"
         self._type = record_type
-        self._others = IndexedShelf(directory, record_type)
+        self._others = IndexedSerialStore(directory, record_type)
 
     def get(self, storage: Storage, serial: int) -> R | None:
         """Return the record of a serial number."""
@@ -130,8 +130,8 @@ class Shelf(Generic[R]):
         return f"{self._dated}{_dated_directory(text)}{text}"
 
 
-CERTIFICATES: Final = Shelf("certs", StoredCertificate)
-REVOCATIONS: Final = Shelf("revoked", Revocation)
+CERTIFICATES: Final = SerialStore("certs", StoredCertificate)
+REVOCATIONS: Final = SerialStore("revoked", Revocation)
 
 
 def find_certificate(storage: Storage, serial: str) -> StoredCertificate | None:

@@ -7,10 +7,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_der_private_key, load_pem_private_key
 
 from conclave.engines.pki.encoding.algorithms import KeyKind
-from conclave.engines.pki.encoding.new_keys import BATCH_KEYS_MAX, SPARE_NS_MAX, KeyOrder, SpareKeys
+from conclave.engines.pki.encoding.new_keys import BATCH_KEYS_MAX, SPARE_NS_MAX, KeySpec, SpareKeys
 from tests.engines.pki.world import parsed
 
-P256 = KeyOrder(KeyKind("ec", 256), "pem", "")
+P256 = KeySpec(KeyKind("ec", 256), "pem", "")
 
 
 @pytest.fixture

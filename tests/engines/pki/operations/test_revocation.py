@@ -14,7 +14,7 @@ from cryptography.x509 import ocsp
 from conclave.api.protocol import translate
 from conclave.engines.pki.encoding.algorithms import SCHEMES
 from conclave.engines.pki.encoding.formats import load_private_key
-from conclave.engines.pki.store import ledger
+from conclave.engines.pki.store import crl_store
 from conclave.sdk.engine import Operation
 from tests.engines.pki.world import HOUR, Mount, parsed, value_of
 from tests.support.fakes import request_for
@@ -134,7 +134,7 @@ def test_deltas_and_full_crls_follow_their_schedules(pki: Mount) -> None:
 def test_large_crls_are_complete_after_concurrent_revocations_and_rotations(
     pki: Mount, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ledger, "SMALL_PAGES_MAX", 0)
+    monkeypatch.setattr(crl_store, "SMALL_PAGES_MAX", 0)
     issued, fake = [pki.issue() for _ in range(140)], pki.vault.fake
 
     async def revoke_all() -> None:

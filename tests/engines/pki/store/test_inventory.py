@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from conclave.engines.pki.encoding.formats import serial_text
 from conclave.engines.pki.encoding.serials import new_serial
-from conclave.engines.pki.store.inventory import Expiring, IndexedShelf, Shelf
+from conclave.engines.pki.store.inventory import Expiring, IndexedSerialStore, SerialStore
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
@@ -16,7 +16,7 @@ from conclave.storage.barrier.tree import Directory
 from tests.engines.pki.world import Mount, opened_records
 from tests.storage.barrier.test_tree import ROOT, DictView
 
-SHELF = Shelf("certs", Expiring)
+STORE = SerialStore("certs", Expiring)
 NOW = 0x6B1FC400
 LAST_SECOND = 253_402_300_799
 times = st.sampled_from([0, LAST_SECOND]) | st.integers(NOW - 300, NOW + 300)
@@ -37,7 +37,7 @@ def new_storage():
 def filled(expiries):
     storage = new_storage()
     for serial, end in expiries.items():
-        SHELF.put(storage, serial, Expiring(end, "authority"), is_dated=True)
+        STORE.put(storage, serial, Expiring(end, "authority"), is_dated=True)
     return storage
 
 
@@ -46,7 +46,7 @@ def test_a_listing_has_each_later_serial_number_once(expiries, data):
     texts = sorted(map(serial_text, expiries))
     after = data.draw(st.sampled_from(["", "zz", *texts]))[: data.draw(st.integers(0, 100))]
 
-    runs = [list(chain.from_iterable(run)) for run in SHELF.serials(filled(expiries), after)]
+    runs = [list(chain.from_iterable(run)) for run in STORE.serials(filled(expiries), after)]
 
     assert runs == list(map(sorted, runs))
     assert sorted(chain.from_iterable(runs)) == [text for text in texts if text > after]
@@ -56,7 +56,7 @@ def test_a_listing_has_each_later_serial_number_once(expiries, data):
 def test_exactly_the_records_before_a_second_are_expired(expiries, before, limit):
     expected = {serial for serial, end in expiries.items() if end < before}
 
-    found = SHELF.expired(filled(expiries), before, limit)
+    found = STORE.expired(filled(expiries), before, limit)
 
     assert set(found) <= expected
     assert len(set(found)) == len(found) == min(limit, len(expected))
@@ -67,9 +67,9 @@ def test_each_record_is_found_until_it_is_removed(expiries):
     storage = filled(expiries)
 
     for serial, end in expiries.items():
-        assert SHELF.get(storage, serial) == Expiring(end, "authority")
-        SHELF.remove(storage, serial)
-        assert SHELF.get(storage, serial) is None
+        assert STORE.get(storage, serial) == Expiring(end, "authority")
+        STORE.remove(storage, serial)
+        assert STORE.get(storage, serial) is None
 
     assert storage.list() == []
 
@@ -79,19 +79,21 @@ def test_a_record_of_format_4_is_found_even_if_its_serial_number_looks_dated():
     storage.put(f"certs/40/6/{serial_text(serial)}", Expiring(NOW, "authority"))
     storage.put(f"certs-by-time/006b/1f/c4/00/{serial:x}", b"")
 
-    assert SHELF.get(storage, serial) == Expiring(NOW, "authority")
-    assert SHELF.expired(storage, NOW + 1, 5) == [serial]
-    SHELF.remove(storage, serial)
+    assert STORE.get(storage, serial) == Expiring(NOW, "authority")
+    assert STORE.expired(storage, NOW + 1, 5) == [serial]
+    STORE.remove(storage, serial)
     assert storage.list() == []
 
 
 def test_older_members_find_the_records_that_are_stored_during_an_upgrade():
     storage, serial = new_storage(), new_serial(bytes, NOW, 0)
 
-    SHELF.put(storage, serial, Expiring(NOW, "authority"), is_dated=False)
+    STORE.put(storage, serial, Expiring(NOW, "authority"), is_dated=False)
 
     assert (
-        IndexedShelf("certs", Expiring).get(storage, serial) == SHELF.get(storage, serial) == Expiring(NOW, "authority")
+        IndexedSerialStore("certs", Expiring).get(storage, serial)
+        == STORE.get(storage, serial)
+        == Expiring(NOW, "authority")
     )
 
 

@@ -1,6 +1,6 @@
-"""The ledger of an authority: its CRL entries in the order of their revocation, and its published CRLs.
+"""The CRL store of an authority: its CRL entries in the order of their revocation, and its published CRLs.
 
-    ledgers/<authority>/state        a `Ledger`
+    ledgers/<authority>/state        a `CrlState`
     ledgers/<authority>/pages/<n>    the encoded entries of 128 consecutive positions
     ledgers/<authority>/full, delta  a `Published` CRL
 
@@ -28,7 +28,7 @@ FULL: Final = "full"
 DELTA: Final = "delta"
 
 
-class Ledger(Struct, array_like=True):
+class CrlState(Struct, array_like=True):
     """The state of an authority's CRLs. New fields go last, with defaults."""
 
     start: int = 0  # all entries before this position are past the cutoff
@@ -71,7 +71,7 @@ class Published(Struct, array_like=True, dict=True):
 
     @cached_property
     def assembled(self) -> dict[str, bytes]:
-        """The complete CRL by format, once a client has asked for it; cached with the recalled record."""
+        """The complete CRL by format, once a client has requested it; cached with the recalled record."""
         return {}
 
     @cached_property
@@ -91,20 +91,20 @@ class _Page(Struct, array_like=True):
     entries: list[tuple[int, int, bytes]] = []  # position, expiry, DER
 
 
-class Book:
+class CrlStore:
     """The records of one authority."""
 
     def __init__(self, storage: Storage, authority: str) -> None:
         self._storage = storage
         self._directory = f"ledgers/{authority}"
 
-    def ledger(self) -> Ledger:
+    def state(self) -> CrlState:
         """Return a copy of the state."""
-        return self._storage.get(f"{self._directory}/state", Ledger) or Ledger()
+        return self._storage.get(f"{self._directory}/state", CrlState) or CrlState()
 
-    def save(self, ledger: Ledger) -> None:
+    def save(self, state: CrlState) -> None:
         """Store the state."""
-        self._storage.put(f"{self._directory}/state", ledger)
+        self._storage.put(f"{self._directory}/state", state)
 
     def published(self, kind: str) -> Published | None:
         """Return the current `FULL` or `DELTA` CRL."""
@@ -121,12 +121,12 @@ class Book:
 
     def append(self, expires_at: int, entry: bytes) -> int:
         """Add an entry, and return its position."""
-        ledger = self.ledger()
-        position = ledger.end
+        state = self.state()
+        position = state.end
         path, entries = self._page(position // PAGE_ENTRIES)
         self._storage.put(path, _Page([*entries, (position, expires_at, entry)]))
-        ledger.end += 1
-        self.save(ledger)
+        state.end += 1
+        self.save(state)
         return position
 
     def remove(self, position: int) -> None:
@@ -140,7 +140,7 @@ class Book:
     def count(self) -> int:
         """Return the number of entries that the next full CRL will have at most; 0 if that is unknown."""
         full = self.published(FULL)
-        return 0 if full is None or full.entry_count < 0 else full.entry_count + self.ledger().end - full.selection.end
+        return 0 if full is None or full.entry_count < 0 else full.entry_count + self.state().end - full.selection.end
 
     def read(self, selection: Selection) -> Iterator[bytes]:
         """Yield the selected entries of each page."""

@@ -1,6 +1,6 @@
-"""Secrets engines, one file each. A new engine is a file and a line here.
+"""The secrets engines, each a module or a package that is built on `conclave.sdk`. `kv/v1.py` is a small one to start with.
 
-The key is what a mount says in `Mount.engine_key`: its type, but "kv-v2" for a versioned kv.
+A new engine needs a line in `REGISTRY`. The key is `Mount.engine_key`: the mount's type, but "kv-v2" for a versioned kv.
 """
 
 from typing import Final

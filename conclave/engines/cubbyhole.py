@@ -19,12 +19,12 @@ class Cubbyhole(Engine):
 
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update."""
-        return bool(path) and not path.endswith("/") and ctx.storage.exists(_place(ctx, path))
+        return bool(path) and not path.endswith("/") and ctx.storage.exists(_storage_path(ctx, path))
 
     @operation("{path...}", read=True)
     def read(self, ctx: Context, path: str) -> Response:
         """Read a record of this token."""
-        data = None if not path or path.endswith("/") else ctx.storage.get(_place(ctx, path))
+        data = None if not path or path.endswith("/") else ctx.storage.get(_storage_path(ctx, path))
         if data is None:
             raise NotFound
         return Response(msgspec.Raw(data))
@@ -34,23 +34,23 @@ class Cubbyhole(Engine):
         """Write a record of this token."""
         if not path or path.endswith("/"):
             raise InvalidRequest("cannot write to a path ending in '/'")
-        ctx.storage.put(_place(ctx, path), stored_object(ctx.request.body))
+        ctx.storage.put(_storage_path(ctx, path), stored_object(ctx.request.body))
         return Response()
 
     @operation("{path...}", delete=True)
     def delete(self, ctx: Context, path: str) -> Response:
         """Remove a record of this token."""
         if path and not path.endswith("/"):
-            ctx.storage.delete(_place(ctx, path))
+            ctx.storage.delete(_storage_path(ctx, path))
         return Response()
 
     @operation("{path...}", list=Page)
     def list_names(self, ctx: Context, path: str, body: Page) -> Response | Later:
         """List the names of this token's records."""
-        return list_names(ctx.storage, _place(ctx, path), body)
+        return list_names(ctx.storage, _storage_path(ctx, path), body)
 
 
-def _place(ctx: Context, path: str) -> str:
+def _storage_path(ctx: Context, path: str) -> str:
     """Return the storage path of a record of the client's token."""
     if ctx.token is None or not ctx.token.accessor:
         raise InvalidRequest('cubbyhole operations are only supported by "service" type tokens')

@@ -1,4 +1,4 @@
-"""RabbitMQ: accounts of a broker that end with their lease.
+"""RabbitMQ: accounts of a broker that are deleted with their lease.
 
 The engine works with the broker's management API (HTTP). An account gets the role's tags, and rights in virtual hosts and on
 topics. All leases of a mount have one lifetime, `config/lease`.
@@ -45,7 +45,7 @@ class Connection(Struct, frozen=True, array_like=True):
 
 
 class LeaseTimes(Struct, frozen=True, array_like=True):
-    """The lifetime of all accounts; 0: as the mount says."""
+    """The lifetime of all accounts; 0 for the mount's settings."""
 
     ttl_seconds: int = 0
     max_ttl_seconds: int = 0
@@ -67,7 +67,7 @@ class TopicRights(Struct, frozen=True):
 
 
 class Role(Struct, frozen=True, array_like=True):
-    """What accounts are given."""
+    """The tags and permissions of accounts."""
 
     tags: str = ""
     vhosts: dict[str, Rights] = {}
@@ -75,7 +75,7 @@ class Role(Struct, frozen=True, array_like=True):
 
 
 class Account(Struct, frozen=True, array_like=True):
-    """What a lease stands for."""
+    """The data of a lease."""
 
     name: str
 
@@ -180,7 +180,7 @@ class RabbitMq(Engine):
 
     @operation("roles/{name}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its accounts live on until their leases end."""
+        """Delete a role. Its accounts stay until their leases expire or are revoked."""
         ctx.storage.delete(f"role/{name}")
         return Response()
 
@@ -194,7 +194,7 @@ class RabbitMq(Engine):
 
     @operation("creds/{name}", read=True, writes=True)
     async def credentials(self, ctx: MountContext, name: str) -> Response:
-        """Make an account for a role; it ends with its lease."""
+        """Create an account for a role; it is deleted when its lease expires or is revoked."""
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
@@ -226,7 +226,7 @@ class RabbitMq(Engine):
             raise rejected(reply, "deleting the user failed")
 
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
-        """Renew the lease; the broker keeps no time of its own."""
+        """Renew the lease; the broker has no expiry time of its own."""
         times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
         return ctx.renewed(lease, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds)
 

@@ -36,7 +36,7 @@ class Key(Struct, frozen=True, array_like=True):
 class UsedCodes(Struct, frozen=True, array_like=True):
     """The accepted codes of a key. New fields go last, with defaults."""
 
-    ends: dict[str, int] = {}  # by code: the end of its validity, in seconds since 1970
+    expiries: dict[str, int] = {}  # by code: its expiry, in seconds since 1970
 
 
 class CreateKey(Struct):
@@ -132,13 +132,13 @@ class Totp(Engine):
         if len(code) != key.codes.digits:
             raise InvalidRequest("invalid number of digits for the code")
         used = ctx.storage.get(f"used/{name}", UsedCodes) or UsedCodes()
-        ends = {each: end for each, end in used.ends.items() if end > ctx.now_ns // NANOSECONDS}
-        if code in ends:
+        expiries = {each: expiry for each, expiry in used.expiries.items() if expiry > ctx.now_ns // NANOSECONDS}
+        if code in expiries:
             raise InvalidRequest("code already used; wait until the next time period")
         step = key.codes.matching_step(code, ctx.now_ns, key.skew)
         if step is not None:
-            ends[code] = (step + 1 + SKEW_MAX) * key.codes.period_seconds
-            ctx.storage.put(f"used/{name}", UsedCodes(ends))
+            expiries[code] = (step + 1 + SKEW_MAX) * key.codes.period_seconds
+            ctx.storage.put(f"used/{name}", UsedCodes(expiries))
         return Response({"valid": step is not None})
 
 

@@ -1,4 +1,4 @@
-"""engines/identity/ through a whole vault: entities, their aliases, and groups, by id and by name."""
+"""engines/identity/ through a whole server: entities, their aliases, and groups, by id and by name."""
 
 from collections.abc import Iterator
 from typing import Any

@@ -1,18 +1,10 @@
-"""identity/: entities, aliases and groups; login MFA; identity tokens and the OpenID Connect provider.
+"""The `identity/` mount: entities, aliases and groups; login MFA (`mfa_methods.py`); identity tokens and OIDC (`oidc/`).
 
-* `records`        the common part of entities and groups: finding, creating, changing, listing and removing them
-* `entities`       entities, and merging them
-* `aliases`        the names of entities at auth mounts
-* `groups`         groups of entities and of groups
-* `members`        reading and replacing the entities of large groups
-* `group_aliases`  the names of external groups at auth mounts
-* `lookup`         finding an entity or a group by its id, name or alias
-* `mfa_methods`, `mfa_enforcements`  second factors, and the logins that need them
-* `oidc`           identity tokens, and the provider
-* `settings`       the common part of MFA and OIDC settings
+Start with `entities.py`; `records.py` has the rules that entities and groups share. `conclave.core.identity` stores both and
+applies their policies.
 
-`core/identity/entities.py` and `core/identity/groups.py` apply the resulting policies. Source: Vault's API pages
-"Identity: entity", "entity alias", "group", "group alias" and "lookup"; JSON measured on a real server.
+Source: Vault's API pages "Identity: entity", "entity alias", "group", "group alias" and "lookup"; JSON measured on a real
+server.
 """
 
 from conclave.core.login import tickets
@@ -37,7 +29,7 @@ class Identity(
     MfaEnforcementOperations,
     OidcOperations,
 ):
-    """Entities and groups, the users of the vault."""
+    """Entities and groups, the users of the server."""
 
     type = "identity"
     sets_any_header = True  # OAuth prescribes some.

@@ -9,13 +9,13 @@ from msgspec import Meta
 from conclave.core.context.caller import VaultContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.routing.mounts import Mount
-from conclave.engines.identity.records import Pasted, auth_mounts, identities, in_pieces, listed
+from conclave.engines.identity.records import TrimmedIds, auth_mounts, identities, in_pieces, listed
 from conclave.engines.identity.settings import Name
 from conclave.sdk import Engine, Feature, InvalidRequest, Later, NotFound, Response, needs, operation
 from conclave.sdk.formats import rfc3339
 
 
-class WriteAlias(Pasted):
+class WriteAlias(TrimmedIds):
     """The fields of an alias; missing ones stay unchanged."""
 
     id: Annotated[str, Meta(description="The id of the alias to change.")] = ""
@@ -44,7 +44,7 @@ class AliasOperations(Engine):
             raise InvalidRequest("'id' or 'mount_accessor' and 'name' must be provided")
         check_accessor(ctx, body.mount_accessor)
         existing = identities(ctx).alias_named(body.mount_accessor, body.name)
-        return _make_alias(ctx, body) if existing is None else _change_alias(ctx, existing.id, body)
+        return _create_alias(ctx, body) if existing is None else _change_alias(ctx, existing.id, body)
 
     @operation("persona/id", list=True)
     @operation("alias/id", list=True)
@@ -88,17 +88,17 @@ async def _listed(ctx: VaultContext) -> Response:
     return listed({alias.id: summary(alias, mounts) async for alias in in_pieces(identities(ctx).aliases())})
 
 
-def _make_alias(ctx: VaultContext, body: WriteAlias) -> Response:
+def _create_alias(ctx: VaultContext, body: WriteAlias) -> Response:
     store = identities(ctx)
     entity_id = body.canonical_id or body.entity_id
     entity = store.entity(entity_id) if entity_id else store.save_entity(store.new_entity())
     if entity is None:
         raise InvalidRequest("invalid canonical ID")
-    made = store.new_alias(name=body.name, mount_accessor=body.mount_accessor, entity_id=entity.id)
-    made = msgspec.structs.replace(
-        made, custom_metadata=body.custom_metadata or {}, external_id=body.external_id, issuer=body.issuer
+    created = store.new_alias(name=body.name, mount_accessor=body.mount_accessor, entity_id=entity.id)
+    created = msgspec.structs.replace(
+        created, custom_metadata=body.custom_metadata or {}, external_id=body.external_id, issuer=body.issuer
     )
-    return told(store.save_alias(made))
+    return ids_response(store.save_alias(created))
 
 
 def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Response:
@@ -120,10 +120,10 @@ def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Respons
         custom_metadata=before.custom_metadata if body.custom_metadata is None else body.custom_metadata,
     )
     if after == before:
-        return told(before)
+        return ids_response(before)
     if after.mount_accessor != before.mount_accessor:
         check_accessor(ctx, after.mount_accessor)
-    return told(store.save_alias(after))
+    return ids_response(store.save_alias(after))
 
 
 def read_response(ctx: VaultContext, alias: Alias) -> Response:
@@ -132,7 +132,7 @@ def read_response(ctx: VaultContext, alias: Alias) -> Response:
     return Response(described_alias(alias, auth_mounts(ctx)) | own)
 
 
-def told(alias: Alias) -> Response:
+def ids_response(alias: Alias) -> Response:
     """Return the ids of an alias and of its entity or group."""
     return Response({"canonical_id": alias.entity_id, "id": alias.id})
 
@@ -147,7 +147,7 @@ def check_accessor(ctx: VaultContext, accessor: str) -> None:
         raise InvalidRequest(f'invalid mount accessor "{accessor}"')
 
 
-def place(alias: Alias, mounts: Mapping[str, Mount]) -> dict[str, str]:
+def mount_fields(alias: Alias, mounts: Mapping[str, Mount]) -> dict[str, str]:
     """Return the displayed fields of an alias's mount; `mounts` are the auth mounts by accessor."""
     mount = mounts.get(alias.mount_accessor)
     return {
@@ -169,7 +169,7 @@ def described_alias(alias: Alias, mounts: Mapping[str, Mount]) -> dict[str, Any]
         "merged_from_canonical_ids": alias.merged_from_ids or None,
         "metadata": alias.metadata,
         "name": alias.name,
-        **place(alias, mounts),
+        **mount_fields(alias, mounts),
     }
 
 
@@ -181,5 +181,5 @@ def summary(alias: Alias, mounts: Mapping[str, Mount]) -> dict[str, Any]:
         "local": False,
         "metadata": alias.metadata,
         "name": alias.name,
-        **place(alias, mounts),
+        **mount_fields(alias, mounts),
     }

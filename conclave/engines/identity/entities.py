@@ -1,4 +1,4 @@
-"""entity: the users of the vault. Entities are created, changed, listed, merged and removed, by id and by name."""
+"""entity: the users of the server. Entities are created, changed, listed, merged and removed, by id and by name."""
 
 from collections.abc import Iterator, Mapping
 from functools import cached_property
@@ -11,8 +11,8 @@ from conclave.core.context.caller import VaultContext
 from conclave.core.identity.entities import Entity
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in
-from conclave.engines.identity.aliases import described_alias, place
-from conclave.engines.identity.records import Pasted, Records, WriteRecord, auth_mounts, changes, identities
+from conclave.engines.identity.aliases import described_alias, mount_fields
+from conclave.engines.identity.records import Records, TrimmedIds, WriteRecord, auth_mounts, changes, identities
 from conclave.engines.identity.settings import Name
 from conclave.sdk import Engine, Feature, InvalidRequest, Later, Response, needs, operation
 from conclave.sdk.formats import rfc3339
@@ -23,7 +23,7 @@ DELETED_AT_ONCE_MAX: Final = 10_000
 MERGED_AT_ONCE_MAX: Final = 100
 """Limit of entities merged by one request, in a single step."""
 MEMBERSHIPS_AT_ONCE: Final = 500
-"""Entities and memberships per step; then other requests get a turn."""
+"""Entities and memberships per step; then other requests can run."""
 
 
 class WriteEntity(WriteRecord):
@@ -39,13 +39,13 @@ class WriteEntity(WriteRecord):
     ] = None
 
 
-class Ids(Pasted):
+class Ids(TrimmedIds):
     """Several entities."""
 
     entity_ids: Annotated[list[str], Meta(description="Their ids.")] = field(default_factory=list)
 
 
-class Merge(Pasted):
+class Merge(TrimmedIds):
     """Entities to merge. If both have an alias at the same mount, the request must choose one of them."""
 
     from_entity_ids: Annotated[list[str], Meta(description="The entities to merge and remove.")] = field(
@@ -93,7 +93,8 @@ class Entities(Records[Entity, WriteEntity]):
     def summary(self, record: Entity) -> dict[str, Any]:
         """Return an entity's name, and its aliases if it has any."""
         aliases = [
-            {"id": alias.id, "name": alias.name, **place(alias, self.mounts)} for alias in self.store.aliases_of(record)
+            {"id": alias.id, "name": alias.name, **mount_fields(alias, self.mounts)}
+            for alias in self.store.aliases_of(record)
         ]
         return {"name": record.name, "aliases": aliases} if record.alias_ids else {"name": record.name}
 

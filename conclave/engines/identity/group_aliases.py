@@ -8,9 +8,9 @@ from msgspec import Meta
 from conclave.core.context.caller import VaultContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.groups import EXTERNAL, Group
-from conclave.engines.identity.aliases import check_accessor, read_response, summary, told
+from conclave.engines.identity.aliases import check_accessor, ids_response, read_response, summary
 from conclave.engines.identity.records import (
-    Pasted,
+    TrimmedIds,
     auth_mounts,
     group_aliases,
     identities,
@@ -21,7 +21,7 @@ from conclave.engines.identity.records import (
 from conclave.sdk import Engine, InvalidRequest, Later, NotFound, Response, operation
 
 
-class WriteGroupAlias(Pasted):
+class WriteGroupAlias(TrimmedIds):
     """A group alias."""
 
     id: Annotated[str, Meta(description="The id of the alias to change.")] = ""
@@ -83,7 +83,7 @@ def _save(ctx: VaultContext, body: WriteGroupAlias, alias_id: str) -> Response:
     group = _group_of(ctx, body, before)
     alias = before or identities(ctx).new_alias(name="", mount_accessor="", entity_id=group.id)
     changed = msgspec.structs.replace(alias, name=body.name, mount_accessor=body.mount_accessor)
-    return told(group_aliases(ctx).save(changed, group))
+    return ids_response(group_aliases(ctx).save(changed, group))
 
 
 def _group_of(ctx: VaultContext, body: WriteGroupAlias, before: Alias | None) -> Group:

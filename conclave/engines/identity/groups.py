@@ -15,7 +15,7 @@ from conclave.core.identity.groups import EXTERNAL, INTERNAL, Group
 from conclave.core.leases.revocation import delete_members_later
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in
-from conclave.engines.identity.aliases import described_alias, place
+from conclave.engines.identity.aliases import described_alias, mount_fields
 from conclave.engines.identity.members import all_members, few_members, replace_members
 from conclave.engines.identity.records import (
     Records,
@@ -34,7 +34,7 @@ from conclave.sdk.names import ROOT_NAME
 BODY_BYTES_MAX: Final = 5 << 20
 """Limit of a request that writes a group: enough for the ids of 100,000 entities."""
 COUNTED_AT_ONCE_MAX: Final = 20_000
-"""Limit of the members that a listing of groups counts without a turn for other requests."""
+"""Limit of the members that a listing of groups counts without yielding to other requests."""
 
 
 class WriteGroup(WriteRecord):
@@ -120,7 +120,7 @@ class Groups(Records[Group, WriteGroup]):
     def summary(self, record: Group) -> dict[str, Any]:
         """Return a group's name, its alias if it has one, and the number of its parents."""
         alias = self.aliases.of(record.id) if record.type == EXTERNAL else None
-        known = {} if alias is None else {"id": alias.id, "name": alias.name, **place(alias, self.mounts)}
+        known = {} if alias is None else {"id": alias.id, "name": alias.name, **mount_fields(alias, self.mounts)}
         return {
             **({"alias": known} if known else {}),
             "name": record.name,

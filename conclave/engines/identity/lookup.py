@@ -9,11 +9,11 @@ from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import Group
 from conclave.engines.identity.entities import Entities
 from conclave.engines.identity.groups import Groups
-from conclave.engines.identity.records import Pasted
+from conclave.engines.identity.records import TrimmedIds
 from conclave.sdk import Engine, InvalidRequest, Later, Response, operation
 
 
-class Lookup(Pasted):
+class Lookup(TrimmedIds):
     """The search criterion, exactly one."""
 
     id: Annotated[str, Meta(description="An id.")] = ""

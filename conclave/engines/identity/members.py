@@ -20,7 +20,7 @@ from conclave.sdk.formats import clean_value
 MEMBERS_AT_ONCE: Final = 200
 """Memberships that one step checks or changes: about 10 ms."""
 PIECES_AT_ONCE: Final = 4
-"""A listing of at most this many pieces needs no turns."""
+"""A listing of at most this many pieces does not yield to other requests."""
 SUPERSEDED: Final = "another request has changed this group's members or deleted it; read it before you try again"
 
 
@@ -33,7 +33,7 @@ def few_members(groups: Groups, group: Group) -> list[str] | None:
 
 
 async def all_members(groups: Groups, group: Group) -> list[str]:
-    """Return a group's entities, sorted, with turns for other requests."""
+    """Return a group's entities, sorted, yielding to other requests."""
     by_start: defaultdict[str, list[str]] = defaultdict(list)  # Sorting them all at once would take too long.
     async for piece in cooperatively(groups.members(group), PIECES_AT_ONCE):
         for entity_id in piece:
@@ -47,7 +47,7 @@ async def all_members(groups: Groups, group: Group) -> list[str]:
 async def replace_members(
     ctx: VaultContext, group: Group, entity_ids: Sequence[str], changed: Callable[[Group], Group]
 ) -> Group:
-    """Change a group and make these entities its only ones, in several steps; return the group.
+    """Change a group and replace its entities, in several steps; return the group.
 
     Args:
         ctx: of the request.
@@ -111,7 +111,7 @@ class _Change:
         """Supersede other replacements; create the group if it is new."""
 
         def work(groups: Groups) -> None:
-            self.group = groups.save(changed(self.group)) if self._is_new else self._present(groups)
+            self.group = groups.save(changed(self.group)) if self._is_new else self._current(groups)
             groups.index.begin_change(self.group.id, self._id)
 
         await self._atomically(work)
@@ -120,7 +120,7 @@ class _Change:
         """Store the request's other fields, unless the group was created with them."""
 
         def work(groups: Groups, _group_id: str) -> None:
-            self.group = groups.save(changed(self._present(groups)))
+            self.group = groups.save(changed(self._current(groups)))
 
         if not self._is_new:
             await self.step(work)
@@ -135,7 +135,7 @@ class _Change:
 
         await self._atomically(checked)
 
-    def _present(self, groups: Groups) -> Group:
+    def _current(self, groups: Groups) -> Group:
         group = groups.find(self.group.id)
         if group is None:
             raise InvalidRequest(SUPERSEDED)

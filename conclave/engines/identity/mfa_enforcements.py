@@ -47,7 +47,7 @@ class MfaEnforcementOperations(Engine):
         check_name(name)
         records = identities(ctx).mfa
         if not (records.enforcements() or ctx.supports(Feature.LOGIN_MFA)):
-            raise InvalidRequest("nodes of an earlier version do not ask for a second factor; upgrade them first")
+            raise InvalidRequest("nodes of an earlier version do not require a second factor; upgrade them first")
         before = records.enforcements().get(name) or Enforcement(new_uuid(ctx.random))
         after = updated(before, body)
         _check(ctx, before, after)

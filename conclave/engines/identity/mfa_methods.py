@@ -10,7 +10,7 @@ from msgspec import Meta, Struct, field
 
 from conclave.core.context.caller import VaultContext
 from conclave.core.identity.mfa import TOTP, Authenticator, Method
-from conclave.engines.identity.records import Pasted, caller, identities, listed, namespace_fields
+from conclave.engines.identity.records import TrimmedIds, caller, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Duration, Name, shown, updated
 from conclave.sdk import Engine, InvalidRequest, MountContext, NotFound, Response, Step, operation
 from conclave.sdk.crypto import new_uuid
@@ -66,7 +66,7 @@ class WriteTotp(WriteMethod):
         return WriteMethod(*(getattr(self, name) for name in WriteMethod.__struct_fields__))
 
 
-class OwnSecret(Pasted):
+class OwnSecret(TrimmedIds):
     """An authenticator of the caller."""
 
     method_id: Annotated[str, Meta(description="The id of the method.")] = ""

@@ -2,7 +2,7 @@
 
 A record is found by its id or name. Writing to an unknown id is an error; writing to an unknown name creates the record.
 Removing a missing record is no error, and an empty listing is `NotFound`, as everywhere in Vault. There may be many thousands
-of records, so listings are read in steps, with turns for other requests.
+of records, so listings are read in steps, yielding to other requests.
 """
 
 from abc import ABC, abstractmethod
@@ -23,7 +23,7 @@ from conclave.sdk import Feature, InvalidRequest, Later, NotFound, Response, coo
 from conclave.sdk.formats import clean_value
 
 PIECE: Final = 128
-"""Records read between two turns for other requests; fewer if they are large."""
+"""Records read before yielding to other requests; fewer if they are large."""
 
 
 _IDS: Final = frozenset(
@@ -47,7 +47,7 @@ _IDS: Final = frozenset(
 T = TypeVar("T")
 
 
-class Pasted(Struct):
+class TrimmedIds(Struct):
     """Fields of a request with ids, from which surrounding white space is removed."""
 
     def __post_init__(self) -> None:
@@ -60,7 +60,7 @@ class Pasted(Struct):
                 setattr(self, field, clean_value(value))
 
 
-class WriteRecord(Pasted):
+class WriteRecord(TrimmedIds):
     """The common part of requests that write an entity or a group."""
 
     scim_client_id: Annotated[str, Meta(description="Rejected: there is no provisioning by SCIM.")] = ""
@@ -197,7 +197,7 @@ class Records(ABC, Generic[Record, Fields]):
 
 
 def in_pieces(records: Iterable[T]) -> AsyncIterator[T]:
-    """Yield records one by one, with regular turns for other requests."""
+    """Yield records one by one, letting other requests run in between."""
     return cooperatively(records, PIECE)
 
 
@@ -223,7 +223,7 @@ def namespace_fields(ctx: VaultContext) -> dict[str, str]:
 
 
 def identities(ctx: VaultContext) -> Identities:
-    """Return the vault's identities, within the request's transaction."""
+    """Return the server's identities, within the request's transaction."""
     return Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
 
 
@@ -247,14 +247,14 @@ def caller(ctx: VaultContext) -> Entity:
     return entity
 
 
-def person(ctx: VaultContext, entity: Entity) -> TemplateEntity:
+def template_entity(ctx: VaultContext, entity: Entity) -> TemplateEntity:
     """Return an entity for templates; its aliases and groups are read at most once."""
     store = identities(ctx)
     return TemplateEntity(entity, lambda: store.aliases_of(entity), lambda: store.groups_of(entity.id))
 
 
 def group_aliases(ctx: VaultContext) -> GroupAliases:
-    """Return the vault's group aliases, within the request's transaction."""
+    """Return the server's group aliases, within the request's transaction."""
     return GroupAliases(ctx.view.area(AREA_IDENTITY), ctx.now_ns)
 
 

@@ -10,7 +10,7 @@ from conclave.sdk.formats import SECONDS_KIND, clean_value
 S = TypeVar("S", bound=Struct)
 
 SECONDS_MAX: Final = 100 * 365 * 86_400
-"""The longest duration: its end must fit into a timestamp."""
+"""The longest duration: its expiry must fit into a timestamp."""
 
 Name: TypeAlias = Annotated[str, Meta(max_length=NAME_CHARACTERS_MAX)]
 Names: TypeAlias = Annotated[list[Name], Meta(max_length=ENTRIES_MAX)]

@@ -1,11 +1,8 @@
-"""Kubernetes: tokens of service accounts whose lifetime the vault controls.
+"""The kubernetes engine: leased tokens of service accounts. Start here; `cluster.py` calls the API server.
 
-A role names an existing account, or has one made for each lease. A made account is bound to a role of the cluster, or to one
-that is made from rules; it is deleted when its lease ends, and its token is dead at once. The token of an existing account
-cannot be revoked: it ends at its own time.
-
-* `cluster` the API server: its objects and its responses
-* `roles`   the fields of a role, and their validation
+A role names an existing account, or generates one for each lease. A generated account is bound to a role of the
+cluster, or to one generated from rules. It is deleted with its lease, which invalidates its token at once. The token of
+an existing account cannot be revoked; it only expires.
 
 Source: Vault's page "Kubernetes secrets engine (API)"; the API reference of Kubernetes 1.24 and later.
 """
@@ -16,7 +13,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, Made, object_name
+from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, LeasedObjects, object_name
 from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described, parsed_rules, parsed_selector
 from conclave.sdk import (
     Context,
@@ -67,7 +64,7 @@ class Config(Struct, frozen=True, array_like=True):
 
 
 class Created(Struct, frozen=True, array_like=True):
-    """The uids of a lease's objects, as `Cluster.make` gives them. They are unknown when the lease begins."""
+    """The uids of a lease's objects, as `Cluster.create` returns them. They are unknown when the lease begins."""
 
     uids: dict[str, str]
     kept_until_ns: int
@@ -85,7 +82,7 @@ class WriteConfig(Struct):
     service_account_jwt: Annotated[str | None, Meta(description="The token that manages accounts and roles.")] = None
     disable_local_ca_jwt: Annotated[
         bool | None,
-        Meta(description="Whether the pod's own authorities and token are left alone where none are given."),
+        Meta(description="Whether the pod's own authorities and token are not used as defaults."),
     ] = None
 
 
@@ -95,13 +92,13 @@ class CredentialsRequest(Struct):
     kubernetes_namespace: Annotated[
         str, Meta(description="The namespace; not needed where the role allows exactly one.")
     ] = ""
-    cluster_role_binding: Annotated[bool, Meta(description="Whether the rights hold in the whole cluster.")] = False
+    cluster_role_binding: Annotated[bool, Meta(description="Whether the role is bound in the whole cluster.")] = False
     ttl: Annotated[Seconds, Meta(description="How long the token lives; 0 for the role's default.")] = 0
-    audiences: Annotated[list[str] | None, Meta(description="Who the token is for.")] = None
+    audiences: Annotated[list[str] | None, Meta(description="The token's audiences.")] = None
 
 
 class Kubernetes(Engine):
-    """Tokens of service accounts, and accounts with roles and bindings that end with their lease."""
+    """Tokens of service accounts, and accounts with roles and bindings that are deleted with their lease."""
 
     type = "kubernetes"
     calls_outside = True
@@ -183,7 +180,7 @@ class Kubernetes(Engine):
 
     @operation("roles/{name}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. What was made for it lives on until its leases end."""
+        """Delete a role. The objects created for it stay until their leases expire or are revoked."""
         ctx.storage.delete(_role_path(name))
         return Response()
 
@@ -209,37 +206,39 @@ class Kubernetes(Engine):
         cluster = await self._cluster(ctx)
         await _check_namespace(ctx, cluster, role, namespace)
         account = role.service_account_name or _account_name(ctx, role.name_template or NAME_TEMPLATE, name)
-        kinds = role.made_kinds(is_cluster_wide=body.cluster_role_binding)
-        made = Made(namespace, account, kinds, ctx.random(16).hex())
-        lease = await ctx.begin_lease(made, ttl_seconds=_ttl(ctx, role, body.ttl), is_renewable=False, target="cluster")
+        kinds = role.generated_kinds(is_cluster_wide=body.cluster_role_binding)
+        objects = LeasedObjects(namespace, account, kinds, ctx.random(16).hex())
+        lease = await ctx.begin_lease(
+            objects, ttl_seconds=_ttl(ctx, role, body.ttl), is_renewable=False, target="cluster"
+        )
         uids: dict[str, str] = {}
         try:
-            await cluster.make(made, await _with_rules(ctx, role), uids)
+            await cluster.create(objects, await _with_rules(ctx, role), uids)
             response = await _issued(
-                ctx, cluster, made, lease, role.token_default_audiences if body.audiences is None else body.audiences
+                ctx, cluster, objects, lease, role.token_default_audiences if body.audiences is None else body.audiences
             )
         except RequestError:
             if uids:
                 with contextlib.suppress(RequestError):  # the revocation then finds the objects by their mark
-                    await ctx.atomically(_recording(made, uids, ctx.now_ns, Response()))
+                    await ctx.atomically(_recording(objects, uids, ctx.now_ns, Response()))
             raise
-        return _recording(made, uids, lease.expires_ns, response)
+        return _recording(objects, uids, lease.expires_ns, response)
 
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
         """Delete what was made."""
-        made = lease.read(Made)
-        if not made.kinds:
+        objects = lease.read(LeasedObjects)
+        if not objects.kinds:
             return None
-        created = ctx.storage.get(_created_path(made), Created)
+        created = ctx.storage.get(_created_path(objects), Created)
         uids = {} if created is None else created.uids
-        await (await self._cluster(ctx)).remove(made, uids)
+        await (await self._cluster(ctx)).remove(objects, uids)
 
         def forget(step: MountContext) -> Response:
-            step.storage.delete(_created_path(made))
+            step.storage.delete(_created_path(objects))
             return Response()
 
         # The lease of a failed request is revoked twice; `sweep` removes its record.
-        return forget if all(map(uids.get, made.kinds)) else None
+        return forget if all(map(uids.get, objects.kinds)) else None
 
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
         """Remove uids that a revocation has left behind."""
@@ -286,10 +285,12 @@ async def _with_rules(ctx: Context, role: Role) -> Role:
     return structs.replace(role, rules=(await ctx.in_thread(lambda: parsed_rules(role.generated_role_rules))).value)
 
 
-async def _issued(ctx: Context, cluster: Cluster, made: Made, lease: Lease, audiences: list[str]) -> Response:
-    """Ask for a token of the account, and return it with a lease that does not outlive it."""
-    asked = max(lease.duration_seconds, TOKEN_SECONDS_MIN) if made.kinds else lease.duration_seconds
-    token, lives_seconds = await cluster.token(made.namespace, made.name, asked, audiences)
+async def _issued(
+    ctx: Context, cluster: Cluster, objects: LeasedObjects, lease: Lease, audiences: list[str]
+) -> Response:
+    """Request a token for the account, and return it with a lease that does not outlive it."""
+    requested = max(lease.duration_seconds, TOKEN_SECONDS_MIN) if objects.kinds else lease.duration_seconds
+    token, lives_seconds = await cluster.token(objects.namespace, objects.name, requested, audiences)
     if 0 < lives_seconds < lease.duration_seconds:
         ctx.warn(
             f"the created Kubernetes service accout token TTL {format_duration(lives_seconds)} is less than the Vault "
@@ -297,26 +298,26 @@ async def _issued(ctx: Context, cluster: Cluster, made: Made, lease: Lease, audi
         )
         lease = lease.ending(ctx.now_ns + lives_seconds * NANOSECONDS, ctx.now_ns)
     response = {
-        "service_account_name": made.name,
-        "service_account_namespace": made.namespace,
+        "service_account_name": objects.name,
+        "service_account_namespace": objects.namespace,
         "service_account_token": token,
     }
     return Response(response, lease=lease)
 
 
-def _recording(made: Made, uids: dict[str, str], ends_ns: int, response: Response) -> Step:
+def _recording(objects: LeasedObjects, uids: dict[str, str], expires_ns: int, response: Response) -> Step:
     """Return the step that stores the uids of a lease's objects, and gives this response."""
 
     def record(step: MountContext) -> Response:
         if uids:
-            step.storage.put(_created_path(made), Created(uids, ends_ns + UIDS_KEPT_SECONDS * NANOSECONDS))
+            step.storage.put(_created_path(objects), Created(uids, expires_ns + UIDS_KEPT_SECONDS * NANOSECONDS))
         return response
 
     return record
 
 
-def _created_path(made: Made) -> str:
-    return f"created/{made.mark}"
+def _created_path(objects: LeasedObjects) -> str:
+    return f"created/{objects.mark}"
 
 
 def _settings(config: Config, authorities_pem: str) -> HttpSettings:
@@ -334,9 +335,9 @@ def _role_path(name: str) -> str:
     return f"role/{name.lower()}"
 
 
-def _ttl(ctx: MountContext, role: Role, asked_seconds: int) -> int:
+def _ttl(ctx: MountContext, role: Role, requested_seconds: int) -> int:
     """Return the lifetime of a new token; 0 for the mount's default."""
-    seconds = asked_seconds or role.token_default_ttl
+    seconds = requested_seconds or role.token_default_ttl
     if role.token_max_ttl and (seconds or ctx.mount.default_lease_ttl_seconds) > role.token_max_ttl:
         if seconds:
             ctx.warn(

@@ -19,7 +19,7 @@ from conclave.sdk.connectors.http_client import rejected
 from conclave.sdk.connectors.kubernetes_client import ApiServer, Object
 
 TOKEN_SECONDS_MIN: Final = 600
-"""Kubernetes gives no token for less. One of an account that was made ends earlier, with the account."""
+"""Kubernetes issues no shorter token. The token of a generated account is revoked earlier, with the account."""
 NAME_CHARACTERS_MAX: Final = 253
 RBAC: Final = "rbac.authorization.k8s.io"
 MARK: Final = "conclave/lease"
@@ -36,14 +36,14 @@ _DIRECTORIES: Final = {
 }
 
 
-class Made(Struct, frozen=True, array_like=True):
-    """What a lease stands for. New fields come last, with defaults.
+class LeasedObjects(Struct, frozen=True, array_like=True):
+    """The data of a lease. New fields come last, with defaults.
 
     Attributes:
         namespace: of the account.
         name: of the account and all objects beside it.
-        kinds: of the objects that are made, in order; none for an account that existed.
-        mark: random text that the objects carry.
+        kinds: of the objects that are created, in order; none for an account that existed.
+        mark: a random string that the objects carry.
     """
 
     namespace: str
@@ -55,56 +55,56 @@ class Made(Struct, frozen=True, array_like=True):
 class Cluster(ApiServer):
     """A cluster, and the token that manages it."""
 
-    async def make(self, made: Made, role: Role, uids: dict[str, str]) -> None:
-        """Make the objects of a lease.
+    async def create(self, objects: LeasedObjects, role: Role, uids: dict[str, str]) -> None:
+        """Create the objects of a lease.
 
         Args:
-            made: the objects.
+            objects: what to create.
             role: with its parsed rules.
-            uids: is filled by kind, also after a failure. It has an empty text for an object that was not made, and lacks
-                one for which the outcome is unknown.
+            uids: is filled by kind, also after a failure. It has an empty string for an object that was not created,
+                and lacks one for which the outcome is unknown.
         """
-        uids |= dict.fromkeys(made.kinds, "")
+        uids |= dict.fromkeys(objects.kinds, "")
         owner: dict[str, str] | None = None
-        for kind in made.kinds:
+        for kind in objects.kinds:
             metadata: dict[str, Any] = {
-                "name": made.name,
+                "name": objects.name,
                 "labels": role.extra_labels | LABELS,
-                "annotations": role.extra_annotations | {MARK: made.mark},
+                "annotations": role.extra_annotations | {MARK: objects.mark},
             }
             if not kind.startswith("Cluster"):
-                metadata["namespace"] = made.namespace
+                metadata["namespace"] = objects.namespace
             if owner is not None:
                 metadata["ownerReferences"] = [owner]
-            value = {"apiVersion": _version(kind), "kind": kind, "metadata": metadata, **_content(kind, made, role)}
+            value = {"apiVersion": _version(kind), "kind": kind, "metadata": metadata, **_content(kind, objects, role)}
             del uids[kind]
-            reply = await self.call("POST", _directory(kind, made.namespace), value)
+            reply = await self.call("POST", _collection_path(kind, objects.namespace), value)
             if not reply.is_success:
                 if reply.status < 500:
                     uids[kind] = ""
                 raise rejected(reply, f"creating the {kind} failed")
             uids[kind] = reply.read(Object).metadata.uid
-            owner = owner or {"apiVersion": _version(kind), "kind": kind, "name": made.name, "uid": uids[kind]}
+            owner = owner or {"apiVersion": _version(kind), "kind": kind, "name": objects.name, "uid": uids[kind]}
 
-    async def remove(self, made: Made, uids: dict[str, str]) -> None:
-        """Delete the objects of a lease, the account first: its token is dead from then on.
+    async def remove(self, objects: LeasedObjects, uids: dict[str, str]) -> None:
+        """Delete the objects of a lease, the account first: its token is invalid from then on.
 
         Raises:
             RequestError: the first failure; the other objects were still tried.
         """
         failures = []
-        for kind in reversed(made.kinds):
+        for kind in reversed(objects.kinds):
             try:
-                await self._delete(kind, made, uids.get(kind))
+                await self._delete(kind, objects, uids.get(kind))
             except RequestError as error:
                 failures.append(error)
         if failures:
             raise failures[0]
 
-    async def _delete(self, kind: str, made: Made, uid: str | None) -> None:
-        path = f"{_directory(kind, made.namespace)}/{quote(made.name, safe='')}"
+    async def _delete(self, kind: str, objects: LeasedObjects, uid: str | None) -> None:
+        path = f"{_collection_path(kind, objects.namespace)}/{quote(objects.name, safe='')}"
         if uid is None:
-            uid = await self._marked_uid(kind, path, made.mark)
+            uid = await self._marked_uid(kind, path, objects.mark)
         if uid:
             reply = await self.call("DELETE", path, {"preconditions": {"uid": uid}})
             if not reply.is_success and reply.status not in {404, 409}:
@@ -124,7 +124,7 @@ class Cluster(ApiServer):
 
     async def token(self, namespace: str, account: str, seconds: int, audiences: list[str]) -> tuple[str, int]:
         """Return a token of an account, and how many seconds it lives."""
-        path = f"{_directory('ServiceAccount', namespace)}/{quote(account, safe='')}/token"
+        path = f"{_collection_path('ServiceAccount', namespace)}/{quote(account, safe='')}/token"
         spec: dict[str, Any] = {"expirationSeconds": seconds}
         if audiences:
             spec["audiences"] = audiences
@@ -137,7 +137,7 @@ class Cluster(ApiServer):
 
 
 def object_name(text: str) -> str:
-    """Return a text as the name of a service account (RFC 1123), with dashes for characters that it cannot have.
+    """Return a string as the name of a service account (RFC 1123), with dashes for characters that it cannot have.
 
     Raises:
         InvalidRequest: it has no letter or digit.
@@ -151,32 +151,36 @@ def object_name(text: str) -> str:
 
 
 def _lifetime(token: str) -> int:
-    """Return the seconds from a token's issue to its end; it is not verified, since the API server has just sent it."""
+    """Return the seconds from a token's issue to its expiry; it is not verified, since the API server has just sent it."""
     try:
         part = token.split(".")[1]
         claims = msgspec.json.decode(base64.urlsafe_b64decode(part + "=" * (-len(part) % 4)))
         return int(claims["exp"]) - int(claims["iat"])
     except (IndexError, KeyError, TypeError, ValueError):
-        raise Unavailable("the API server answered with something that is no token") from None
+        raise Unavailable("the API server returned an invalid token") from None
 
 
 def _version(kind: str) -> str:
     return "v1" if kind == "ServiceAccount" else f"{RBAC}/v1"
 
 
-def _directory(kind: str, namespace: str) -> str:
+def _collection_path(kind: str, namespace: str) -> str:
     root, plural = _DIRECTORIES[kind]
     return (
         f"{root}/{plural}" if kind.startswith("Cluster") else f"{root}/namespaces/{quote(namespace, safe='')}/{plural}"
     )
 
 
-def _content(kind: str, made: Made, role: Role) -> dict[str, Any]:
+def _content(kind: str, objects: LeasedObjects, role: Role) -> dict[str, Any]:
     if kind == "ServiceAccount":
         return {}
     if kind.endswith("Binding"):
-        referred = {"apiGroup": RBAC, "kind": role.kubernetes_role_type, "name": role.kubernetes_role_name or made.name}
-        subject = {"kind": "ServiceAccount", "name": made.name, "namespace": made.namespace}
+        referred = {
+            "apiGroup": RBAC,
+            "kind": role.kubernetes_role_type,
+            "name": role.kubernetes_role_name or objects.name,
+        }
+        subject = {"kind": "ServiceAccount", "name": objects.name, "namespace": objects.namespace}
         return {"roleRef": referred, "subjects": [subject]}
     assert role.rules is not None, "the caller parses the rules of an older role"
     return {"rules": role.rules.rules}

@@ -46,13 +46,13 @@ class Role(Struct, frozen=True, array_like=True):
         """Tell whether a namespace is allowed by its name."""
         return "*" in self.namespaces or namespace in map(str.lower, self.namespaces)
 
-    def made_kinds(self, *, is_cluster_wide: bool) -> list[str]:
-        """Return the kinds of objects that are made for a lease, the owner of the others first."""
+    def generated_kinds(self, *, is_cluster_wide: bool) -> list[str]:
+        """Return the kinds of objects that are created for a lease, the owner of the others first."""
         if self.service_account_name:
             return []
         binding = "ClusterRoleBinding" if is_cluster_wide else "RoleBinding"
-        made_role = [self.kubernetes_role_type] if self.generated_role_rules else []
-        return [*made_role, binding, "ServiceAccount"]
+        generated_role = [self.kubernetes_role_type] if self.generated_role_rules else []
+        return [*generated_role, binding, "ServiceAccount"]
 
 
 class WriteRole(Struct):
@@ -64,22 +64,20 @@ class WriteRole(Struct):
     allowed_kubernetes_namespace_selector: Annotated[
         str | None, Meta(description="A label selector for more namespaces, as JSON or YAML.")
     ] = None
-    service_account_name: Annotated[str | None, Meta(description="An account that exists.")] = None
-    kubernetes_role_name: Annotated[str | None, Meta(description="A role that exists, for accounts that are made.")] = (
-        None
-    )
+    service_account_name: Annotated[str | None, Meta(description="An existing service account.")] = None
+    kubernetes_role_name: Annotated[str | None, Meta(description="An existing role for generated accounts.")] = None
     kubernetes_role_type: Annotated[str | None, Meta(description="Role or ClusterRole.")] = None
-    generated_role_rules: Annotated[str | None, Meta(description="Rules of a role that is made, as JSON or YAML.")] = (
+    generated_role_rules: Annotated[str | None, Meta(description="Rules of a generated role, as JSON or YAML.")] = None
+    name_template: Annotated[str | None, Meta(description="A template for the names of generated objects.")] = None
+    token_default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of tokens if the request sets none.")] = (
         None
     )
-    name_template: Annotated[str | None, Meta(description="A template for the names of what is made.")] = None
-    token_default_ttl: Annotated[
-        Seconds | None, Meta(description="How long tokens live where nothing is asked for.")
-    ] = None
-    token_max_ttl: Annotated[Seconds | None, Meta(description="How long tokens can live at most.")] = None
-    token_default_audiences: Annotated[list[str] | None, Meta(description="Who tokens are for.")] = None
-    extra_labels: Annotated[dict[str, str] | None, Meta(description="More labels of what is made.")] = None
-    extra_annotations: Annotated[dict[str, str] | None, Meta(description="More annotations of what is made.")] = None
+    token_max_ttl: Annotated[Seconds | None, Meta(description="Maximum lifetime of tokens.")] = None
+    token_default_audiences: Annotated[list[str] | None, Meta(description="The default audiences of tokens.")] = None
+    extra_labels: Annotated[dict[str, str] | None, Meta(description="More labels of generated objects.")] = None
+    extra_annotations: Annotated[dict[str, str] | None, Meta(description="More annotations of generated objects.")] = (
+        None
+    )
 
 
 def parsed_selector(text: str) -> Parsed[Selector]:
@@ -105,7 +103,7 @@ def parsed_rules(text: str) -> Parsed[Rules]:
 
 
 def changed(role: Role, sent: WriteRole, selector: Selector | None, rules: Rules | None) -> Role:
-    """Return a role with the sent fields; `selector` and `rules` are the parsed texts among them.
+    """Return a role with the sent fields; `selector` and `rules` are the parsed forms of two of them.
 
     Raises:
         InvalidRequest: it contradicts itself.

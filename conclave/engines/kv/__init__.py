@@ -1,1 +1,1 @@
-"""The key/value engine: `v1.py` keeps one value for each path, `v2.py` its versions."""
+"""The key/value engine. Start with `v1.py` (one value for each path) or `v2.py` (versions, stored by `records.py`)."""

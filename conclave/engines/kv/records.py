@@ -2,11 +2,11 @@
 
 * `meta/<path>` is one record with the metadata of all versions, and with as much of their data as is small, the newest first.
   So most reads read one record, without decoding the data, and most writes write one. The data of other versions is in
-  separate records, `version/<hash of the path>.<number>`, to which the oldest data moves when there is no more room. Data is
+  separate records, `version/<hash of the path>.<number>`, to which the oldest data moves when the record is full. Data is
   stored as the JSON text of the request (canonical, number literals unchanged).
 * A version is deleted (its data is kept and can be restored) or destroyed (its data is removed). If there are more than
   `max_versions`, the oldest are removed.
-* One step removes the data of a limited number of versions; then other requests get a turn. If a removal is interrupted, the
+* One step removes the data of a limited number of versions; then other requests can run. If a removal is interrupted, the
   secret remains intact, with fewer versions.
 * While a mount is upgraded from version 1 (`upgrade.py`), a secret may still be in `data/<path>`. It is read as version 1,
   and converted before its first change. A secret is never in both places.
@@ -84,7 +84,7 @@ class Config(Struct, array_like=True, frozen=True):
     cas_required: bool = False
     delete_version_after_seconds: int = 0
     metadata_cas_required: bool = False
-    upgrade_ns: int = 0  # the start of the upgrade from version 1, until it has ended
+    upgrade_ns: int = 0  # the start of the upgrade from version 1, until it is complete
 
 
 # -- reading --
@@ -193,7 +193,7 @@ def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: b
     # Before the removals: after a put, these need not check for an empty directory.
     if not is_beside:
         ctx.storage.put(_version_name(path, number), data)
-    _make_room(ctx, path, beside, len(data) if is_beside else 0)
+    _move_out_oldest(ctx, path, beside, len(data) if is_beside else 0)
     if own:
         _remove_data(ctx, path, own)
     secret = msgspec.structs.replace(
@@ -218,7 +218,7 @@ def _with_client(ctx: Context, secret: Secret, operation: str) -> tuple[dict[int
     return with_author(secret.authors, author_of(ctx, operation), used)
 
 
-def _make_room(ctx: Context, path: str, beside: dict[int, bytes], new_bytes: int) -> None:
+def _move_out_oldest(ctx: Context, path: str, beside: dict[int, bytes], new_bytes: int) -> None:
     """Move the oldest data from the metadata to separate records, until the new data fits."""
     excess = sum(map(len, beside.values())) + new_bytes - BESIDE_BYTES_MAX
     while excess > 0:

@@ -97,7 +97,7 @@ class Write(Struct):
     version: Annotated[int, Meta(description="Ignored.")] = 0
 
 
-class Which(Struct):
+class ReadVersion(Struct):
     """The version to read."""
 
     version: Annotated[int, Meta(description="Its number; the newest by default.")] = 0
@@ -116,7 +116,7 @@ class Subkeys(Struct):
     depth: Annotated[int, Meta(description="The maximum depth; 0: unlimited.")] = 0
 
 
-class Numbers(Struct):
+class VersionNumbers(Struct):
     """Several versions."""
 
     versions: Annotated[list[int], Meta(description="Their numbers.")] = []
@@ -140,7 +140,7 @@ class MetadataWrite(Settings):
         Seconds | None, Meta(description="Lifetime of a version; 0: the mount's setting.")
     ] = None
     custom_metadata: Annotated[
-        dict[str, str] | None, Meta(description="Free text by name; replaces the present entries.")
+        dict[str, str] | None, Meta(description="Free text by name; replaces the current entries.")
     ] = None
     metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
 
@@ -184,8 +184,8 @@ class Kv(Engine):
 
     # data
 
-    @operation("data/{path...}", read=Which)
-    def read(self, ctx: Context, path: str, body: Which) -> Response:
+    @operation("data/{path...}", read=ReadVersion)
+    def read(self, ctx: Context, path: str, body: ReadVersion) -> Response:
         """Read a version of a secret, the newest by default."""
         secret = load(ctx, path)
         if secret is None:
@@ -238,22 +238,22 @@ class Kv(Engine):
             change_versions(ctx, path, [secret.current_version], deleted(ctx.now_ns), "delete")
         return Response()
 
-    @operation("delete/{path...}", update=Numbers)
-    def delete_versions(self, ctx: Context, path: str, body: Numbers) -> Response:
+    @operation("delete/{path...}", update=VersionNumbers)
+    def delete_versions(self, ctx: Context, path: str, body: VersionNumbers) -> Response:
         """Delete versions; they can be undeleted."""
         change_versions(ctx, path, _wanted(body), deleted(ctx.now_ns))
         return Response()
 
-    @operation("undelete/{path...}", update=Numbers)
-    def undelete(self, ctx: Context, path: str, body: Numbers) -> Response:
+    @operation("undelete/{path...}", update=VersionNumbers)
+    def undelete(self, ctx: Context, path: str, body: VersionNumbers) -> Response:
         """Undelete versions; if versions expire, their time starts again."""
         wanted, secret = _wanted(body), load(ctx, path)
         if secret is not None:
             change_versions(ctx, path, wanted, undeleted(deletion_ns(secret, load_config(ctx), ctx.now_ns)), "undelete")
         return Response()
 
-    @operation("destroy/{path...}", update=Numbers)
-    def destroy(self, ctx: Context, path: str, body: Numbers) -> Response | Coroutine[Any, Any, Step]:
+    @operation("destroy/{path...}", update=VersionNumbers)
+    def destroy(self, ctx: Context, path: str, body: VersionNumbers) -> Response | Coroutine[Any, Any, Step]:
         """Destroy the data of versions permanently."""
         numbers = _wanted(body, "no version number provided")
         if len(numbers) > REMOVED_MAX:
@@ -408,7 +408,7 @@ class Kv(Engine):
 
 
 def _wrong_path(ctx: Context, path: str, command: str) -> Response:
-    """Answer a request without a matching pattern; if the area exists, the operation is wrong."""
+    """Handle a request without a matching pattern; if the area exists, the operation is wrong."""
     del ctx
     area, _, name = path.partition("/")
     if path == "config" and command == "delete":
@@ -492,7 +492,7 @@ def _check_and_set(secret: Secret, config: Config, options: dict[str, Any]) -> N
         raise InvalidRequest("check-and-set parameter required for this call")
 
 
-def _wanted(body: Numbers, problem: str = "No version number provided") -> list[int]:
+def _wanted(body: VersionNumbers, problem: str = "No version number provided") -> list[int]:
     if not body.versions:
         raise InvalidRequest(problem)
     if len(body.versions) > VERSIONS_MAX:
@@ -554,7 +554,7 @@ def _no_metadata(problem: str) -> InvalidRequest:
     return InvalidRequest(f"1 error occurred:\n\t* custom_metadata validation failed: {problem}\n\n")
 
 
-# -- answers --
+# -- responses --
 
 
 def _describe_version(secret: Secret, number: int) -> dict[str, Any]:

@@ -1,17 +1,7 @@
-"""Cryptography as a service: named keys that never leave the vault, and operations with them.
+"""The transit engine, cryptography as a service: named keys that stay in the server, and operations with them.
 
-* `keyset`        the stored keys with their versions, and the rules for using each version
-* `primitives`    key types, ciphers and hashes: bytes in, bytes out; `xchacha` and `signatures` likewise
-* `keys`          create, read, configure, trim and delete keys
-* `rotation`      new versions, on request and automatically
-* `imports`       keys that were created elsewhere
-* `agreement`     keys that are agreed with a peer
-* `exports`       key material, in clear or wrapped
-* `backups`       back up and restore keys
-* `certificates`  signing requests and certificates of keys
-* `crypt`         encrypt, decrypt, rewrap, data keys
-* `sign`          sign, verify, hmac, hash, random
-* `batches`       many items in one request, and threads for long operations
+Start with `keyset.py`, the stored keys and their versions. `keys.py` manages them; `crypt.py` and `sign.py` use them, through
+the stateless functions of `primitives.py` and `signatures.py`.
 
 Ciphertexts and signatures have the form `vault:v<version>:<base64>`, and are compatible with other servers. Source: Vault's
 page "Transit secrets engine (API)"; messages and JSON measured on a real server.
@@ -39,7 +29,7 @@ class Transit(
     CryptOperations,
     SignOperations,
 ):
-    """Encryption, signatures and hashes with keys that never leave the vault."""
+    """Encryption, signatures and hashes with keys that never leave the server."""
 
     type = "transit"
 

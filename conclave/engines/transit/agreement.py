@@ -53,7 +53,7 @@ def _shared_secret(ctx: Context, body: DeriveKey) -> bytes:
     base = keyset.checked(keyset.find(ctx, body.base_key_name) if is_name else None, "specified base key not found")
     if not base.type.startswith("ecdsa-"):
         raise InvalidRequest(f"base key type {base.type} does not support key agreement")
-    private = base.private_key(base.for_making(body.base_key_version, "derivation"))
+    private = base.private_key(base.version_for(body.base_key_version, "derivation"))
     try:
         peer = primitives.parse_public(body.peer_public_key)
         primitives.check_type(base.kind, peer)

@@ -22,7 +22,7 @@ AT_ONCE_MICROSECONDS: Final = 900
 AT_ONCE_BYTES_MAX: Final = 64 << 10
 """Work above this estimated time or body size runs in a thread. Smaller work is finished sooner than a thread can start."""
 PIECE_MICROSECONDS: Final = 20_000
-"""How long a thread works on a batch before other work, such as logins, gets a turn."""
+"""How long a thread works on a batch before other work, such as logins, can run."""
 MISSING: Final = "\0"
 """The value of a missing field; an empty text is a value."""
 
@@ -109,7 +109,7 @@ def run(
     failure_code: int = 0,
     on_error: Mapping[str, Any] = MappingProxyType({}),
 ) -> Response | Later:
-    """Answer a batch with the result of `perform` for each item, or its error.
+    """Respond to a batch with the result of `perform` for each item, or its error.
 
     Args:
         ctx: of the request.
@@ -146,7 +146,7 @@ def run(
 
 
 def run_one(ctx: Context, perform: Callable[[], dict[str, Any]], *, microseconds: int) -> Response | Later:
-    """Answer a request with a single value, in a thread if it takes long or the value is large.
+    """Respond to a request with a single value, in a thread if it takes long or the value is large.
 
     Args:
         ctx: of the request.

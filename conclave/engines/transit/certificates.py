@@ -49,7 +49,7 @@ class CertificateOperations(Engine):
     def signing_request(self, ctx: Context, name: str, body: SigningRequest) -> Response | Later:
         """Return a certificate signing request for a key."""
         key = _certifiable(ctx, name)
-        private = key.private_key(key.for_making(body.version, "signing"))
+        private = key.private_key(key.version_for(body.version, "signing"))
         algorithm: Any = (
             HASHES[_HASH_NAMES.get(key.type, "sha2-256")] if key.type.startswith(("rsa-", "ecdsa-")) else None
         )

@@ -1,7 +1,7 @@
 """transit/encrypt, decrypt, rewrap and datakey, each for a single value or a batch.
 
 Encrypting with a missing key creates it, unless the mount forbids that: on the leader, and with the capability `create`. All
-other operations change nothing, and any node answers them.
+other operations change nothing, and any node serves them.
 """
 
 import base64
@@ -114,11 +114,11 @@ class CryptOperations(Engine):
         if found is not None or mount_config(ctx).disables_upsert:
             return _encrypted(ctx, body, items, keyset.checked(found))
         key = _new_key(ctx, name, body, items)
-        answered = _encrypted(ctx, body, items, key)
-        if isinstance(answered, Response):
+        result = _encrypted(ctx, body, items, key)
+        if isinstance(result, Response):
             keyset.save(ctx, key)
-            return answered
-        answered.close()  # the key must be stored first
+            return result
+        result.close()  # the key must be stored first
         return _encrypted_later(ctx, body, items, key)
 
     @operation("decrypt/{name}", update=Decrypt, writes=False)
@@ -169,13 +169,16 @@ class CryptOperations(Engine):
         key = keyset.usable(ctx, name)
         if body.bits not in DATA_KEY_BITS:
             raise InvalidRequest("invalid bit length")
-        drawn = base64.b64encode(ctx.random(body.bits // 8)).decode()
+        generated = base64.b64encode(ctx.random(body.bits // 8)).decode()
         item = Item(
-            plaintext=drawn, context=body.context, associated_data=body.associated_data, key_version=body.key_version
+            plaintext=generated,
+            context=body.context,
+            associated_data=body.associated_data,
+            key_version=body.key_version,
         )
         data = _encrypt(ctx, key, body.padding_scheme, item)
         if form == "plaintext":
-            data["plaintext"] = drawn
+            data["plaintext"] = generated
         return Response(data)
 
 
@@ -210,7 +213,7 @@ def _failure_code(ctx: Context, body: Encrypt | Decrypt) -> int:
 
 
 def _encrypted(ctx: Context, body: Encrypt, items: list[Item] | None, key: Key) -> Response | Later:
-    """Answer a request with the values encrypted by this key."""
+    """Respond with the values encrypted by this key."""
     each = key.kind.public_microseconds
     if items is not None:
         failure_code = _failure_code(ctx, body)
@@ -238,8 +241,8 @@ async def _encrypted_later(ctx: Context, body: Encrypt, items: list[Item] | None
         return Response()
 
     await ctx.atomically(keep)
-    answered = _encrypted(ctx, body, items, kept)
-    return answered if isinstance(answered, Response) else await answered
+    result = _encrypted(ctx, body, items, kept)
+    return result if isinstance(result, Response) else await result
 
 
 def _encrypt(ctx: Context, key: Key, padding: str, item: Item | Encrypt) -> dict[str, Any]:
@@ -252,7 +255,7 @@ def _seal(ctx: Context, key: Key, plaintext: bytes, item: Item | Encrypt, paddin
     if not kind.encrypts:
         raise InvalidRequest(f"message encryption not supported for key type {key.type}")
     _reject_nonce(item.nonce)
-    number = key.for_making(item.key_version, "encryption")
+    number = key.version_for(item.key_version, "encryption")
     if kind.is_symmetric:
         context = batches.decoded(item.context)
         associated = batches.decoded(item.associated_data)

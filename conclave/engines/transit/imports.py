@@ -4,7 +4,7 @@ A client creates an AES key for this single use, wraps its own key with it (AES 
 AES key with this mount's public wrapping key (RSAES-OAEP, RFC 8017), and sends both, the AES key first. So the key is never
 readable in the request. A key can also be imported without its private half, to encrypt or verify.
 
-The private wrapping key is a record of the mount, created at the first request, and never leaves the vault. Source: Vault's
+The private wrapping key is a record of the mount, created at the first request, and never leaves the server. Source: Vault's
 page "Transit secrets engine (API)", "Import key"; messages and rules measured on a real server.
 """
 

@@ -132,7 +132,7 @@ class KeyOperations(Engine):
         is_new = keyset.find(ctx, name) is None
         private = await ctx.in_thread(kind.generate) if is_new and kind.is_slow and kind.generate is not None else None
 
-        def make(step: MountContext) -> Response:
+        def create(step: MountContext) -> Response:
             key = keyset.find(step, name)
             if key is None:
                 version = (
@@ -155,7 +155,7 @@ class KeyOperations(Engine):
                 keep(step, key)
             return described(step, key, batches.decoded(body.context))
 
-        return make
+        return create
 
     @operation("keys/{name}", delete=True)
     def delete_key(self, ctx: MountContext, name: str) -> Response:

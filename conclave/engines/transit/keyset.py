@@ -63,8 +63,8 @@ class KeyVersion(Struct, array_like=True, frozen=True, dict=True):
     @property
     def size_bytes(self) -> int:
         """The approximate size in the key's record."""
-        texts = len(self.public_text) + len(self.certificate_chain)
-        return len(self.key) + len(self.hmac_key) + texts + _VERSION_OVERHEAD_BYTES
+        pem_bytes = len(self.public_text) + len(self.certificate_chain)
+        return len(self.key) + len(self.hmac_key) + pem_bytes + _VERSION_OVERHEAD_BYTES
 
 
 class Key(Struct, array_like=True, frozen=True, dict=True):
@@ -176,7 +176,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
 
     # -- selection of a version --
 
-    def for_making(self, wanted: int, purpose: str) -> int:
+    def version_for(self, wanted: int, purpose: str) -> int:
         """Return the version for encrypting or signing: the requested one (0: the latest).
 
         Raises:
@@ -311,7 +311,7 @@ def check_capacity(versions: Sequence[KeyVersion]) -> None:
 
 
 def reject_outdated(ctx: Context, feature: str) -> None:
-    """Refuse to store a key with a feature that a node of the cluster does not support.
+    """Reject a key with a feature that a node of the cluster does not support.
 
     Raises:
         InvalidRequest: there is such a node.

@@ -295,7 +295,7 @@ def decrypt_symmetric(cipher: Cipher, ciphertext: bytes, associated: bytes, nonc
     """Decrypt the result of `encrypt_symmetric`.
 
     Raises:
-        InvalidRequest: it was changed, truncated, or made with another key or other associated data.
+        InvalidRequest: it was changed, truncated, or encrypted with another key or other associated data.
     """
     if len(ciphertext) < nonce_bytes + TAG_BYTES:
         raise InvalidRequest("invalid ciphertext length")
@@ -339,7 +339,7 @@ def decrypt_rsa(key: rsa.RSAPrivateKey, ciphertext: bytes, scheme: str) -> bytes
     With "pkcs1v15", OpenSSL returns random bytes for a wrong ciphertext, because an error would be a padding oracle.
 
     Raises:
-        InvalidRequest: it was changed, or made with another key.
+        InvalidRequest: it was changed, or encrypted with another key.
     """
     try:
         return key.decrypt(ciphertext, _padding(scheme))

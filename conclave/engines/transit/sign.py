@@ -114,7 +114,7 @@ class SignOperations(Engine):
             sign = partial(_sign, key, body.key_version, rules)
             return batches.run(ctx, items, sign, item_microseconds=each, on_error={"key_version": 0})
         try:
-            key.for_making(body.key_version, "signing")
+            key.version_for(body.key_version, "signing")
         except InvalidRequest as error:
             raise InvalidRequest(f"1 error occurred:\n\t* {error.messages[0]}\n\n") from None
         return batches.run_one(ctx, partial(_sign, key, body.key_version, rules, body), microseconds=each)
@@ -158,10 +158,10 @@ class SignOperations(Engine):
         key = keyset.usable(ctx, name)
         hash_name = _known_hash(algorithm or body.algorithm)
         number = _hmac_version(key, body.key_version)
-        make = partial(_hmac, key, number, hash_name)
+        compute = partial(_hmac, key, number, hash_name)
         if items is not None:
-            return batches.run(ctx, items, make, item_microseconds=HMAC_MICROSECONDS)
-        return batches.run_one(ctx, lambda: make(Item(input=body.input)), microseconds=HMAC_MICROSECONDS)
+            return batches.run(ctx, items, compute, item_microseconds=HMAC_MICROSECONDS)
+        return batches.run_one(ctx, lambda: compute(Item(input=body.input)), microseconds=HMAC_MICROSECONDS)
 
     @operation("hash", update=Hash, writes=False)
     @operation("hash/{algorithm}", update=Hash, writes=False)
@@ -260,7 +260,7 @@ def _salt_bytes(text: str) -> int:
 
 
 def _sign(key: Key, wanted: int, rules: SignatureRules, item: Item | Sign) -> dict[str, Any]:
-    number = key.for_making(wanted, "signing")
+    number = key.version_for(wanted, "signing")
     message = _message(item)
     private = key.private_key(number, batches.decoded(item.context))
     is_plain = not key.is_derived and len(message) <= batches.AT_ONCE_BYTES_MAX
@@ -313,18 +313,18 @@ def _hmac_version(key: Key, wanted: int) -> int:
         raise InvalidRequest(f"key version does not exist; latest key version is {key.latest_version}")
     if 0 < wanted < key.min_encryption_version:
         raise InvalidRequest("cannot generate HMAC: version is too old (disallowed by policy)")
-    return key.for_making(wanted, "HMAC")
+    return key.version_for(wanted, "HMAC")
 
 
 def _hmac(key: Key, number: int, hash_name: str, item: Item) -> dict[str, Any]:
     message = _message(item)
-    made = primitives.hmac_digest(hash_name, key.versions[number].hmac_key, message)
-    return {"hmac": keyset.join(number, made)}
+    computed = primitives.hmac_digest(hash_name, key.versions[number].hmac_key, message)
+    return {"hmac": keyset.join(number, computed)}
 
 
 def _check_hmac(key: Key, hash_name: str, item: Item) -> dict[str, Any]:
     number, payload = key.split(item.hmac, "hmac")
     given = batches.decoded(payload, "unable to decode verification string as base64: ")
     message = _message(item)
-    made = primitives.hmac_digest(hash_name, key.versions[number].hmac_key, message)
-    return {"valid": hmac.compare_digest(given, made)}
+    computed = primitives.hmac_digest(hash_name, key.versions[number].hmac_key, message)
+    return {"valid": hmac.compare_digest(given, computed)}

@@ -121,7 +121,7 @@ def convert(document: bytes, random: Callable[[int], bytes]) -> Key:
         given = _versions(backup)
         _check_supported(policy, given)
         versions = {number: _converted(kind, each, random) for number, each in given.items()}
-    except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError):  # Their texts could quote a key.
+    except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError):  # Their messages could quote a key.
         raise InvalidRequest("the backup is corrupt") from None
     return Key(
         policy.name,

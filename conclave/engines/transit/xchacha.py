@@ -4,7 +4,7 @@ from cryptography.exceptions import InvalidTag
 
 
 class XChaCha20Poly1305:
-    """A cipher with nonces of 24 bytes, long enough to be drawn at random without a limit on their number."""
+    """A cipher with nonces of 24 bytes, long enough to be generated at random without a limit on their number."""
 
     def __init__(self, key: bytes) -> None:
         from nacl.secret import Aead  # noqa: PLC0415  (an idle node does not need it)

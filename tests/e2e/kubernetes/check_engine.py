@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from conclave.engines.kubernetes.cluster import MARK, Cluster, Made
+from conclave.engines.kubernetes.cluster import MARK, Cluster, LeasedObjects
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane
 from tests.e2e.kubernetes.servers import Server, server_of_the_chart
@@ -116,7 +116,7 @@ def test_objects_without_recorded_uids_are_told_apart_by_their_mark(engine: Engi
     for words in (["role", "--verb=get", "--resource=pods"], ["rolebinding", "--role=old"], ["serviceaccount"]):
         cluster.run("kubectl", "create", *words, "old", flag)
     cluster.run("kubectl", "annotate", "role/old", "rolebinding/old", "serviceaccount/old", f"{MARK}={mark}", flag)
-    made = Made(engine.namespace, "old", ["Role", "RoleBinding", "ServiceAccount"], "own")
+    made = LeasedObjects(engine.namespace, "old", ["Role", "RoleBinding", "ServiceAccount"], "own")
 
     async def remove() -> None:
         async with contextlib.aclosing(

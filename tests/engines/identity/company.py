@@ -1,4 +1,4 @@
-"""A vault with the user alice, who is in the group ops, which is in the group staff."""
+"""A server with the user alice, who is in the group ops, which is in the group staff."""
 
 import base64
 from typing import Any

@@ -1,4 +1,4 @@
-"""Secrets with many versions, and directories with many secrets: done in steps, so that others get their turn."""
+"""Secrets with many versions, and directories with many secrets: done in steps, so that others can run."""
 
 import asyncio
 from typing import Any

@@ -1,4 +1,4 @@
-"""conclave/engines/kv/v1.py through a whole vault: one value a path, kept as it was sent."""
+"""conclave/engines/kv/v1.py through a whole server: one value a path, kept as it was sent."""
 
 from collections.abc import Iterator
 from typing import Any

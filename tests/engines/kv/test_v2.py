@@ -1,4 +1,4 @@
-"""conclave/engines/kv/v2.py through a whole vault: versions, check-and-set, metadata, and the texts that clients match."""
+"""conclave/engines/kv/v2.py through a server: versions, check-and-set, metadata, and the messages that clients match."""
 
 import itertools
 from typing import Any

@@ -1,4 +1,4 @@
-"""transit through a whole vault: keys and versions, encryption, signatures, hashes, batches, and what is rejected."""
+"""transit through a whole server: keys and versions, encryption, signatures, hashes, batches, and what is rejected."""
 
 import base64
 from typing import Any

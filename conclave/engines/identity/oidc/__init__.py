@@ -1,16 +1,7 @@
 """identity/oidc: signed tokens about entities, and an OpenID Connect provider for other applications.
 
-* `records`    the stored types, and the references between them
-* `signing`    key pairs and signatures
-* `claims`     templates of claims
-* `keys`       named keys and their rotation
-* `discovery`  issuers, and the public documents below `.well-known`
-* `tokens`     roles, identity tokens and their introspection
-* `clients`    applications, and the assignments of their users
-* `providers`  providers and their scopes
-* `oauth`      the errors and checks that the provider's endpoints share
-* `authorize`  the authorization endpoint, and its page for browsers
-* `exchange`   the token and userinfo endpoints
+Start with `records.py`, the stored types. `tokens.py` issues identity tokens, signed by the keys of `keys.py`. A
+sign-in at the provider passes through `authorize.py`, then through the token endpoint in `exchange.py`.
 
 Source: Vault's pages "Identity tokens" and "OIDC provider"; OpenID Connect Core 1.0; JSON measured on a real server.
 """

@@ -1,4 +1,4 @@
-"""The provider's authorization endpoint: turns the caller's token into a code for an application.
+"""The provider's authorization endpoint: exchanges the caller's token for a code for an application.
 
 Browsers have no token, so they get a page (`sign_in.html`) that logs in through the ordinary API, calls the endpoint, and
 returns to the application. Source: OpenID Connect Core 1.0, section 3.1.2; RFC 7636 (PKCE).
@@ -25,7 +25,7 @@ Parameter: TypeAlias = Annotated[str, Meta(max_length=PARAMETER_CHARACTERS_MAX)]
 
 
 class Application(Struct):
-    """The application that asks for a sign-in."""
+    """The application that requests a sign-in."""
 
     client_id: Annotated[Parameter, Meta(description="The id of the client.")] = ""
     redirect_uri: Annotated[Parameter, Meta(description="One of the client's `redirect_uris`.")] = ""

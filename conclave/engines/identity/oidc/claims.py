@@ -65,7 +65,7 @@ def claim_names(template: str) -> list[str]:
     return [name for name in _parsed(_PLACEHOLDER.sub(_ONLY_A_VALUE, template)) if name]
 
 
-def filled(templates: Iterable[str], person: TemplateEntity, now_ns: int) -> dict[str, Any]:
+def filled(templates: Iterable[str], template_entity: TemplateEntity, now_ns: int) -> dict[str, Any]:
     """Return the claims of these templates for an entity.
 
     Raises:
@@ -77,7 +77,7 @@ def filled(templates: Iterable[str], person: TemplateEntity, now_ns: int) -> dic
         parts = _PLACEHOLDER.split(template)
         for place, part in enumerate(parts):
             if place % 2:
-                parts[place] = _json(_value(part.strip(), person, now_ns // NANOSECONDS))
+                parts[place] = _json(_value(part.strip(), template_entity, now_ns // NANOSECONDS))
             size += len(parts[place].encode())
             if size > CLAIMS_BYTES_MAX:
                 raise InvalidRequest(f"the claims of a token have at most {CLAIMS_BYTES_MAX >> 10} KiB")
@@ -111,18 +111,18 @@ def _parsed(text: str) -> dict[str, Any]:
         ) from None
 
 
-def _value(name: str, person: TemplateEntity, now_seconds: int) -> object:
+def _value(name: str, template_entity: TemplateEntity, now_seconds: int) -> object:
     value: object = None
     match name.split("."):
         case ["identity", "entity", "groups", "ids"]:
-            value = [group.id for group in person.groups()]
+            value = [group.id for group in template_entity.groups()]
         case ["identity", "entity", "groups", "names"]:
-            value = sorted(group.name for group in person.groups())
+            value = sorted(group.name for group in template_entity.groups())
         case ["identity", "entity", "aliases", accessor, *rest]:
-            alias = next((each for each in person.aliases() if each.mount_accessor == accessor), _NO_ALIAS)
+            alias = next((each for each in template_entity.aliases() if each.mount_accessor == accessor), _NO_ALIAS)
             value = _attribute(alias, rest)
         case ["identity", "entity", *rest]:
-            value = _attribute(person.entity, rest)
+            value = _attribute(template_entity.entity, rest)
         case ["time", "now"]:
             value = now_seconds
         case ["time", "now", "plus" | "minus" as sign, *rest] if rest:

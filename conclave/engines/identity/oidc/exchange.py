@@ -25,7 +25,7 @@ from conclave.engines.identity.oidc.discovery import provider_issuer
 from conclave.engines.identity.oidc.oauth import INVALID_REQUEST, Grant, OAuthError
 from conclave.engines.identity.oidc.records import CONFIDENTIAL, Client, Key, Provider, allows
 from conclave.engines.identity.oidc.signing import url_base64
-from conclave.engines.identity.records import person
+from conclave.engines.identity.records import template_entity
 from conclave.sdk import Context, Engine, Response, operation
 from conclave.sdk.crypto import equal, new_uuid
 from conclave.sdk.formats import base64_text
@@ -166,7 +166,7 @@ def _userinfo(ctx: VaultContext, provider: Provider) -> dict[str, Any]:
 
 def _scope_claims(ctx: VaultContext, provider: Provider, entity: Entity, scope: str) -> dict[str, Any]:
     templates = [each.template for each in oauth.granted_scopes(ctx, provider, scope)]
-    return filled(templates, person(ctx, entity), ctx.now_ns)
+    return filled(templates, template_entity(ctx, entity), ctx.now_ns)
 
 
 def _token_path(provider: Provider) -> str:

@@ -49,7 +49,8 @@ class Rotate(Struct):
     """A rotation."""
 
     verification_ttl: Annotated[
-        Duration | None, Meta(description="Overrides the key's setting once; 0 ends the old key's tokens at once.")
+        Duration | None,
+        Meta(description="Overrides the key's setting once; 0 invalidates the old key's tokens at once."),
     ] = None
 
 

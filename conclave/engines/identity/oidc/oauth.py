@@ -44,7 +44,7 @@ class Grant(Struct, frozen=True, array_like=True):
     nonce: str
     code_challenge: str
     code_challenge_method: str
-    auth_time_seconds: int  # 0: the client did not ask for it
+    auth_time_seconds: int  # 0: the client did not request it
 
 
 def provider_named(ctx: Context, name: str) -> Provider:

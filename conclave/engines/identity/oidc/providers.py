@@ -1,4 +1,4 @@
-"""oidc/provider, oidc/scope: OpenID Connect providers, and the claims that applications can ask them for."""
+"""oidc/provider, oidc/scope: OpenID Connect providers, and the claims that applications can request."""
 
 from collections.abc import Iterable
 from typing import Annotated, Any
@@ -18,7 +18,7 @@ class WriteProvider(WriteIssuer):
     """The settings of a provider; missing ones stay unchanged."""
 
     allowed_client_ids: Annotated[Names | None, Meta(description="Clients that may use it; `*`: all.")] = None
-    scopes_supported: Annotated[Names | None, Meta(description="Scopes that clients can ask for.")] = None
+    scopes_supported: Annotated[Names | None, Meta(description="Scopes that clients can request.")] = None
 
 
 class ListProviders(Page):
@@ -54,7 +54,7 @@ class ProviderOperations(Engine):
         scopes = [scope for scope in provider.scopes_supported if scope != OPENID]  # that one is always supported
         structs.replace(provider, issuer=checked_origin(provider.issuer), scopes_supported=scopes).save(ctx)
         if conflict := conflict_of(Scope.known(ctx, scope) for scope in scopes):
-            ctx.warn(f"Found {conflict}. A client cannot ask for both.")
+            ctx.warn(f"Found {conflict}. A client cannot request both.")
         return Response()
 
     @operation("oidc/provider/{name}", delete=True)

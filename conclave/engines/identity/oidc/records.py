@@ -66,7 +66,7 @@ class Named(Struct, frozen=True, array_like=True):
 
     @classmethod
     def listing(cls, ctx: Context, page: Page) -> Response:
-        """Answer a listing of this kind."""
+        """Return a listing of this kind."""
         names = cls.names(ctx, page)
         if not names:
             raise NotFound
@@ -168,7 +168,7 @@ class Role(Named, frozen=True):
 
 
 class Scope(Named, frozen=True):
-    """Claims that an application can ask for."""
+    """Claims that an application can request."""
 
     kind = "scope"
 

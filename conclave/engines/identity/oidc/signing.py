@@ -53,7 +53,7 @@ class KeyPair(Struct, frozen=True, array_like=True, dict=True):
         return api_jws.encode(msgspec.json.encode(claims, order="sorted"), self._private_key, self.algorithm, headers)
 
     def half_hash(self, text: str) -> str:
-        """Return the `at_hash` or `c_hash` of a text (OpenID Connect Core, 3.3.2.11)."""
+        """Return the `at_hash` or `c_hash` of a string (OpenID Connect Core, 3.3.2.11)."""
         digest = hashlib.new("sha512" if self.algorithm == "EdDSA" else f"sha{self.algorithm[2:]}", text.encode())
         return url_base64(digest.digest()[: digest.digest_size // 2])
 

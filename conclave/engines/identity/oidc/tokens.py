@@ -10,7 +10,7 @@ from conclave.engines.identity.oidc.discovery import is_token_issuer, keys_used_
 from conclave.engines.identity.oidc.keys import save_with_key
 from conclave.engines.identity.oidc.records import Key, Role, allows
 from conclave.engines.identity.oidc.signing import ALGORITHMS, public_key
-from conclave.engines.identity.records import caller, identities, person
+from conclave.engines.identity.records import caller, identities, template_entity
 from conclave.engines.identity.settings import Duration, Name, shown, updated
 from conclave.sdk import Context, Engine, InvalidRequest, Page, Response, Step, operation
 from conclave.sdk.crypto import new_base62
@@ -70,7 +70,7 @@ class TokenOperations(Engine):
             raise InvalidRequest(
                 f'the key "{key.name}" does not list the client ID of the role "{name}" as an allowed client ID'
             )
-        claims = filled([role.template], person(ctx, entity), ctx.now_ns)
+        claims = filled([role.template], template_entity(ctx, entity), ctx.now_ns)
         claims |= standard_claims(ctx, token_issuer(ctx), entity.id, role.client_id, role.ttl_seconds)
         return Response({"client_id": role.client_id, "token": key.pairs[0].sign(claims), "ttl": role.ttl_seconds})
 

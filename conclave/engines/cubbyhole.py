@@ -5,6 +5,7 @@ Vault's page "Cubbyhole secrets engine".
 """
 
 import msgspec
+from typing_extensions import override
 
 from conclave.core.tokens.cubbyholes import cubbyhole_of
 from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Page, Response, list_names, operation
@@ -17,8 +18,8 @@ class Cubbyhole(Engine):
     type = "cubbyhole"
     preparable = frozenset({"write"})
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell create from update."""
         return bool(path) and not path.endswith("/") and ctx.storage.exists(_storage_path(ctx, path))
 
     @operation("{path...}", read=True)

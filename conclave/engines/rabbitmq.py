@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 import msgspec
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.sdk import (
     Context,
@@ -218,13 +219,14 @@ class RabbitMq(Engine):
                 await _put(client, path, value, f"setting the topic rights in {vhost!r} failed")
         return Response({"username": account.name, "password": password}, lease=lease)
 
+    @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
-        """Delete the account."""
         account = lease.read(Account)
         reply = await _client(ctx, _connection(ctx)).call("DELETE", f"/api/users/{quote(account.name, safe='')}")
         if not reply.is_success and reply.status != 404:
             raise rejected(reply, "deleting the user failed")
 
+    @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
         """Renew the lease; the broker has no expiry time of its own."""
         times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()

@@ -9,6 +9,7 @@ Source: Vault's page "Database secrets engine (API)".
 from typing import Any, Final
 
 from msgspec import structs
+from typing_extensions import override
 
 from conclave.engines.database import rotation
 from conclave.engines.database.fields import (
@@ -134,8 +135,8 @@ class Database(Engine):
                 names.append(name)
         return Response({"connections": names, "count": len(names)})
 
+    @override
     def reload_plugin(self, ctx: MountContext, plugin: str) -> int:
-        """Reopen the connections of a plugin, and return their number."""
         return int(self.reload(ctx, plugin).data["count"])
 
     @operation("rotate-root/{name}", update=True)
@@ -199,8 +200,9 @@ class Database(Engine):
             raise
         return Response({"password": password, "username": account.name}, lease=lease)
 
+    @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
-        """Delete the account, with the present statements of its role."""
+        """Delete the account, with the current statements of its role."""
         if ctx.storage.exists(_preexisting_path(lease.id)):
             return
         account = lease.read(Account)
@@ -211,8 +213,8 @@ class Database(Engine):
         hosts = account.hosts or await scanned(role.creation_statements, lambda: hosts_in(role.creation_statements))
         await self._open(ctx, account.db_name).delete(account.name, role.revocation_statements, hosts)
 
+    @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
-        """Let the account live longer."""
         account = lease.read(Account)
         role = ctx.storage.get(f"role/{account.role}", Role)
         if role is None:
@@ -222,8 +224,8 @@ class Database(Engine):
         await self._open(ctx, account.db_name).renew(account.name, renewed.expires_ns, statements)
         return renewed
 
+    @override
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
-        """Remove a `PreexistingAccount` record that has expired."""
         marker = storage.get(path, PreexistingAccount)
         if marker is not None and marker.expires_ns <= now_ns:
             storage.delete(path)
@@ -285,6 +287,7 @@ class Database(Engine):
             raise InvalidRequest("no static role found for role name")
         return await rotation.rotate(ctx, name)
 
+    @override
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:
         """Change a password that is due, or finish what was interrupted."""
         return await rotation.run_task(ctx, task)

@@ -15,11 +15,14 @@ from collections.abc import Collection, Sequence
 from functools import cache
 from typing import Any, ClassVar, Final
 
+from typing_extensions import override
+
 from conclave.engines.database.mysql_address import Address, address_of
 from conclave.engines.database.placeholders import MYSQL, Syntax
 from conclave.engines.database.plugins import (
     NameTaken,
     NotReached,
+    Plugin,
     Rejected,
     Settings,
     driver,
@@ -47,7 +50,7 @@ _NO_ACCOUNT: Final = frozenset({"1133", "1269", "1396", "1470"})
 """The last means that the name is too long for an account."""
 
 
-class MySql:
+class MySql(Plugin):
     """A database server."""
 
     name_template: ClassVar[str] = (
@@ -107,8 +110,8 @@ class MySql:
             raise
         return opened
 
+    @override
     async def verify(self) -> str:
-        """See `Plugin`."""
         async with self._pool.connection(is_fresh=True):
             return self._password
 
@@ -142,18 +145,19 @@ class MySql:
             raise next((each for each in rejections if each.code not in _NO_GRANT), rejections[0])
         return rows
 
+    @override
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """See `Plugin`."""
         values = {"name": name, "username": name, "password": password, "expiration": expiration(expires_ns)}
         await self._run(statements, values)
 
+    @override
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
         """The database has no expiry time of its own."""
         if statements:
             await self._run(statements, {"name": name, "username": name, "expiration": expiration(expires_ns)})
 
+    @override
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
-        """See `Plugin`."""
         try:
             if has_statements(statements):
                 # An earlier attempt may have done some of them.
@@ -199,13 +203,13 @@ class MySql:
             return list(dict.fromkeys(("%", *known)))
         return [row[0].decode() if isinstance(row[0], bytes) else str(row[0]) for row in rows]
 
+    @override
     async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
-        """See `Plugin`."""
         values = {"name": name, "username": name, "password": password}
         await self._run(statements if has_statements(statements) else [ROTATION], values)
 
+    @override
     async def aclose(self) -> None:
-        """See `Plugin`."""
         await self._pool.aclose()
 
 

@@ -21,10 +21,13 @@ import unicodedata
 from collections.abc import AsyncIterator, Sequence
 from typing import Any, ClassVar, Final
 
+from typing_extensions import override
+
 from conclave.engines.database.placeholders import POSTGRESQL, Syntax
 from conclave.engines.database.plugins import (
     NameTaken,
     NotReached,
+    Plugin,
     Rejected,
     Settings,
     driver,
@@ -85,7 +88,7 @@ WHERE rolname = $1::text::name
 _TERMINATE_SESSIONS: Final = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1::text::name"
 
 
-class PostgreSql:
+class PostgreSql(Plugin):
     """A database server, reached through one of its databases."""
 
     name_template: ClassVar[str] = (
@@ -183,8 +186,8 @@ class PostgreSql:
             statement_cache_size=0,
         )
 
+    @override
     async def verify(self) -> str:
-        """See `Plugin`."""
         async with self._connection(is_fresh=True) as connection:
             await connection.execute("SELECT 1")
         return self._password
@@ -237,8 +240,8 @@ class PostgreSql:
             rows = await connection.fetch(query, name)
         return [row[0] for row in rows]
 
+    @override
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """See `Plugin`."""
         sent = scram_verifier(password) if self._is_scram else password
         values = {"name": name, "username": name, "password": sent, "expiration": _until(expires_ns)}
         try:
@@ -248,21 +251,21 @@ class PostgreSql:
                 raise NameTaken(str(rejection), rejection.code) from None
             raise
 
+    @override
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """See `Plugin`."""
         values = {"name": name, "username": name, "expiration": _until(expires_ns)}
         await self._run(statements if has_statements(statements) else [RENEWAL], values)
 
+    @override
     async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
-        """See `Plugin`."""
         sent = scram_verifier(password) if self._is_scram else password
         values = {"name": name, "username": name, "password": sent}
         await self._run(statements if has_statements(statements) else [ROTATION], values, [password, sent])
 
     # -- revocation --
 
+    @override
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
-        """See `Plugin`."""
         del hosts
         if not has_statements(statements):
             if await self._exists(name):
@@ -315,8 +318,8 @@ class PostgreSql:
                 await self._run_possible(statements[:half])
                 await self._run_possible(statements[half:])
 
+    @override
     async def aclose(self) -> None:
-        """See `Plugin`."""
         await self._pool.aclose()
 
 

@@ -11,8 +11,10 @@ from collections.abc import Sequence
 from typing import Any, ClassVar, Final
 from urllib.parse import parse_qsl, urlsplit
 
+from typing_extensions import override
+
 from conclave.engines.database.placeholders import Syntax
-from conclave.engines.database.plugins import NotReached, Rejected, Settings, driver, hidden, reason
+from conclave.engines.database.plugins import NotReached, Plugin, Rejected, Settings, driver, hidden, reason
 from conclave.engines.database.pool import limits
 from conclave.engines.database.statements import expanded
 from conclave.engines.database.tls import certificates_of
@@ -23,7 +25,7 @@ CALL_SECONDS_MAX: Final = 6
 _SCHEMES: Final = {"redis": False, "valkey": False, "rediss": True, "valkeys": True}
 
 
-class Redis:
+class Redis(Plugin):
     """A server, or the primary of a replicated one."""
 
     name_template: ClassVar[str] = (
@@ -86,8 +88,8 @@ class Redis:
             )
         return self._clients[password]
 
+    @override
     async def verify(self) -> str:
-        """See `Plugin`."""
         errors = driver("redis.exceptions", "redis")
         failure: Exception | None = None
         for password in dict.fromkeys((self._password or self._settings.passwords[0], *self._settings.passwords)):
@@ -117,28 +119,30 @@ class Redis:
             text = hidden(reason(error), self._settings.passwords, [secret])
             raise Unavailable(f"the connection to the database broke: {text}") from None
 
+    @override
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
         """The database has no expiry time of its own."""
         del expires_ns
         await self._run("SETUSER", name, "RESET", "ON", f">{password}", *expanded(statements), secret=password)
 
+    @override
     async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
         """Do nothing: Redis accounts have no expiry time."""
 
+    @override
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
-        """See `Plugin`."""
         del statements, hosts
         await self._run("DELUSER", name)
 
+    @override
     async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
-        """See `Plugin`."""
         del statements
         if await self._run("GETUSER", name) is None:
             raise Rejected(f"there is no user {name!r}")
         await self._run("SETUSER", name, "RESETPASS", f">{password}", secret=password)
 
+    @override
     async def aclose(self) -> None:
-        """See `Plugin`."""
         for client in self._clients.values():
             await client.aclose()
         self._clients.clear()

@@ -7,6 +7,8 @@ Source: Vault's API pages "Identity: entity", "entity alias", "group", "group al
 server.
 """
 
+from typing_extensions import override
+
 from conclave.core.login import tickets
 from conclave.engines.identity.aliases import AliasOperations
 from conclave.engines.identity.entities import EntityOperations
@@ -35,6 +37,7 @@ class Identity(
     sets_any_header = True  # OAuth prescribes some.
     swept = tickets.DIRECTORY
 
+    @override
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
         """Remove an unfinished login or an authorization code if it has expired."""
         tickets.sweep(storage, path, now_ns)

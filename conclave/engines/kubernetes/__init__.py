@@ -12,6 +12,7 @@ import os
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
+from typing_extensions import override
 
 from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, LeasedObjects, object_name
 from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described, parsed_rules, parsed_selector
@@ -224,8 +225,8 @@ class Kubernetes(Engine):
             raise
         return _recording(objects, uids, lease.expires_ns, response)
 
+    @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
-        """Delete what was made."""
         objects = lease.read(LeasedObjects)
         if not objects.kinds:
             return None
@@ -240,14 +241,16 @@ class Kubernetes(Engine):
         # The lease of a failed request is revoked twice; `sweep` removes its record.
         return forget if all(map(uids.get, objects.kinds)) else None
 
+    @override
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
         """Remove uids that a revocation has left behind."""
         created = storage.get(path, Created)
         if created is not None and created.kept_until_ns <= now_ns:
             storage.delete(path)
 
+    @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
-        """Reject: a token's time is fixed."""
+        """Reject: a token's lifetime is fixed."""
         del ctx, lease
         raise InvalidRequest("lease is not renewable")
 

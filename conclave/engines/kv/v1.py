@@ -5,6 +5,7 @@ readers how long to use it; nothing expires here. Source: Vault's API page "KV s
 """
 
 import msgspec
+from typing_extensions import override
 
 from conclave.sdk import (
     Context,
@@ -29,8 +30,8 @@ class KvV1(Engine):
     type = "kv"
     preparable = frozenset({"write"})
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell create from update."""
         return bool(path) and not path.endswith("/") and ctx.storage.exists(f"data/{path}")
 
     @operation("{path...}", read=True)

@@ -14,6 +14,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Raw, Struct
+from typing_extensions import override
 
 from conclave.engines.kv import upgrade
 from conclave.engines.kv.authors import describe_author
@@ -166,17 +167,19 @@ class Kv(Engine):
     type = "kv"
     preparable = frozenset({"write", "patch"})
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell create from update for secrets and their metadata."""
         area, _, name = path.partition("/")
         if area not in ("data", "metadata") or not name or name.endswith("/"):
             return None
         return exists(ctx, name)
 
+    @override
     def take_over(self, ctx: MountContext) -> None:
-        """Make each secret of version 1 the first version of a versioned secret."""
+        """Convert each secret of version 1 to the first version of a versioned secret."""
         upgrade.begin(ctx)
 
+    @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Continue the upgrade."""
         assert task == upgrade.TASK, "there is no other"

@@ -7,6 +7,7 @@ Source: Vault's page "LDAP secrets engine (API)"; RFC 2849 (LDIF).
 """
 
 import msgspec
+from typing_extensions import override
 
 from conclave.engines.ldap.accounts import run_password_task
 from conclave.engines.ldap.config import ROOT_TASK, ConfigOperations, renew_root
@@ -22,28 +23,30 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     type = "ldap"
     calls_outside = True
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell create from update for the configuration, roles and libraries."""
         kind, _, name = path.partition("/")
         if kind not in {"config", "static-role", "role", "library"} or name.endswith(("/check-out", "/check-in")):
             return None
         return ctx.storage.exists(path.lower())
 
+    @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
-        """Delete the entries that were made, or take back the account that was lent."""
         held = _held(lease)
         if isinstance(held, LibraryLease):
             return await revoke_loan(ctx, held)
         await delete_entries(ctx, held)
         return None
 
+    @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
-        """Renew a lease; the directory knows nothing of its end."""
+        """Renew a lease; the directory knows nothing of its expiry."""
         held = _held(lease)
         return renewed_loan(ctx, lease, held) if isinstance(held, LibraryLease) else renewed(ctx, lease, held)
 
+    @override
     async def run_task(self, ctx: MountContext, task: str) -> Step:
-        """Change a password that is due, or that a dead leader was changing."""
+        """Rotate a password that is due, or resume an interrupted rotation."""
         return await (renew_root(ctx, is_task=True) if task == ROOT_TASK else run_password_task(ctx, task))
 
 

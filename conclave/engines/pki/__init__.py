@@ -12,6 +12,8 @@ Start with `operations/issuing.py`. Each layer imports only those below it:
 Sources: RFC 5280; Vault's page "PKI secrets engine (API)"; responses and messages measured on a real server.
 """
 
+from typing_extensions import override
+
 from conclave.engines.pki import tidy, tidy_runs
 from conclave.engines.pki.acme import routes as acme
 from conclave.engines.pki.issuance.roles import RoleOperations
@@ -50,6 +52,7 @@ class Pki(
 
     type = "pki"
 
+    @override
     def run_task(self, ctx: MountContext, task: str) -> JobResult:
         """Build a CRL, tidy, or do the work of ACME."""
         if task.startswith(acme.TASK_PREFIX):

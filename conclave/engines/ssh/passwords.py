@@ -8,6 +8,7 @@ import ipaddress
 from typing import Annotated
 
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.engines.ssh.roles import BODY_BYTES_MAX, Role, each_role, entries, find_role, zero_address_roles
 from conclave.sdk import Context, Engine, HeldLease, InvalidRequest, Later, MountContext, Page, Response, operation
@@ -95,8 +96,8 @@ class PasswordOperations(Engine):
         del ctx
         return Response({"message": "Removed 0 of 0 host keys."})
 
+    @override
     def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
-        """Delete a password."""
         ctx.storage.delete(lease.read(PasswordLease).path)
 
 

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final, TypeAlias
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import Meta, Raw, Struct
+from typing_extensions import override
 
 from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.batches import MISSING
@@ -96,6 +97,7 @@ class CryptOperations(Engine):
 
     type = "transit-crypt"
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
         """Tell create from update, because encrypting can create a missing key."""
         area, _, name = path.partition("/")

@@ -8,6 +8,7 @@ secrets engine"; messages recorded from a real server.
 from typing import Final
 
 import msgspec
+from typing_extensions import override
 
 from conclave.engines.transit import keyset
 from conclave.engines.transit.keyset import Key
@@ -37,6 +38,7 @@ class RotationOperations(Engine):
         reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
         return await _rotation(ctx, name)
 
+    @override
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:
         """Rotate a key that is due."""
         name = task.removeprefix(_task(""))

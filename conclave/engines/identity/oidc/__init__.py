@@ -6,6 +6,8 @@ sign-in at the provider passes through `authorize.py`, then through the token en
 Source: Vault's pages "Identity tokens" and "OIDC provider"; OpenID Connect Core 1.0; JSON measured on a real server.
 """
 
+from typing_extensions import override
+
 from conclave.engines.identity.oidc.authorize import AuthorizeOperations
 from conclave.engines.identity.oidc.clients import ClientOperations
 from conclave.engines.identity.oidc.discovery import DiscoveryOperations
@@ -28,8 +30,8 @@ class OidcOperations(
 ):
     """All operations below `identity/oidc`."""
 
+    @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        """Tell whether a write would change an existing record."""
         match path.split("/"):
             case ["oidc", kind, name] if kind in KINDS:
                 return KINDS[kind].find(ctx, name) is not None

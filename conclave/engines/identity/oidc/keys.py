@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, field, structs
+from typing_extensions import override
 
 from conclave.engines.identity.oidc.records import Client, Key, Role
 from conclave.engines.identity.oidc.signing import ALGORITHMS, KeyPair, RetiredKey, new_pair
@@ -92,6 +93,7 @@ class KeyOperations(Engine):
 
         return await _change(ctx, rotated)
 
+    @override
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:
         """Rotate a key that is due."""
         name = task.removeprefix(_TASK)

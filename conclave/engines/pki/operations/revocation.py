@@ -3,6 +3,7 @@
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.engines.pki.encoding import der
 from conclave.engines.pki.encoding.fields import String
@@ -75,6 +76,7 @@ class RevocationOperations(Engine):
         """Rebuild the delta CRLs of all issuers."""
         return await _rotate(ctx, DELTA)
 
+    @override
     def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         """Revoke the certificate of a lease, unless it has expired."""
         stored = find_certificate(ctx.storage, lease.read(LeasedCertificate).serial)

@@ -18,7 +18,7 @@ from typing import Any, ClassVar, Final
 from typing_extensions import override
 
 from conclave.engines.database.mysql_address import Address, address_of
-from conclave.engines.database.placeholders import MYSQL, Syntax
+from conclave.engines.database.placeholders import MYSQL
 from conclave.engines.database.plugins import (
     NameTaken,
     NotReached,
@@ -53,14 +53,14 @@ _NO_ACCOUNT: Final = frozenset({"1133", "1269", "1396", "1470"})
 class MySql(Plugin):
     """A database server."""
 
-    name_template: ClassVar[str] = (
+    name_template = (
         '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 10) (.RoleName | truncate 10) (random 20) (unix_time)'
         " | truncate 32 }}"
     )
     default_creation: ClassVar[list[str]] = []
-    syntax: ClassVar[Syntax | None] = MYSQL
-    name_bytes_max: ClassVar[int] = 0
-    tls_fields: ClassVar[tuple[str, ...]] = ("tls_ca", "tls_certificate_key", "tls_server_name", "tls_skip_verify")
+    syntax = MYSQL
+    name_bytes_max = 0
+    tls_fields = ("tls_ca", "tls_certificate_key", "tls_server_name", "tls_skip_verify")
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._address = settings, address_of(settings)
@@ -216,9 +216,7 @@ class MySql(Plugin):
 class OldMySql(MySql):
     """A server whose names of accounts have 16 characters."""
 
-    name_template: ClassVar[str] = (
-        '{{ printf "v-%s-%s-%s" (.RoleName | truncate 4) (random 20) (unix_time) | truncate 16 }}'
-    )
+    name_template = '{{ printf "v-%s-%s-%s" (.RoleName | truncate 4) (random 20) (unix_time) | truncate 16 }}'
 
 
 @cache

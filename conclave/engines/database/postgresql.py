@@ -91,14 +91,14 @@ _TERMINATE_SESSIONS: Final = "SELECT pg_terminate_backend(pid) FROM pg_stat_acti
 class PostgreSql(Plugin):
     """A database server, reached through one of its databases."""
 
-    name_template: ClassVar[str] = (
+    name_template = (
         '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (random 20) (unix_time)'
         " | truncate 63 }}"
     )
     default_creation: ClassVar[list[str]] = []
-    syntax: ClassVar[Syntax | None] = POSTGRESQL
-    name_bytes_max: ClassVar[int] = 63
-    tls_fields: ClassVar[tuple[str, ...]] = ("tls_ca", "tls_certificate", "private_key")
+    syntax = POSTGRESQL
+    name_bytes_max = 63
+    tls_fields = ("tls_ca", "tls_certificate", "private_key")
 
     def __init__(self, settings: Settings) -> None:
         self._addresses = {password: address_of(settings, password) for password in settings.passwords}

@@ -13,7 +13,6 @@ from urllib.parse import parse_qsl, urlsplit
 
 from typing_extensions import override
 
-from conclave.engines.database.placeholders import Syntax
 from conclave.engines.database.plugins import NotReached, Plugin, Rejected, Settings, driver, hidden, reason
 from conclave.engines.database.pool import limits
 from conclave.engines.database.statements import expanded
@@ -28,13 +27,11 @@ _SCHEMES: Final = {"redis": False, "valkey": False, "rediss": True, "valkeys": T
 class Redis(Plugin):
     """A server, or the primary of a replicated one."""
 
-    name_template: ClassVar[str] = (
-        '{{ printf "V_%s_%s_%s_%s" (.DisplayName) (.RoleName) (random 20) (unix_time) | uppercase }}'
-    )
+    name_template = '{{ printf "V_%s_%s_%s_%s" (.DisplayName) (.RoleName) (random 20) (unix_time) | uppercase }}'
     default_creation: ClassVar[list[str]] = ['["~*", "+@read"]']
-    syntax: ClassVar[Syntax | None] = None
-    name_bytes_max: ClassVar[int] = 0
-    tls_fields: ClassVar[tuple[str, ...]] = ("tls", "ca_cert", "insecure_tls")
+    syntax = None
+    name_bytes_max = 0
+    tls_fields = ("tls", "ca_cert", "insecure_tls")
 
     def __init__(self, settings: Settings) -> None:
         details = dict(settings.details)

@@ -27,7 +27,7 @@ LEASE_FAULTS = (
     "lease_never_withdrawn",
     "lease_withdrawn_after_the_frame",
     "commit_not_revealed_by_the_frame",
-    "commit_index_after_the_answer",
+    "commit_index_after_the_response",
 )
 
 

@@ -1,5 +1,6 @@
 """Three packages are top-level directories, linked into conclave/ and imported through it only (ADR 0022)."""
 
+from collections import Counter
 import os
 import subprocess
 import sys
@@ -60,6 +61,21 @@ def test_no_module_is_named_like_one_that_a_reader_would_expect_to_be_the_standa
     names = {file.stem for file in source_files()}
 
     assert not names & {"secrets", "token", "types", "http", "logging", "queue", "platform", "select", "signal"}
+
+
+def test_no_directory_has_more_than_20_modules_except_the_lists_of_commands_and_routes():
+    counts = Counter(file.parent.relative_to(ROOT).as_posix() for file in source_files())
+
+    assert {name for name, count in counts.items() if count > 20} == {"conclave/cli/commands", "conclave/system/routes"}
+
+
+def test_every_package_with_packages_in_it_has_exhaustive_layers(project: dict[str, Any]) -> None:
+    contracts = project["tool"]["importlinter"]["contracts"]
+    layered = {name for each in contracts if each.get("exhaustive") for name in each["containers"]}
+    independent = {name.removesuffix(".*") for each in contracts if each["type"] == "independence" for name in each["modules"]}
+    parents = {".".join(file.relative_to(ROOT).parts[:-2]) for file in source_files() if file.name == "__init__.py"}
+
+    assert parents - layered - independent == {""}
 
 
 def test_every_package_says_what_it_holds() -> None:

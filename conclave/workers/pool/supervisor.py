@@ -120,7 +120,7 @@ class Pool:
         self._validation.read_set.forget()
         self.feed.reloaded()
 
-    # -- for the listeners (`api.shared.Workers`) --
+    # -- for the listeners (`api.listener_context.Workers`) --
 
     def hand_over(self, listener: int, descriptor: int, *, is_idle: bool) -> bool:
         """Pass a new connection to the next worker; return False if the main process keeps it."""

@@ -1,10 +1,10 @@
 """Three packages are top-level directories, linked into conclave/ and imported through it only (ADR 0022)."""
 
-from collections import Counter
 import os
 import subprocess
 import sys
 import tomllib
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -72,7 +72,9 @@ def test_no_directory_has_more_than_20_modules_except_the_lists_of_commands_and_
 def test_every_package_with_packages_in_it_has_exhaustive_layers(project: dict[str, Any]) -> None:
     contracts = project["tool"]["importlinter"]["contracts"]
     layered = {name for each in contracts if each.get("exhaustive") for name in each["containers"]}
-    independent = {name.removesuffix(".*") for each in contracts if each["type"] == "independence" for name in each["modules"]}
+    independent = {
+        name.removesuffix(".*") for each in contracts if each["type"] == "independence" for name in each["modules"]
+    }
     parents = {".".join(file.relative_to(ROOT).parts[:-2]) for file in source_files() if file.name == "__init__.py"}
 
     assert parents - layered - independent == {""}

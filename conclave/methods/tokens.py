@@ -6,13 +6,13 @@ tokens, and the responses. Source: Vault's API page "Token auth method"; message
 
 import re
 from functools import partial
-from typing import Annotated, Any, Final, cast
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
 from conclave.core.context import caller
-from conclave.core.context.caller import VaultContext
 from conclave.core.context.permissions import RESPONSE_WRAPPING, rights_of
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.entities import Identities
 from conclave.core.leases.revocation import (
     clear_token,
@@ -150,17 +150,17 @@ class TokenMethod(Engine):
     preparable = frozenset({"create", "create_orphan", "create_by_role"})
 
     @operation("create", update=Create, returns_auth="new")
-    def create(self, ctx: VaultContext, body: Create) -> renewal.Confirmation:
+    def create(self, ctx: RequestContext, body: Create) -> renewal.Confirmation:
         """Create a token."""
         return _create_once_free(ctx, body, is_orphan=body.no_parent, path="auth/token/create")
 
     @operation("create-orphan", update=Create, returns_auth="new")
-    def create_orphan(self, ctx: VaultContext, body: Create) -> renewal.Confirmation:
+    def create_orphan(self, ctx: RequestContext, body: Create) -> renewal.Confirmation:
         """Create a token without a parent."""
         return _create_once_free(ctx, body, is_orphan=True, path="auth/token/create-orphan")
 
     @operation("create/{role_name}", update=Create, returns_auth="new")
-    def create_by_role(self, ctx: VaultContext, role_name: str, body: Create) -> renewal.Confirmation:
+    def create_by_role(self, ctx: RequestContext, role_name: str, body: Create) -> renewal.Confirmation:
         """Create a token by a role."""
         role = ctx.storage.get(f"role/{role_name}", TokenRole)
         if role is None:
@@ -170,7 +170,7 @@ class TokenMethod(Engine):
 
     @operation("lookup", read=Which)
     @operation("lookup", update=Which, writes=False)
-    def lookup(self, ctx: VaultContext, body: Which) -> Response:
+    def lookup(self, ctx: RequestContext, body: Which) -> Response:
         """Look up a token."""
         text = clean_value(body.token) or ctx.request.token
         if text == ctx.request.token:
@@ -182,18 +182,18 @@ class TokenMethod(Engine):
 
     @operation("lookup-self", read=True)
     @operation("lookup-self", update=LookUpSelf, writes=False)
-    def lookup_self(self, ctx: VaultContext, body: LookUpSelf | None = None) -> Response:
+    def lookup_self(self, ctx: RequestContext, body: LookUpSelf | None = None) -> Response:
         """Look up the client's own token."""
         del body
         return _describe(ctx, _used(ctx), ctx.request.token)
 
     @operation("lookup-accessor", update=WhichAccessor, writes=False)
-    def lookup_accessor(self, ctx: VaultContext, body: WhichAccessor) -> Response:
+    def lookup_accessor(self, ctx: RequestContext, body: WhichAccessor) -> Response:
         """Look up a token by its accessor."""
         return _describe(ctx, _by_accessor(ctx, body.accessor), "")
 
     @operation("renew", update=Renew, returns_auth="renewed")
-    def renew(self, ctx: VaultContext, body: Renew) -> renewal.Confirmation:
+    def renew(self, ctx: RequestContext, body: Renew) -> renewal.Confirmation:
         """Renew a token."""
         if not body.token:
             raise InvalidRequest("missing token ID")
@@ -203,17 +203,17 @@ class TokenMethod(Engine):
         return renewal.renew(ctx, record, clean_value(body.token), body.increment)
 
     @operation("renew-self", update=RenewSelf, returns_auth="renewed")
-    def renew_self(self, ctx: VaultContext, body: RenewSelf) -> renewal.Confirmation:
+    def renew_self(self, ctx: RequestContext, body: RenewSelf) -> renewal.Confirmation:
         """Renew the client's own token."""
         return renewal.renew(ctx, _used(ctx), ctx.request.token, body.increment)
 
     @operation("renew-accessor", update=RenewAccessor, returns_auth="renewed")
-    def renew_accessor(self, ctx: VaultContext, body: RenewAccessor) -> renewal.Confirmation:
+    def renew_accessor(self, ctx: RequestContext, body: RenewAccessor) -> renewal.Confirmation:
         """Renew a token by its accessor."""
         return renewal.renew(ctx, _by_accessor(ctx, body.accessor), "", body.increment)
 
     @operation("revoke", update=Which)
-    def revoke(self, ctx: VaultContext, body: Which) -> Response:
+    def revoke(self, ctx: RequestContext, body: Which) -> Response:
         """Revoke a token and its children."""
         if not body.token:
             raise InvalidRequest("missing token ID")
@@ -223,13 +223,13 @@ class TokenMethod(Engine):
         return Response()
 
     @operation("revoke-self", update=True)
-    def revoke_self(self, ctx: VaultContext) -> Response:
+    def revoke_self(self, ctx: RequestContext) -> Response:
         """Revoke the client's own token, and its children."""
         revoke_token(ctx.view, _revocable(_used(ctx)))
         return Response()
 
     @operation("revoke-accessor", update=WhichAccessor)
-    def revoke_accessor(self, ctx: VaultContext, body: WhichAccessor) -> Response:
+    def revoke_accessor(self, ctx: RequestContext, body: WhichAccessor) -> Response:
         """Revoke a token by its accessor, and its children."""
         if not body.accessor:
             raise InvalidRequest(_NO_ACCESSOR)
@@ -240,7 +240,7 @@ class TokenMethod(Engine):
         return Response()
 
     @operation("revoke-orphan", update=Which, sudo=True)
-    def revoke_orphan(self, ctx: VaultContext, body: Which) -> Response:
+    def revoke_orphan(self, ctx: RequestContext, body: Which) -> Response:
         """Revoke a token; its children become orphans."""
         if not body.token:
             raise InvalidRequest("missing token ID")
@@ -252,13 +252,13 @@ class TokenMethod(Engine):
         return Response()
 
     @operation("accessors", list=Page, sudo=True)
-    def list_accessors(self, ctx: VaultContext, body: Page) -> Response | Later:
+    def list_accessors(self, ctx: RequestContext, body: Page) -> Response | Later:
         """List the accessors of all tokens."""
         storage = ctx.view.area(AREA_TOKENS)
         return list_selected(storage, ACCESSOR_DIRECTORIES, body, partial(is_listed_accessor, storage))
 
     @operation("tidy", update=True, writes=False)
-    def tidy(self, ctx: VaultContext) -> Response:
+    def tidy(self, ctx: RequestContext) -> Response:
         """Do nothing: the server tidies by itself."""
         del ctx
         return Response(
@@ -298,12 +298,12 @@ class TokenMethod(Engine):
         return Response()
 
 
-def _used(ctx: VaultContext) -> TokenRecord:
+def _used(ctx: RequestContext) -> TokenRecord:
     assert ctx.token_record is not None, "these operations are authenticated"
     return ctx.token_record
 
 
-def _by_accessor(ctx: VaultContext, accessor: str) -> TokenRecord:
+def _by_accessor(ctx: RequestContext, accessor: str) -> TokenRecord:
     if not accessor:
         raise InvalidRequest(_NO_ACCESSOR)
     record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), accessor, ctx.now_ns)
@@ -322,7 +322,7 @@ def _revocable(record: TokenRecord) -> TokenRecord:
 
 
 def _create_once_free(
-    ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role: TokenRole | None = None
+    ctx: RequestContext, body: Create, *, is_orphan: bool, path: str, role: TokenRole | None = None
 ) -> renewal.Confirmation:
     """Create a token, after removing the remains of an earlier one with the same chosen id."""
     if body.id and ctx.view.namespace.id:
@@ -335,18 +335,18 @@ def _create_once_free(
         while await _is_left(ctx, name):
             pass
         # All contexts of the token method have this type.
-        return lambda step: _create(cast("VaultContext", step), body, is_orphan=is_orphan, path=path, role=role)
+        return lambda step: _create(core_context(step), body, is_orphan=is_orphan, path=path, role=role)
 
     return wait()
 
 
-async def _is_left(ctx: VaultContext, name: str) -> bool:
+async def _is_left(ctx: RequestContext, name: str) -> bool:
     """Remove a part of an expired or revoked token's data, and return whether there is more."""
     is_left = False
 
     def clear(step: Context) -> Response:
         nonlocal is_left
-        view = cast("VaultContext", step).view  # see above
+        view = core_context(step).view
         is_left = is_clearing_token(view, name)
         if is_left:
             clear_token(view, name)
@@ -356,7 +356,9 @@ async def _is_left(ctx: VaultContext, name: str) -> bool:
     return is_left
 
 
-def _create(ctx: VaultContext, body: Create, *, is_orphan: bool, path: str, role: TokenRole | None = None) -> Response:
+def _create(
+    ctx: RequestContext, body: Create, *, is_orphan: bool, path: str, role: TokenRole | None = None
+) -> Response:
     parent = _used(ctx)
     _check_parent(parent)
     token_type = _check_fields(body, role)
@@ -506,7 +508,7 @@ def _is_renewable(body: Create, role: TokenRole | None) -> bool:
     return body.renewable and (role is None or role.is_renewable)
 
 
-def _entity_id(ctx: VaultContext, body: Create, role: TokenRole | None, inherited: str) -> str:
+def _entity_id(ctx: RequestContext, body: Create, role: TokenRole | None, inherited: str) -> str:
     """Return the new token's entity: that of the alias, or the parent's."""
     if role is None or not body.entity_alias:
         return inherited
@@ -559,7 +561,7 @@ def _display_name(wanted: str) -> str:
 # -- responses --
 
 
-def _describe(ctx: VaultContext, record: TokenRecord, text: str) -> Response:
+def _describe(ctx: RequestContext, record: TokenRecord, text: str) -> Response:
     data: dict[str, Any] = {
         "accessor": record.accessor,
         "creation_time": record.created_ns // NANOSECONDS,

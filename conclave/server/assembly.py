@@ -54,12 +54,7 @@ from conclave.server.settings import (
     snapshot_schedule,
     spool_directory,
 )
-from conclave.server.sockets import (
-    join_targets,
-    listener_settings,
-    require_free_addresses,
-    unsafe_options,
-)
+from conclave.server.sockets import join_targets, listener_settings, require_free_addresses, unsafe_options
 from conclave.storage.environment import make_directory
 from conclave.storage.errors import StorageError, is_corruption
 from conclave.storage.state.memory import MemoryState

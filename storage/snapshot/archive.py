@@ -34,14 +34,7 @@ from msgspec import Struct
 
 from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.storage.snapshot.stored_gzip import Packer, Unpacker
-from conclave.storage.snapshot.stream import (
-    CHUNK_BYTES_MAX,
-    Manifest,
-    Pairs,
-    Progress,
-    Stream,
-    advance,
-)
+from conclave.storage.snapshot.stream import CHUNK_BYTES_MAX, Manifest, Pairs, Progress, Stream, advance
 from conclave.storage.state.store import StateReader
 
 META, STATE, SUMS, ENCRYPTED_SUMS = "meta.json", "state.bin", "SHA256SUMS", "SHA256SUMS.sealed"

@@ -19,14 +19,7 @@ from conclave.cluster.raft import (
     SnapshotMeta,
 )
 from conclave.cluster.raft.progress import ProgressState
-from tests.cluster.raft.harness import (
-    BASE_INDEX,
-    ELECTION_TICKS,
-    HEARTBEAT_TICKS,
-    READ_LEASE_TICKS,
-    Cluster,
-    give_log,
-)
+from tests.cluster.raft.harness import BASE_INDEX, ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS, Cluster, give_log
 
 
 def removals_one_after_the_other() -> None:

@@ -42,16 +42,7 @@ from conclave.core.state.view import AREA_DISABLED_MOUNTS, AREA_MOUNTS, AREA_UNS
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import redacted
 from conclave.sdk.connectors.resources import BlockingCalls, Copy, ResourcePool
-from conclave.sdk.engine import (
-    CALL_SECONDS_MAX,
-    JobResult,
-    MountInfo,
-    Operation,
-    Request,
-    Resource,
-    Response,
-    Step,
-)
+from conclave.sdk.engine import CALL_SECONDS_MAX, JobResult, MountInfo, Operation, Request, Resource, Response, Step
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Sealed, Unavailable
 from conclave.storage.barrier.queues import queue_of, time_of
 from conclave.storage.errors import StorageError

@@ -7,8 +7,6 @@ from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.errors import PermissionDenied
 
-VaultContext = RequestContext
-
 
 def is_known_to_caller(ctx: RequestContext, record: TokenRecord) -> bool:
     """Whether the client may look up a token: one from the namespace of its own token, or from below."""

@@ -5,14 +5,8 @@ from collections.abc import Callable, Mapping
 from msgspec import Struct
 
 from conclave.core.routing.locations import Location
-from conclave.sdk.engine import (
-    Declaration,
-    Engine,
-    MountInfo,
-)
-from conclave.sdk.errors import (
-    RequestError,
-)
+from conclave.sdk.engine import Declaration, Engine, MountInfo
+from conclave.sdk.errors import RequestError
 from conclave.telemetry.metrics import Times
 
 

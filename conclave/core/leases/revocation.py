@@ -28,14 +28,7 @@ from conclave.core.state.view import (
     StateView,
 )
 from conclave.core.tokens.cubbyholes import cubbyhole_of
-from conclave.core.tokens.store import (
-    REVOKED_PREFIXES,
-    RevokedPrefix,
-    RevokedPrefixes,
-    TokenRecord,
-    Tokens,
-    is_valid,
-)
+from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefix, RevokedPrefixes, TokenRecord, Tokens, is_valid
 from conclave.sdk.errors import TooManyRequests
 
 EXPIRED_MAX: Final = 16

@@ -17,13 +17,9 @@ from conclave.core.node.runner import Runner
 from conclave.core.node.writes import Writes
 from conclave.core.quotas.rate_limits import RateLimiter
 from conclave.core.request.outcomes import Done, with_headers
-from conclave.core.state.view import (
-    StateView,
-)
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Request
-from conclave.sdk.errors import (
-    TooManyRequests,
-)
+from conclave.sdk.errors import TooManyRequests
 
 
 class Dispatcher:

@@ -12,14 +12,9 @@ from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Done
 from conclave.core.request.request_audit import RequestAudit
 from conclave.core.request.wrapping import is_wrappable
-from conclave.core.state.view import (
-    StateView,
-)
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Match, Request, Response
-from conclave.sdk.errors import (
-    PermissionDenied,
-    Unavailable,
-)
+from conclave.sdk.errors import PermissionDenied, Unavailable
 
 CUT_OFF: Final = "this node cannot reach a majority of the cluster, and can only be sealed until it does"
 NOT_WITH_A_USE_LIMIT: Final = (

@@ -16,13 +16,9 @@ from conclave.core.node.writes import Writes
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.request_audit import RequestAudit
-from conclave.core.state.view import (
-    StateView,
-)
+from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Request
-from conclave.sdk.errors import (
-    Unavailable,
-)
+from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import is_corruption
 
 

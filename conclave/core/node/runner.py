@@ -18,10 +18,7 @@ from conclave.core.request.request_audit import RequestAudit
 from conclave.core.request.slow_log import Place, SlowLog
 from conclave.core.threads.pool import NODE, Threads
 from conclave.sdk.engine import Later, Request, Response
-from conclave.sdk.errors import (
-    RequestError,
-    Unavailable,
-)
+from conclave.sdk.errors import RequestError, Unavailable
 
 T = TypeVar("T")
 

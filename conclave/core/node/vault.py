@@ -49,12 +49,7 @@ from conclave.core.state.view import (
 )
 from conclave.core.threads.pool import Threads
 from conclave.sdk.engine import Engine
-from conclave.sdk.errors import (
-    InternalError,
-    RequestError,
-    Sealed,
-    Unavailable,
-)
+from conclave.sdk.errors import InternalError, RequestError, Sealed, Unavailable
 from conclave.storage.errors import StorageError, is_corruption
 from conclave.storage.state.transaction import Transaction
 

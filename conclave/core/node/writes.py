@@ -17,12 +17,7 @@ from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder,
 from conclave.core.node.runner import STOPPING, Runner
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.sdk.engine import Feature, Operation, Request, Response
-from conclave.sdk.errors import (
-    Redirected,
-    RequestError,
-    Sealed,
-    Unavailable,
-)
+from conclave.sdk.errors import Redirected, RequestError, Sealed, Unavailable
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 
 OLDER_LEADER: Final = "the active node has an older version, which cannot do this; try again once it is upgraded"

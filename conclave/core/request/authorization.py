@@ -20,16 +20,8 @@ from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.store import TokenRecord, is_valid
-from conclave.sdk.engine import (
-    Operation,
-    Request,
-)
-from conclave.sdk.errors import (
-    InvalidRequest,
-    PermissionDenied,
-    invalid_token,
-    permission_denied,
-)
+from conclave.sdk.engine import Operation, Request
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, invalid_token, permission_denied
 
 
 class NeedsLeader(Exception):

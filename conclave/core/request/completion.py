@@ -11,14 +11,7 @@ from conclave.core.login.mfa import SecondFactors, is_enforced
 from conclave.core.request import activity, namespace_routing, wrapping
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import (
-    Auth,
-    Feature,
-    Login,
-    MountInfo,
-    Request,
-    Response,
-)
+from conclave.sdk.engine import Auth, Feature, Login, MountInfo, Request, Response
 from conclave.sdk.names import ROOT_NAME
 from conclave.telemetry.metrics import Metrics, ttl_label
 

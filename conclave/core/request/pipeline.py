@@ -31,22 +31,8 @@ from conclave.core.request.request_audit import Audit
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import Limits, StateView
 from conclave.core.tokens.store import TokenRecord
-from conclave.sdk.engine import (
-    CALL_SECONDS_MAX,
-    Declaration,
-    Engine,
-    Later,
-    Match,
-    Request,
-    Response,
-    Step,
-)
-from conclave.sdk.errors import (
-    InvalidCredentials,
-    RequestError,
-    TooLarge,
-    Unavailable,
-)
+from conclave.sdk.engine import CALL_SECONDS_MAX, Declaration, Engine, Later, Match, Request, Response, Step
+from conclave.sdk.errors import InvalidCredentials, RequestError, TooLarge, Unavailable
 from conclave.sdk.fields.bodies import bounded, decode_fields, reject_long
 from conclave.sdk.fields.marks import check_marks
 from conclave.storage.barrier.cipher import Barrier

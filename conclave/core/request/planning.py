@@ -18,20 +18,8 @@ from conclave.core.routing.mounts import SYSTEM_PATH, Mount
 from conclave.core.routing.router import no_handler
 from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import AREA_MOUNTS, StateView
-from conclave.sdk.engine import (
-    Declaration,
-    Engine,
-    Match,
-    Operation,
-    Request,
-)
-from conclave.sdk.errors import (
-    InternalError,
-    RequestError,
-    Sealed,
-    UnsupportedOperation,
-    unsupported_path,
-)
+from conclave.sdk.engine import Declaration, Engine, Match, Operation, Request
+from conclave.sdk.errors import InternalError, RequestError, Sealed, UnsupportedOperation, unsupported_path
 from conclave.storage.errors import StorageError
 from conclave.telemetry.metrics import Metrics
 

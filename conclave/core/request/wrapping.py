@@ -13,8 +13,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
-from conclave.core.context.caller import VaultContext
 from conclave.core.context.permissions import RESPONSE_WRAPPING, find_token
+from conclave.core.context.request_context import RequestContext
 from conclave.core.leases.revocation import register_token, revoke_token, tokens_of
 from conclave.core.request.namespace_routing import UNWRAPPING_PATHS, check_open
 from conclave.core.request.outcomes import json_text
@@ -120,7 +120,7 @@ def _put_away(view: StateView, text: str, *, ttl_seconds: int, creation_path: st
     return WrapInfo(token, record.accessor, ttl_seconds, created, creation_path)
 
 
-def unwrap(ctx: VaultContext, text: str = "") -> Response:
+def unwrap(ctx: RequestContext, text: str = "") -> Response:
     """Return a wrapped response, only once.
 
     Args:
@@ -149,7 +149,7 @@ def _status_of(wrapped: _Wrapped) -> int:
     return 404 if wrapped.is_absent is True else 0
 
 
-def rewrap(ctx: VaultContext, text: str = "") -> Response:
+def rewrap(ctx: RequestContext, text: str = "") -> Response:
     """Move a wrapped response to a new token with the same lifetime, and revoke the old one.
 
     Raises:
@@ -162,7 +162,7 @@ def rewrap(ctx: VaultContext, text: str = "") -> Response:
     return Response(wrap_info=moved)
 
 
-def lookup(ctx: VaultContext, text: str = "") -> dict[str, Any]:
+def lookup(ctx: RequestContext, text: str = "") -> dict[str, Any]:
     """Return the data of a wrapping; this does not count as a use of its token.
 
     Raises:
@@ -174,7 +174,7 @@ def lookup(ctx: VaultContext, text: str = "") -> dict[str, Any]:
     return msgspec.to_builtins(_info(*_find(ctx, text)))  # type: ignore[no-any-return]  # a Struct gives a dict
 
 
-def _find(ctx: VaultContext, text: str) -> tuple[StateView, TokenRecord]:
+def _find(ctx: RequestContext, text: str) -> tuple[StateView, TokenRecord]:
     """Return the namespace and the record of a wrapping token; its holder can open it from any namespace."""
     used = ctx.token_record
     if used is not None and text in ("", ctx.request.token):

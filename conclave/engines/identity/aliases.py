@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.routing.mounts import Mount
 from conclave.engines.identity.records import TrimmedIds, auth_mounts, identities, in_pieces, listed
@@ -36,7 +36,7 @@ class AliasOperations(Engine):
     @operation("persona", update=WriteAlias)
     @operation("alias", update=WriteAlias)
     @operation("entity-alias", update=WriteAlias)
-    def write_alias(self, ctx: VaultContext, body: WriteAlias) -> Response:
+    def write_alias(self, ctx: RequestContext, body: WriteAlias) -> Response:
         """Create an alias, or change the one with this id, or with this name and mount."""
         if body.id:
             return _change_alias(ctx, body.id, body)
@@ -50,14 +50,14 @@ class AliasOperations(Engine):
     @operation("alias/id", list=True)
     @operation("entity-alias/id", list=True)
     @operation("entity-alias/id/", list=True)
-    def list_aliases(self, ctx: VaultContext) -> Later:
+    def list_aliases(self, ctx: RequestContext) -> Later:
         """List the ids of all aliases, with their details."""
         return _listed(ctx)
 
     @operation("persona/id/{alias_id}", read=True)
     @operation("alias/id/{alias_id}", read=True)
     @operation("entity-alias/id/{alias_id}", read=True)
-    def read_alias(self, ctx: VaultContext, alias_id: str) -> Response:
+    def read_alias(self, ctx: RequestContext, alias_id: str) -> Response:
         """Show an alias."""
         alias = identities(ctx).alias(alias_id)
         if alias is None:
@@ -67,14 +67,14 @@ class AliasOperations(Engine):
     @operation("persona/id/{alias_id}", update=WriteAlias)
     @operation("alias/id/{alias_id}", update=WriteAlias)
     @operation("entity-alias/id/{alias_id}", update=WriteAlias)
-    def change_alias(self, ctx: VaultContext, alias_id: str, body: WriteAlias) -> Response:
+    def change_alias(self, ctx: RequestContext, alias_id: str, body: WriteAlias) -> Response:
         """Change an alias: its name, mount, metadata or entity."""
         return _change_alias(ctx, alias_id, body)
 
     @operation("persona/id/{alias_id}", delete=True)
     @operation("alias/id/{alias_id}", delete=True)
     @operation("entity-alias/id/{alias_id}", delete=True)
-    def delete_alias(self, ctx: VaultContext, alias_id: str) -> Response:
+    def delete_alias(self, ctx: RequestContext, alias_id: str) -> Response:
         """Remove an alias, but not its entity."""
         store = identities(ctx)
         alias = store.alias(alias_id)
@@ -83,12 +83,12 @@ class AliasOperations(Engine):
         return Response()
 
 
-async def _listed(ctx: VaultContext) -> Response:
+async def _listed(ctx: RequestContext) -> Response:
     mounts = auth_mounts(ctx)
     return listed({alias.id: summary(alias, mounts) async for alias in in_pieces(identities(ctx).aliases())})
 
 
-def _create_alias(ctx: VaultContext, body: WriteAlias) -> Response:
+def _create_alias(ctx: RequestContext, body: WriteAlias) -> Response:
     store = identities(ctx)
     entity_id = body.canonical_id or body.entity_id
     entity = store.entity(entity_id) if entity_id else store.save_entity(store.new_entity())
@@ -101,7 +101,7 @@ def _create_alias(ctx: VaultContext, body: WriteAlias) -> Response:
     return ids_response(store.save_alias(created))
 
 
-def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Response:
+def _change_alias(ctx: RequestContext, alias_id: str, body: WriteAlias) -> Response:
     store = identities(ctx)
     before = store.alias(alias_id)
     if before is None:
@@ -126,7 +126,7 @@ def _change_alias(ctx: VaultContext, alias_id: str, body: WriteAlias) -> Respons
     return ids_response(store.save_alias(after))
 
 
-def read_response(ctx: VaultContext, alias: Alias) -> Response:
+def read_response(ctx: RequestContext, alias: Alias) -> Response:
     """Return the response to a read of an entity's or a group's alias."""
     own = {"external_id": alias.external_id, "issuer": alias.issuer, "namespace_id": ctx.view.namespace.shown_id}
     return Response(described_alias(alias, auth_mounts(ctx)) | own)
@@ -137,7 +137,7 @@ def ids_response(alias: Alias) -> Response:
     return Response({"canonical_id": alias.entity_id, "id": alias.id})
 
 
-def check_accessor(ctx: VaultContext, accessor: str) -> None:
+def check_accessor(ctx: RequestContext, accessor: str) -> None:
     """Check the mount accessor in a request.
 
     Raises:

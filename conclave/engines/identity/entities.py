@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, field
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in
@@ -134,7 +134,7 @@ class EntityOperations(Engine):
     """The operations on entities."""
 
     @operation("entity", update=WriteEntity)
-    def write_entity(self, ctx: VaultContext, body: WriteEntity) -> Response | Later:
+    def write_entity(self, ctx: RequestContext, body: WriteEntity) -> Response | Later:
         """Create an entity, or change the one with this id, external id or name."""
         entities = Entities(ctx)
         known = None if body.id else entities.store.entity_by_external_id(body.external_id or "")
@@ -142,48 +142,48 @@ class EntityOperations(Engine):
 
     @operation("entity/id", list=True)
     @operation("entity/id/", list=True)
-    def list_entities(self, ctx: VaultContext) -> Later:
+    def list_entities(self, ctx: RequestContext) -> Later:
         """List the ids of all entities, with what is known of each."""
         return Entities(ctx).list_ids()
 
     @operation("entity/name", list=True)
     @operation("entity/name/", list=True)
-    def list_entity_names(self, ctx: VaultContext) -> Later:
+    def list_entity_names(self, ctx: RequestContext) -> Later:
         """List the names of all entities."""
         return Entities(ctx).list_names()
 
     @operation("entity/id/{entity_id}", read=True)
-    def read_entity(self, ctx: VaultContext, entity_id: str) -> Response | Later:
+    def read_entity(self, ctx: RequestContext, entity_id: str) -> Response | Later:
         """Show an entity."""
         return Entities(ctx).show(entity_id)
 
     @operation("entity/id/{entity_id}", update=WriteEntity)
-    def change_entity(self, ctx: VaultContext, entity_id: str, body: WriteEntity) -> Response | Later:
+    def change_entity(self, ctx: RequestContext, entity_id: str, body: WriteEntity) -> Response | Later:
         """Change an entity."""
         return Entities(ctx).change(entity_id, body)
 
     @operation("entity/id/{entity_id}", delete=True)
-    def delete_entity(self, ctx: VaultContext, entity_id: str) -> Response | Later:
+    def delete_entity(self, ctx: RequestContext, entity_id: str) -> Response | Later:
         """Remove an entity with its aliases; its tokens are rejected afterwards."""
         return Entities(ctx).delete(entity_id)
 
     @operation("entity/name/{name...}", read=True)
-    def read_entity_named(self, ctx: VaultContext, name: str) -> Response | Later:
+    def read_entity_named(self, ctx: RequestContext, name: str) -> Response | Later:
         """Show the entity with this name."""
         return Entities(ctx).show_named(name)
 
     @operation("entity/name/{name...}", update=WriteEntity)
-    def write_entity_named(self, ctx: VaultContext, name: str, body: WriteEntity) -> Response | Later:
+    def write_entity_named(self, ctx: RequestContext, name: str, body: WriteEntity) -> Response | Later:
         """Create or change the entity with this name."""
         return Entities(ctx).write_named(name, body)
 
     @operation("entity/name/{name...}", delete=True)
-    def delete_entity_named(self, ctx: VaultContext, name: str) -> Response | Later:
+    def delete_entity_named(self, ctx: RequestContext, name: str) -> Response | Later:
         """Remove the entity with this name."""
         return Entities(ctx).delete_named(name)
 
     @operation("entity/batch-delete", update=Ids)
-    async def delete_entities(self, ctx: VaultContext, body: Ids) -> Response:
+    async def delete_entities(self, ctx: RequestContext, body: Ids) -> Response:
         """Remove several entities; missing ones are ignored."""
         if not body.entity_ids:
             raise InvalidRequest("missing entity ids to delete")
@@ -192,7 +192,7 @@ class EntityOperations(Engine):
         return await _delete_all(ctx, list(dict.fromkeys(body.entity_ids)))
 
     @operation("entity/merge", update=Merge)
-    def merge(self, ctx: VaultContext, body: Merge) -> Response:
+    def merge(self, ctx: RequestContext, body: Merge) -> Response:
         """Merge entities into one."""
         store = identities(ctx)
         if not body.from_entity_ids:
@@ -216,13 +216,13 @@ class EntityOperations(Engine):
         return Response()
 
 
-async def _delete_all(ctx: VaultContext, waiting: list[str]) -> Response:
+async def _delete_all(ctx: RequestContext, waiting: list[str]) -> Response:
     while waiting:
         await ctx.atomically(lambda inner: _delete_some(inner, waiting))  # type: ignore[arg-type]  # it is of our kind
     return Response()
 
 
-def _delete_some(ctx: VaultContext, waiting: list[str]) -> Response:
+def _delete_some(ctx: RequestContext, waiting: list[str]) -> Response:
     """Remove the last of these entities, as many as fit into one step, and remove them from the list.
 
     An entity in too many groups for one step is first disabled, then removed from some of them.

@@ -5,7 +5,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.groups import EXTERNAL, Group
 from conclave.engines.identity.aliases import check_accessor, ids_response, read_response, summary
@@ -34,18 +34,18 @@ class GroupAliasOperations(Engine):
     """The operations on group aliases."""
 
     @operation("group-alias", update=WriteGroupAlias)
-    def write_group_alias(self, ctx: VaultContext, body: WriteGroupAlias) -> Response:
+    def write_group_alias(self, ctx: RequestContext, body: WriteGroupAlias) -> Response:
         """Create a group alias, with a group of its own if none is named, or change the one with this id."""
         return _save(ctx, body, body.id)
 
     @operation("group-alias/id", list=True)
     @operation("group-alias/id/", list=True)
-    def list_group_aliases(self, ctx: VaultContext) -> Later:
+    def list_group_aliases(self, ctx: RequestContext) -> Later:
         """List the ids of all group aliases, with their details."""
         return _listed(ctx)
 
     @operation("group-alias/id/{alias_id}", read=True)
-    def read_group_alias(self, ctx: VaultContext, alias_id: str) -> Response:
+    def read_group_alias(self, ctx: RequestContext, alias_id: str) -> Response:
         """Show a group alias."""
         alias = group_aliases(ctx).find(alias_id)
         if alias is None:
@@ -53,12 +53,12 @@ class GroupAliasOperations(Engine):
         return read_response(ctx, alias)
 
     @operation("group-alias/id/{alias_id}", update=WriteGroupAlias)
-    def change_group_alias(self, ctx: VaultContext, alias_id: str, body: WriteGroupAlias) -> Response:
+    def change_group_alias(self, ctx: RequestContext, alias_id: str, body: WriteGroupAlias) -> Response:
         """Change a group alias."""
         return _save(ctx, body, alias_id)
 
     @operation("group-alias/id/{alias_id}", delete=True)
-    def delete_group_alias(self, ctx: VaultContext, alias_id: str) -> Response:
+    def delete_group_alias(self, ctx: RequestContext, alias_id: str) -> Response:
         """Remove a group alias, but not its group."""
         alias = group_aliases(ctx).find(alias_id)
         if alias is not None:
@@ -66,12 +66,12 @@ class GroupAliasOperations(Engine):
         return Response()
 
 
-async def _listed(ctx: VaultContext) -> Response:
+async def _listed(ctx: RequestContext) -> Response:
     mounts = auth_mounts(ctx)
     return listed({alias.id: summary(alias, mounts) async for alias in in_pieces(group_aliases(ctx).all())})
 
 
-def _save(ctx: VaultContext, body: WriteGroupAlias, alias_id: str) -> Response:
+def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Response:
     before = group_aliases(ctx).find(alias_id)
     if alias_id and before is None:
         raise InvalidRequest("invalid group alias ID")
@@ -86,7 +86,7 @@ def _save(ctx: VaultContext, body: WriteGroupAlias, alias_id: str) -> Response:
     return ids_response(group_aliases(ctx).save(changed, group))
 
 
-def _group_of(ctx: VaultContext, body: WriteGroupAlias, before: Alias | None) -> Group:
+def _group_of(ctx: RequestContext, body: WriteGroupAlias, before: Alias | None) -> Group:
     """Return the group for an alias; a new one if the request contains none."""
     groups = identities(ctx).groups
     group_id = body.canonical_id or (before.entity_id if before is not None else "")

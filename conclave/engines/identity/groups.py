@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import ENTRIES_MAX
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import EXTERNAL, INTERNAL, Group
@@ -190,48 +190,48 @@ class GroupOperations(Engine):
     """The operations on groups."""
 
     @operation("group", update=WriteGroup, body_bytes_max=BODY_BYTES_MAX)
-    def write_group(self, ctx: VaultContext, body: WriteGroup) -> Response | Later:
+    def write_group(self, ctx: RequestContext, body: WriteGroup) -> Response | Later:
         """Create a group, or change the one with this id or name."""
         return Groups(ctx).write(body)
 
     @operation("group/id", list=True)
     @operation("group/id/", list=True)
-    def list_groups(self, ctx: VaultContext) -> Later:
+    def list_groups(self, ctx: RequestContext) -> Later:
         """List the ids of all groups, with their details."""
         return Groups(ctx).list_ids()
 
     @operation("group/name", list=True)
     @operation("group/name/", list=True)
-    def list_group_names(self, ctx: VaultContext) -> Later:
+    def list_group_names(self, ctx: RequestContext) -> Later:
         """List the names of all groups."""
         return Groups(ctx).list_names()
 
     @operation("group/id/{group_id}", read=True)
-    def read_group(self, ctx: VaultContext, group_id: str) -> Response | Later:
+    def read_group(self, ctx: RequestContext, group_id: str) -> Response | Later:
         """Show a group."""
         return Groups(ctx).show(group_id)
 
     @operation("group/id/{group_id}", update=WriteGroup, body_bytes_max=BODY_BYTES_MAX)
-    def change_group(self, ctx: VaultContext, group_id: str, body: WriteGroup) -> Response | Later:
+    def change_group(self, ctx: RequestContext, group_id: str, body: WriteGroup) -> Response | Later:
         """Change a group."""
         return Groups(ctx).change(group_id, body)
 
     @operation("group/id/{group_id}", delete=True)
-    def delete_group(self, ctx: VaultContext, group_id: str) -> Response | Later:
+    def delete_group(self, ctx: RequestContext, group_id: str) -> Response | Later:
         """Remove a group; its policies no longer apply to its members."""
         return Groups(ctx).delete(group_id)
 
     @operation("group/name/{name...}", read=True)
-    def read_group_named(self, ctx: VaultContext, name: str) -> Response | Later:
+    def read_group_named(self, ctx: RequestContext, name: str) -> Response | Later:
         """Show the group with this name."""
         return Groups(ctx).show_named(name)
 
     @operation("group/name/{name...}", update=WriteGroup, body_bytes_max=BODY_BYTES_MAX)
-    def write_group_named(self, ctx: VaultContext, name: str, body: WriteGroup) -> Response | Later:
+    def write_group_named(self, ctx: RequestContext, name: str, body: WriteGroup) -> Response | Later:
         """Create or change the group with this name."""
         return Groups(ctx).write_named(name, body)
 
     @operation("group/name/{name...}", delete=True)
-    def delete_group_named(self, ctx: VaultContext, name: str) -> Response | Later:
+    def delete_group_named(self, ctx: RequestContext, name: str) -> Response | Later:
         """Remove the group with this name."""
         return Groups(ctx).delete_named(name)

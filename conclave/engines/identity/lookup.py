@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.groups import Group
 from conclave.engines.identity.entities import Entities
@@ -27,7 +27,7 @@ class LookupOperations(Engine):
     """The operations that find an entity or a group."""
 
     @operation("lookup/entity", update=Lookup, writes=False)
-    def look_up_entity(self, ctx: VaultContext, body: Lookup) -> Response:
+    def look_up_entity(self, ctx: RequestContext, body: Lookup) -> Response:
         """Find an entity by its id, name or alias."""
         if not (body.id or body.name or body.alias_id or body.alias_name):
             raise InvalidRequest("query parameter not supplied")
@@ -38,7 +38,7 @@ class LookupOperations(Engine):
         return Response() if entity is None else entities.described(entity)
 
     @operation("lookup/group", update=Lookup, writes=False)
-    def look_up_group(self, ctx: VaultContext, body: Lookup) -> Response | Later:
+    def look_up_group(self, ctx: RequestContext, body: Lookup) -> Response | Later:
         """Find a group by its id, name or alias."""
         if not (body.id or body.name or body.alias_id or body.alias_name):
             raise InvalidRequest("query parameter not supplied")

@@ -9,9 +9,9 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, cast
+from typing import Final
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.groups import Group, Groups
 from conclave.engines.identity.records import identities
 from conclave.sdk import Feature, InvalidRequest, MountContext, Response, cooperatively
@@ -45,7 +45,7 @@ async def all_members(groups: Groups, group: Group) -> list[str]:
 
 
 async def replace_members(
-    ctx: VaultContext, group: Group, entity_ids: Sequence[str], changed: Callable[[Group], Group]
+    ctx: RequestContext, group: Group, entity_ids: Sequence[str], changed: Callable[[Group], Group]
 ) -> Group:
     """Change a group and replace its entities, in several steps; return the group.
 
@@ -101,7 +101,7 @@ class _Change:
         group: as of the last step that has read or stored it.
     """
 
-    def __init__(self, ctx: VaultContext, group: Group) -> None:
+    def __init__(self, ctx: RequestContext, group: Group) -> None:
         self._ctx = ctx
         self._id = ctx.random(16)
         self._is_new = identities(ctx).groups.head(group.id) is None
@@ -143,7 +143,7 @@ class _Change:
 
     async def _atomically(self, work: Callable[[Groups], None]) -> None:
         def step(inner: MountContext) -> Response:
-            work(identities(cast("VaultContext", inner)).groups)  # all contexts of this engine have this type
+            work(identities(core_context(inner)).groups)
             return Response()
 
         await self._ctx.atomically(step)

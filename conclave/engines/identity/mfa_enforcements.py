@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import check_name
 from conclave.core.identity.mfa import Enforcement
 from conclave.core.routing.mounts import TOKEN_PATH
@@ -29,12 +29,12 @@ class MfaEnforcementOperations(Engine):
     """The operations on enforcements."""
 
     @operation("mfa/login-enforcement", list=True)
-    def list_enforcements(self, ctx: VaultContext) -> Response:
+    def list_enforcements(self, ctx: RequestContext) -> Response:
         """List the enforcements, with their settings."""
         return listed({name: _described(ctx, name, each) for name, each in identities(ctx).mfa.enforcements().items()})
 
     @operation("mfa/login-enforcement/{name}", read=True)
-    def read_enforcement(self, ctx: VaultContext, name: str) -> Response:
+    def read_enforcement(self, ctx: RequestContext, name: str) -> Response:
         """Show an enforcement."""
         enforcement = identities(ctx).mfa.enforcements().get(name)
         if enforcement is None:
@@ -42,7 +42,7 @@ class MfaEnforcementOperations(Engine):
         return Response(_described(ctx, name, enforcement))
 
     @operation("mfa/login-enforcement/{name}", update=WriteEnforcement)
-    def write_enforcement(self, ctx: VaultContext, name: str, body: WriteEnforcement) -> Response:
+    def write_enforcement(self, ctx: RequestContext, name: str, body: WriteEnforcement) -> Response:
         """Create or change an enforcement."""
         check_name(name)
         records = identities(ctx).mfa
@@ -57,13 +57,13 @@ class MfaEnforcementOperations(Engine):
         return Response()
 
     @operation("mfa/login-enforcement/{name}", delete=True)
-    def delete_enforcement(self, ctx: VaultContext, name: str) -> Response:
+    def delete_enforcement(self, ctx: RequestContext, name: str) -> Response:
         """Remove an enforcement."""
         identities(ctx).mfa.set_enforcement(name, None)
         return Response()
 
 
-def _check(ctx: VaultContext, before: Enforcement, after: Enforcement) -> None:
+def _check(ctx: RequestContext, before: Enforcement, after: Enforcement) -> None:
     """Reject an incomplete enforcement, and new entries that name nothing: a typo would leave logins unprotected."""
     if not after.mfa_method_ids:
         raise InvalidRequest("missing method ids")
@@ -85,5 +85,5 @@ def _check(ctx: VaultContext, before: Enforcement, after: Enforcement) -> None:
                 raise InvalidRequest(f'invalid {field}: "{entry}" does not exist')
 
 
-def _described(ctx: VaultContext, name: str, enforcement: Enforcement) -> dict[str, Any]:
+def _described(ctx: RequestContext, name: str, enforcement: Enforcement) -> dict[str, Any]:
     return shown(enforcement, WriteEnforcement) | namespace_fields(ctx) | {"id": enforcement.id, "name": name}

@@ -4,11 +4,11 @@ An authenticator keeps the algorithm, digits and period that it was set up with.
 Source: Vault's API page "Identity: MFA, TOTP"; JSON measured on a real server.
 """
 
-from typing import Annotated, Any, Final, Literal, cast
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct, field
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.mfa import TOTP, Authenticator, Method
 from conclave.engines.identity.records import TrimmedIds, caller, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Duration, Name, shown, updated
@@ -82,43 +82,43 @@ class MfaMethodOperations(Engine):
     """The operations on MFA methods."""
 
     @operation("mfa/method/totp/generate", update=OwnSecret)
-    async def generate_own_secret(self, ctx: VaultContext, body: OwnSecret) -> Step:
+    async def generate_own_secret(self, ctx: RequestContext, body: OwnSecret) -> Step:
         """Set up an authenticator for the caller's entity, unless it has one."""
         return await _generate(ctx, EntitySecret(body.method_id, caller(ctx).id))
 
     @operation("mfa/method/totp/admin-generate", update=EntitySecret)
-    async def generate_secret(self, ctx: VaultContext, body: EntitySecret) -> Step:
+    async def generate_secret(self, ctx: RequestContext, body: EntitySecret) -> Step:
         """Set up an authenticator for an entity, unless it has one."""
         return await _generate(ctx, body)
 
     @operation("mfa/method/totp/admin-destroy", update=EntitySecret)
-    def destroy_secret(self, ctx: VaultContext, body: EntitySecret) -> Response:
+    def destroy_secret(self, ctx: RequestContext, body: EntitySecret) -> Response:
         """Remove an entity's authenticator."""
         identities(ctx).mfa.set_authenticator(body.entity_id, _method_for(ctx, body).id, None)
         return Response()
 
     @operation("mfa/method/totp", update=WriteTotp)
-    def create_method(self, ctx: VaultContext, body: WriteTotp) -> Response:
+    def create_method(self, ctx: RequestContext, body: WriteTotp) -> Response:
         """Create a TOTP method, or change the one with this name."""
         method = _named(ctx, body.name) or Method(new_uuid(ctx.random))
         _save(ctx, updated(method, body.settings()))
         return Response({"method_id": method.id})
 
     @operation("mfa/method/totp/{method_id}", update=WriteTotp)
-    def change_method(self, ctx: VaultContext, method_id: str, body: WriteTotp) -> Response:
+    def change_method(self, ctx: RequestContext, method_id: str, body: WriteTotp) -> Response:
         """Change a TOTP method."""
         _save(ctx, updated(_known(ctx, method_id), body.settings()))
         return Response()
 
     @operation("mfa/method", list=True)
     @operation("mfa/method/totp", list=True)
-    def list_methods(self, ctx: VaultContext) -> Response:
+    def list_methods(self, ctx: RequestContext) -> Response:
         """List the MFA methods, with their settings."""
         return listed({method.id: _described(ctx, method) for method in identities(ctx).mfa.methods().values()})
 
     @operation("mfa/method/{method_id}", read=True)
     @operation("mfa/method/totp/{method_id}", read=True)
-    def read_method(self, ctx: VaultContext, method_id: str) -> Response:
+    def read_method(self, ctx: RequestContext, method_id: str) -> Response:
         """Show an MFA method."""
         method = identities(ctx).mfa.methods().get(method_id)
         if method is None:
@@ -126,7 +126,7 @@ class MfaMethodOperations(Engine):
         return Response(_described(ctx, method))
 
     @operation("mfa/method/totp/{method_id}", delete=True)
-    def delete_method(self, ctx: VaultContext, method_id: str) -> Response:
+    def delete_method(self, ctx: RequestContext, method_id: str) -> Response:
         """Remove a TOTP method that no enforcement uses."""
         records = identities(ctx).mfa
         for name, enforcement in records.enforcements().items():
@@ -136,18 +136,18 @@ class MfaMethodOperations(Engine):
         return Response()
 
 
-def _named(ctx: VaultContext, name: str) -> Method | None:
+def _named(ctx: RequestContext, name: str) -> Method | None:
     return next((method for method in identities(ctx).mfa.methods().values() if name and method.name == name), None)
 
 
-def _known(ctx: VaultContext, method_id: str) -> Method:
+def _known(ctx: RequestContext, method_id: str) -> Method:
     method = identities(ctx).mfa.methods().get(method_id)
     if method is None:
         raise InvalidRequest("there is no MFA method with this ID" if method_id else "missing method ID")
     return method
 
 
-def _save(ctx: VaultContext, method: Method) -> None:
+def _save(ctx: RequestContext, method: Method) -> None:
     if not method.issuer:
         raise InvalidRequest("issuer must be set")
     if method.digits not in DIGITS:
@@ -165,27 +165,27 @@ def _save(ctx: VaultContext, method: Method) -> None:
     identities(ctx).mfa.set_method(method.id, method)
 
 
-def _described(ctx: VaultContext, method: Method) -> dict[str, Any]:
+def _described(ctx: RequestContext, method: Method) -> dict[str, Any]:
     fields = shown(method, WriteMethod)
     fields["name"] = fields.pop("method_name")
     return fields | namespace_fields(ctx) | {"id": method.id, "type": TOTP}
 
 
-def _method_for(ctx: VaultContext, body: EntitySecret) -> Method:
+def _method_for(ctx: RequestContext, body: EntitySecret) -> Method:
     """Return the method of a request, after checking that its entity exists."""
     if identities(ctx).entity(body.entity_id) is None:
         raise InvalidRequest("invalid entity ID" if body.entity_id else "missing entity ID")
     return _known(ctx, body.method_id)
 
 
-async def _generate(ctx: VaultContext, body: EntitySecret) -> Step:
+async def _generate(ctx: RequestContext, body: EntitySecret) -> Step:
     method = _method_for(ctx, body)
     key = CodeKey(ctx.random(method.key_size), method.algorithm, method.digits, method.period_seconds)
     url = key.url(method.issuer, body.entity_id)
     image = await ctx.in_thread(lambda: qr_png(url, method.qr_size)) if method.qr_size else b""
 
     def keep(step: MountContext) -> Response:
-        inner = cast("VaultContext", step)
+        inner = core_context(step)
         records = identities(inner).mfa
         if _method_for(inner, body).id in records.authenticators(body.entity_id):
             return Response(warnings=[f'Entity already has a secret for MFA method "{method.name}"'])

@@ -11,7 +11,7 @@ from typing import Annotated, Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity, Identities
 from conclave.core.identity.group_aliases import GroupAliases
 from conclave.core.identity.groups import Group
@@ -91,7 +91,7 @@ class Records(ABC, Generic[Record, Fields]):
     unknown: ClassVar[str]
     """The error message for an unknown id."""
 
-    def __init__(self, ctx: VaultContext) -> None:
+    def __init__(self, ctx: RequestContext) -> None:
         self.ctx = ctx
         self.store = identities(ctx)
 
@@ -217,17 +217,17 @@ def _policies(policies: list[str]) -> list[str]:
     return cleaned
 
 
-def namespace_fields(ctx: VaultContext) -> dict[str, str]:
+def namespace_fields(ctx: RequestContext) -> dict[str, str]:
     """Return the fields of a response that name the request's namespace."""
     return {"namespace_id": ctx.view.namespace.shown_id, "namespace_path": ctx.view.namespace.path}
 
 
-def identities(ctx: VaultContext) -> Identities:
+def identities(ctx: RequestContext) -> Identities:
     """Return the server's identities, within the request's transaction."""
     return Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
 
 
-def new_group(ctx: VaultContext, name: str = "") -> Group:
+def new_group(ctx: RequestContext, name: str = "") -> Group:
     """Return a group that is not stored yet; by default with a generated name."""
     groups = identities(ctx).groups
     if ctx.supports(Feature.LARGE_GROUPS):
@@ -235,7 +235,7 @@ def new_group(ctx: VaultContext, name: str = "") -> Group:
     return groups.new(name)
 
 
-def caller(ctx: VaultContext) -> Entity:
+def caller(ctx: RequestContext) -> Entity:
     """Return the entity of the request's token.
 
     Raises:
@@ -247,18 +247,18 @@ def caller(ctx: VaultContext) -> Entity:
     return entity
 
 
-def template_entity(ctx: VaultContext, entity: Entity) -> TemplateEntity:
+def template_entity(ctx: RequestContext, entity: Entity) -> TemplateEntity:
     """Return an entity for templates; its aliases and groups are read at most once."""
     store = identities(ctx)
     return TemplateEntity(entity, lambda: store.aliases_of(entity), lambda: store.groups_of(entity.id))
 
 
-def group_aliases(ctx: VaultContext) -> GroupAliases:
+def group_aliases(ctx: RequestContext) -> GroupAliases:
     """Return the server's group aliases, within the request's transaction."""
     return GroupAliases(ctx.view.area(AREA_IDENTITY), ctx.now_ns)
 
 
-def auth_mounts(ctx: VaultContext) -> Mapping[str, Mount]:
+def auth_mounts(ctx: RequestContext) -> Mapping[str, Mount]:
     """Return the auth mounts by their accessors."""
     return ctx.view.router.auth_mounts
 

@@ -39,12 +39,7 @@ from conclave.sdk import (
     Unavailable,
     operation,
 )
-from conclave.sdk.auth.checks import (
-    check_current,
-    check_origin,
-    check_same_policies,
-    with_policies,
-)
+from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, with_policies
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.ldap_client import has_paths
 

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.policies import parse_time_ns
 from conclave.core.request import activity
 from conclave.core.request.activity import AREA_ACTIVITY, MONTHS, Activity, ActivityConfig, month_name, month_of
@@ -57,7 +57,7 @@ class ActivityOperations(Engine):
     type = "system-activity"
 
     @operation("internal/counters/config", read=True)
-    def read_counting(self, ctx: VaultContext) -> Response:
+    def read_counting(self, ctx: RequestContext) -> Response:
         """Show whether clients are counted."""
         config = activity.read_config(ctx.view)
         return Response(
@@ -72,7 +72,7 @@ class ActivityOperations(Engine):
         )
 
     @operation("internal/counters/config", update=Counting)
-    def configure_counting(self, ctx: VaultContext, body: Counting) -> Response:
+    def configure_counting(self, ctx: RequestContext, body: Counting) -> Response:
         """Turn the counting of clients on or off, for the whole cluster."""
         if ctx.view.namespace.id:
             raise InvalidRequest(ONLY_IN_ROOT)
@@ -90,7 +90,7 @@ class ActivityOperations(Engine):
         return Response()
 
     @operation("internal/counters/activity", read=Period, writes=True)
-    async def report_activity(self, ctx: VaultContext, body: Period) -> Response:
+    async def report_activity(self, ctx: RequestContext, body: Period) -> Response:
         """Count the distinct clients of some months, in this namespace and those below it."""
         now = month_of(ctx.now_ns)
         kept = range(now - activity.read_config(ctx.view).retention_months, now + 1)
@@ -113,7 +113,7 @@ class ActivityOperations(Engine):
         )
 
     @operation("internal/counters/activity/monthly", read=True, writes=True)
-    async def report_month(self, ctx: VaultContext) -> Response:
+    async def report_month(self, ctx: RequestContext) -> Response:
         """Count the distinct clients of the current month, in this namespace and those below it."""
         total, months = await _count(ctx, [month_of(ctx.now_ns)])
         return Response({**_counts(total), "by_namespace": _by_namespace(total), "months": months})
@@ -130,7 +130,7 @@ def _start_of(month: int) -> str:
     return f"{month_name(month)}-01T00:00:00Z"
 
 
-async def _count(ctx: VaultContext, months: Iterable[int]) -> tuple[Counter[_Place], list[dict[str, Any]]]:
+async def _count(ctx: RequestContext, months: Iterable[int]) -> tuple[Counter[_Place], list[dict[str, Any]]]:
     """Return the distinct clients by the place of their first activity, and the description of each month."""
     if not activity.read_config(ctx.view).is_enabled:
         ctx.warn(DISABLED)
@@ -158,7 +158,7 @@ async def _count(ctx: VaultContext, months: Iterable[int]) -> tuple[Counter[_Pla
     return total, described
 
 
-def _is_visible(ctx: VaultContext, found: Activity) -> bool:
+def _is_visible(ctx: RequestContext, found: Activity) -> bool:
     """Whether a client is of the request's namespace or one below; those of deleted ones count for the root namespace."""
     here = ctx.view.namespace
     if not here.id:

@@ -4,7 +4,7 @@ Source: Vault's API page "/sys/audit"; JSON recorded from a real server.
 """
 
 import asyncio
-from typing import Annotated, Any, Final, cast
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
@@ -13,7 +13,7 @@ from conclave.core.audit.broker import AuditDevice, AuditTable
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.options import check_options, is_jsonx
 from conclave.core.audit.records import Subject
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.view import AREA_AUDIT
 from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
@@ -59,13 +59,13 @@ class AuditOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("audit", read=True, sudo=True)
-    def list_devices(self, ctx: VaultContext) -> Response:
+    def list_devices(self, ctx: RequestContext) -> Response:
         """List the audit devices."""
         devices = {device.path: _describe(device) for device in _table(ctx).all()}
         return Response(devices, is_doubled=True)
 
     @operation("audit/{path...}", update=EnableAudit, sudo=True)
-    async def enable(self, ctx: VaultContext, path: str, body: EnableAudit) -> Step:
+    async def enable(self, ctx: RequestContext, path: str, body: EnableAudit) -> Step:
         """Add an audit device after a test record was written to it."""
         if not self.lifecycle.unsafe_options.audit_creation:
             raise InvalidRequest(CREATION_REJECTED)
@@ -92,13 +92,13 @@ class AuditOperations(Engine):
         def put(step: Context) -> Response:
             if ignored:
                 step.warn(f"options without effect: {', '.join(ignored)}")
-            _table(cast("VaultContext", step)).put(device)  # requests to `sys/` have this type
+            _table(core_context(step)).put(device)
             return Response()
 
         return put
 
     @operation("audit/{path...}", delete=True, sudo=True)
-    def disable(self, ctx: VaultContext, path: str) -> Response:
+    def disable(self, ctx: RequestContext, path: str) -> Response:
         """Remove an audit device; its log remains."""
         name = path.strip("/") + "/"
         device = _table(ctx).at(name)
@@ -108,7 +108,7 @@ class AuditOperations(Engine):
         return Response()
 
     @operation("audit-hash/{path...}", update=HashInput, writes=False)
-    def hash_input(self, ctx: VaultContext, path: str, body: HashInput) -> Response:
+    def hash_input(self, ctx: RequestContext, path: str, body: HashInput) -> Response:
         """Return the hash of a value as an audit device records it."""
         if not body.input:
             raise InvalidRequest('the "input" parameter is empty')
@@ -118,7 +118,7 @@ class AuditOperations(Engine):
         return Response({"hash": hasher(device.key)(body.input)}, is_doubled=True)
 
 
-def _table(ctx: VaultContext) -> AuditTable:
+def _table(ctx: RequestContext) -> AuditTable:
     return AuditTable(ctx.view.area(AREA_AUDIT))
 
 

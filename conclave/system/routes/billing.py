@@ -11,7 +11,6 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
 from conclave.core.context.request_context import RequestContext
 from conclave.core.request.activity import month_name, month_of
 from conclave.core.request.namespace_routing import open_namespaces
@@ -68,7 +67,7 @@ class BillingOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("billing/overview", read=Months, writes=True)
-    async def billing_overview(self, ctx: VaultContext, body: Months) -> Response:
+    async def billing_overview(self, ctx: RequestContext, body: Months) -> Response:
         """Count the secrets, roles and TOTP keys of all unsealed namespaces."""
         if not all(_MONTH.fullmatch(given) for given in (body.start_month, body.end_month) if given):
             raise InvalidRequest("start_month and end_month have the form YYYY-MM")

@@ -9,7 +9,7 @@ from typing import Annotated, Any, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.formats.text import clean_value, one_word
 from conclave.sdk.engine import Engine, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
@@ -81,25 +81,25 @@ class CeremonyOperations(QuorumOperations):
     # -- OpenBao's paths --
 
     @operation("generate-root-token/attempt", read=True, writes=True)
-    def read_root_token_attempt(self, ctx: VaultContext) -> Response:
+    def read_root_token_attempt(self, ctx: RequestContext) -> Response:
         """Show the progress of generating a root token."""
         del ctx
         return Response(self._generation_status(""))
 
     @operation("generate-root-token/attempt", update=StartGeneration)
-    def start_root_token_attempt(self, ctx: VaultContext, body: StartGeneration) -> Started:
+    def start_root_token_attempt(self, ctx: RequestContext, body: StartGeneration) -> Started:
         """Start the generation of a root token."""
         return self._start_generation(ctx, body, lambda otp: Response(self._generation_status(otp)))
 
     @operation("generate-root-token/attempt", delete=True)
-    def cancel_root_token_attempt(self, ctx: VaultContext) -> Response:
+    def cancel_root_token_attempt(self, ctx: RequestContext) -> Response:
         """Cancel the generation of a root token."""
         del ctx
         self._generation.cancel()
         return Response()
 
     @operation("generate-root-token/update", update=GiveShare)
-    def update_root_token_attempt(self, ctx: VaultContext, body: GiveShare) -> Response:
+    def update_root_token_attempt(self, ctx: RequestContext, body: GiveShare) -> Response:
         """Enter one key share."""
         fingerprint = self._generation.fingerprint
         encoded = self._give_for_root(ctx, body)
@@ -119,14 +119,14 @@ class CeremonyOperations(QuorumOperations):
 
     @operation("generate-root", read=True, writes=True)
     @operation("generate-root/attempt", read=True, writes=True)
-    def read_root_generation(self, ctx: VaultContext) -> Response:
+    def read_root_generation(self, ctx: RequestContext) -> Response:
         """Show the progress of generating a root token."""
         del ctx
         return Response(self._bare_generation_status(), is_bare=True)
 
     @operation("generate-root", update=StartGeneration)
     @operation("generate-root/attempt", update=StartGeneration)
-    def start_root_generation(self, ctx: VaultContext, body: StartGeneration) -> Started:
+    def start_root_generation(self, ctx: RequestContext, body: StartGeneration) -> Started:
         """Start the generation of a root token."""
         return self._start_generation(
             ctx, body, lambda otp: Response(self._bare_generation_status(otp=otp), is_bare=True)
@@ -134,14 +134,14 @@ class CeremonyOperations(QuorumOperations):
 
     @operation("generate-root", delete=True)
     @operation("generate-root/attempt", delete=True)
-    def cancel_root_generation(self, ctx: VaultContext) -> Response:
+    def cancel_root_generation(self, ctx: RequestContext) -> Response:
         """Cancel the generation of a root token."""
         del ctx
         self._generation.cancel()
         return Response()
 
     @operation("generate-root/update", update=GiveShare)
-    def update_root_generation(self, ctx: VaultContext, body: GiveShare) -> Response:
+    def update_root_generation(self, ctx: RequestContext, body: GiveShare) -> Response:
         """Enter one key share."""
         fingerprint = self._generation.fingerprint
         data = self._bare_generation_status(nonce=body.nonce, encoded=self._give_for_root(ctx, body))
@@ -154,7 +154,7 @@ class CeremonyOperations(QuorumOperations):
         return self.lifecycle.root_generation
 
     def _start_generation(
-        self, ctx: VaultContext, body: StartGeneration, respond: Callable[[str], Response]
+        self, ctx: RequestContext, body: StartGeneration, respond: Callable[[str], Response]
     ) -> Started:
         """Start, and return the `response` for the generated one-time password."""
         self._require_shares()
@@ -166,7 +166,7 @@ class CeremonyOperations(QuorumOperations):
             raise InvalidRequest("give either otp or pgp_key, not both")
         return self._start_for_pgp(ctx, body.pgp_key, respond)
 
-    async def _start_for_pgp(self, ctx: VaultContext, key: str, respond: Callable[[str], Response]) -> Step:
+    async def _start_for_pgp(self, ctx: RequestContext, key: str, respond: Callable[[str], Response]) -> Step:
         text = new_token_text(ctx.random)
         token = NewToken.for_pgp(text, await encrypt_token("pgp_key", key, text))
 
@@ -176,7 +176,7 @@ class CeremonyOperations(QuorumOperations):
 
         return start
 
-    def _give_for_root(self, ctx: VaultContext, body: GiveShare) -> str:
+    def _give_for_root(self, ctx: RequestContext, body: GiveShare) -> str:
         """Return the encrypted root token after the last share; empty before."""
         nonce = self._check_share(body)
         token = self._generation.give(body.key, nonce, self._required, self.lifecycle.seal_manager.verify)

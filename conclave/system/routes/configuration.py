@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.state.cluster_settings import CORS_HEADERS, Cors, HeaderNames, Settings, UiHeaders
 from conclave.core.state.view import AREA_SETTINGS
 from conclave.sdk.engine import Context, Engine, Response, operation
@@ -72,7 +72,7 @@ class ConfigurationOperations(Engine):
     # web pages
 
     @operation("config/cors", read=True, sudo=True)
-    def read_cors(self, ctx: VaultContext) -> Response:
+    def read_cors(self, ctx: RequestContext) -> Response:
         """Show the settings for cross-origin requests."""
         cors = _settings(ctx).cors
         if not cors.allowed_origins:
@@ -86,7 +86,7 @@ class ConfigurationOperations(Engine):
         return Response(shown, is_doubled=True)
 
     @operation("config/cors", update=CorsFields, sudo=True)
-    def write_cors(self, ctx: VaultContext, body: CorsFields) -> Response:
+    def write_cors(self, ctx: RequestContext, body: CorsFields) -> Response:
         """Allow cross-origin requests."""
         if not body.enable:
             _settings(ctx).cors = Cors()
@@ -103,7 +103,7 @@ class ConfigurationOperations(Engine):
         return Response()
 
     @operation("config/cors", delete=True, sudo=True)
-    def delete_cors(self, ctx: VaultContext) -> Response:
+    def delete_cors(self, ctx: RequestContext) -> Response:
         """Reject all cross-origin requests."""
         _settings(ctx).cors = Cors()
         return Response()
@@ -111,13 +111,13 @@ class ConfigurationOperations(Engine):
     # headers in audit records
 
     @operation("config/auditing/request-headers", read=True, sudo=True)
-    def list_audited_headers(self, ctx: VaultContext) -> Response:
+    def list_audited_headers(self, ctx: RequestContext) -> Response:
         """List the request headers in audit records."""
         hashed = _settings(ctx).audited_headers.hashed
         return Response({"headers": {name: {"hmac": hashed[name]} for name in sorted(hashed)}}, is_doubled=True)
 
     @operation("config/auditing/request-headers/{header}", read=True, sudo=True)
-    def read_audited_header(self, ctx: VaultContext, header: str) -> Response:
+    def read_audited_header(self, ctx: RequestContext, header: str) -> Response:
         """Show how a request header is audited."""
         hashed = _settings(ctx).audited_headers.hashed.get(header.lower())
         if hashed is None:
@@ -125,7 +125,7 @@ class ConfigurationOperations(Engine):
         return Response({header: {"hmac": hashed}}, is_doubled=True)
 
     @operation("config/auditing/request-headers/{header}", update=AuditedHeader, sudo=True)
-    def write_audited_header(self, ctx: VaultContext, header: str, body: AuditedHeader) -> Response:
+    def write_audited_header(self, ctx: RequestContext, header: str, body: AuditedHeader) -> Response:
         """Include a request header in audit records."""
         _check_name(header)
         settings = _settings(ctx)
@@ -133,7 +133,7 @@ class ConfigurationOperations(Engine):
         return Response()
 
     @operation("config/auditing/request-headers/{header}", delete=True, sudo=True)
-    def delete_audited_header(self, ctx: VaultContext, header: str) -> Response:
+    def delete_audited_header(self, ctx: RequestContext, header: str) -> Response:
         """Remove a request header from audit records."""
         settings = _settings(ctx)
         left = {name: value for name, value in settings.audited_headers.hashed.items() if name != header.lower()}
@@ -143,7 +143,7 @@ class ConfigurationOperations(Engine):
     # headers of the interface
 
     @operation("config/ui/headers", list=True, sudo=True)
-    def list_ui_headers(self, ctx: VaultContext) -> Response:
+    def list_ui_headers(self, ctx: RequestContext) -> Response:
         """List the headers of responses below /ui/."""
         names = sorted(_settings(ctx).ui_headers.values)
         if not names:
@@ -151,7 +151,7 @@ class ConfigurationOperations(Engine):
         return Response({"keys": names})
 
     @operation("config/ui/headers/{header}", read=HeaderQuery, sudo=True)
-    def read_ui_header(self, ctx: VaultContext, header: str, body: HeaderQuery) -> Response:
+    def read_ui_header(self, ctx: RequestContext, header: str, body: HeaderQuery) -> Response:
         """Show a header of responses below /ui/."""
         values = _settings(ctx).ui_headers.values.get(_canonical(header))
         if not values:
@@ -160,7 +160,7 @@ class ConfigurationOperations(Engine):
         return Response(shown)
 
     @operation("config/ui/headers/{header}", update=HeaderValues, sudo=True)
-    def write_ui_header(self, ctx: VaultContext, header: str, body: HeaderValues) -> Response:
+    def write_ui_header(self, ctx: RequestContext, header: str, body: HeaderValues) -> Response:
         """Set a header of responses below /ui/."""
         if not body.values:
             raise InvalidRequest("header and values must be specified")
@@ -174,7 +174,7 @@ class ConfigurationOperations(Engine):
         return Response()
 
     @operation("config/ui/headers/{header}", delete=True, sudo=True)
-    def delete_ui_header(self, ctx: VaultContext, header: str) -> Response:
+    def delete_ui_header(self, ctx: RequestContext, header: str) -> Response:
         """Remove a header of responses below /ui/."""
         settings = _settings(ctx)
         left = {name: values for name, values in settings.ui_headers.values.items() if name != _canonical(header)}
@@ -182,7 +182,7 @@ class ConfigurationOperations(Engine):
         return Response()
 
 
-def _settings(ctx: VaultContext) -> Settings:
+def _settings(ctx: RequestContext) -> Settings:
     return Settings(ctx.view.area(AREA_SETTINGS))
 
 

@@ -9,8 +9,9 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext, is_known_to_caller
+from conclave.core.context.caller import is_known_to_caller
 from conclave.core.context.permissions import AclInputs, acl_inputs_of, find_token, policies_of, rights_of
+from conclave.core.context.request_context import RequestContext
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.explain import Explanation, Query, explain
 from conclave.core.policy.policies import parse_policy
@@ -50,7 +51,7 @@ class ExplainOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("policies/explain", update=Explain, writes=False)
-    def explain_access(self, ctx: VaultContext, body: Explain) -> Response | Later:
+    def explain_access(self, ctx: RequestContext, body: Explain) -> Response | Later:
         """Tell whether a request is allowed, which rule decides, and which rule would grant access."""
         path = body.path.strip().removeprefix("/").removeprefix("v1/")
         if not path:
@@ -77,14 +78,14 @@ class ExplainOperations(Engine):
             return _respond_later(ctx, question, path)
         return _respond(question, path, explain(question))
 
-    def _needs_sudo(self, ctx: VaultContext, path: str, requested: Operation) -> bool:
+    def _needs_sudo(self, ctx: RequestContext, path: str, requested: Operation) -> bool:
         usual = Operation.UPDATE if requested is Operation.CREATE else requested
         request = Request("", usual, path, namespace=ctx.view.namespace.path)
         plan, _, _ = self.lifecycle.vault.pipeline.planner.route(request, ctx.view.root)
         return plan.declaration is not None and plan.declaration.sudo
 
 
-async def _respond_later(ctx: VaultContext, question: Query, path: str) -> Response:
+async def _respond_later(ctx: RequestContext, question: Query, path: str) -> Response:
     return _respond(question, path, await ctx.in_thread(partial(explain, question)))
 
 
@@ -111,7 +112,7 @@ def _operation(name: str) -> Operation:
         raise InvalidRequest(f"unknown operation {name!r}; there are {', '.join(Operation)}") from None
 
 
-def _acl_inputs(ctx: VaultContext, body: Explain) -> tuple[AclInputs, Namespace]:
+def _acl_inputs(ctx: RequestContext, body: Explain) -> tuple[AclInputs, Namespace]:
     """Return the policies that apply to the specified client, and their namespace."""
     given = [name for name in ("token", "accessor", "entity_id") if getattr(body, name)]
     given += ["policies"] if body.policies is not None or body.document else []
@@ -143,7 +144,7 @@ def _with_document(acl_inputs: AclInputs, text: str) -> AclInputs:
     return AclInputs((*acl_inputs.policies, parsed), filled)
 
 
-def _token(ctx: VaultContext, body: Explain) -> TokenRecord:
+def _token(ctx: RequestContext, body: Explain) -> TokenRecord:
     tokens, storage = tokens_of(ctx.view), ctx.view.area(AREA_TOKENS)
     if body.accessor:
         record = tokens.lookup_accessor(storage, body.accessor, ctx.now_ns)

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.groups import GENERATION
 from conclave.core.routing.mounts import Mount, MountTable
 from conclave.core.state.view import (
@@ -83,14 +83,14 @@ class InspectionOperations(Engine):
     diagnostics: Diagnostics
 
     @operation("internal/inspect/router/{tag}", read=True, sudo=True)
-    def inspect_router(self, ctx: VaultContext, tag: str) -> Response:
+    def inspect_router(self, ctx: RequestContext, tag: str) -> Response:
         """List where requests are routed: all mounts, by `root`, `accessor`, `uuid` or `storage`."""
         if not self.diagnostics.introspection or tag not in _TAGS:
             raise unsupported_path()
         return Response({tag: [_routed(mount, tag) for mount in _mounts(ctx)]})
 
     @operation("internal/inspect/request", read=True, sudo=True)
-    def inspect_request(self, ctx: VaultContext) -> Response:
+    def inspect_request(self, ctx: RequestContext) -> Response:
         """Show how this request was parsed; its token is shown by its accessor."""
         if not self.diagnostics.introspection:
             raise unsupported_path()
@@ -113,7 +113,7 @@ class InspectionOperations(Engine):
         return Response({"data": request.query, "req": shown})
 
     @operation("raw/{path...}", read=RawRead, sudo=True)
-    def read_raw(self, ctx: VaultContext, path: str, body: RawRead) -> Response:
+    def read_raw(self, ctx: RequestContext, path: str, body: RawRead) -> Response:
         """Show a record as it is stored, decrypted."""
         records, name = self._located(ctx, path)
         if body.encoding not in _ENCODINGS:
@@ -129,7 +129,7 @@ class InspectionOperations(Engine):
             raise InvalidRequest("this record is not UTF-8: read it with encoding=base64") from None
 
     @operation("raw/{path...}", update=RawWrite, sudo=True)
-    def write_raw(self, ctx: VaultContext, path: str, body: RawWrite) -> Response:
+    def write_raw(self, ctx: RequestContext, path: str, body: RawWrite) -> Response:
         """Replace a record; a wrong one can make the cluster unusable."""
         records, name = self._located(ctx, path)
         if body.encoding not in _ENCODINGS:
@@ -143,7 +143,7 @@ class InspectionOperations(Engine):
         return Response()
 
     @operation("raw/{path...}", delete=True, sudo=True)
-    def delete_raw(self, ctx: VaultContext, path: str) -> Response:
+    def delete_raw(self, ctx: RequestContext, path: str) -> Response:
         """Delete a record; a wrong one can make the cluster unusable."""
         records, name = self._located(ctx, path)
         records.delete(name)
@@ -151,7 +151,7 @@ class InspectionOperations(Engine):
         return Response()
 
     @operation("raw", list=True, sudo=True)
-    def list_areas(self, ctx: VaultContext) -> Response:
+    def list_areas(self, ctx: RequestContext) -> Response:
         """List the areas of records."""
         del ctx
         if not self.diagnostics.raw_storage:
@@ -159,7 +159,7 @@ class InspectionOperations(Engine):
         return Response({"keys": sorted(f"{area}/" for area in (*AREAS, AREA_LOGICAL))})
 
     @operation("raw/{path...}", list=Page, sudo=True)
-    def list_raw(self, ctx: VaultContext, path: str, body: Page) -> Response:
+    def list_raw(self, ctx: RequestContext, path: str, body: Page) -> Response:
         """List the names of records in a directory."""
         if not self.diagnostics.raw_storage:
             raise unsupported_path()
@@ -168,7 +168,7 @@ class InspectionOperations(Engine):
         records, name = _in_area(ctx, path.strip("/"))
         return list_page(records, name, body)
 
-    def _located(self, ctx: VaultContext, path: str) -> tuple[Records, str]:
+    def _located(self, ctx: RequestContext, path: str) -> tuple[Records, str]:
         """Return the directory that a path leads to, and the name in it."""
         if not self.diagnostics.raw_storage:
             raise unsupported_path()
@@ -180,18 +180,18 @@ class InspectionOperations(Engine):
         return records, name
 
 
-def _invalidate_caches(ctx: VaultContext, path: str) -> None:
+def _invalidate_caches(ctx: RequestContext, path: str) -> None:
     """Cached rights and logins follow a single record, which must change with every identity."""
     area, _, name = path.partition("/")
     if area == AREA_IDENTITY and name != GENERATION:
         ctx.view.area(area).put(GENERATION, ctx.random(8))
 
 
-def _mounts(ctx: VaultContext) -> list[Mount]:
+def _mounts(ctx: RequestContext) -> list[Mount]:
     return MountTable(ctx.view.area(AREA_MOUNTS)).all()
 
 
-def _in_area(ctx: VaultContext, path: str) -> tuple[Records, str]:
+def _in_area(ctx: RequestContext, path: str) -> tuple[Records, str]:
     area, _, name = path.partition("/")
     if area == AREA_LOGICAL:
         uuid, _, name = name.partition("/")

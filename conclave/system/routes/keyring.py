@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
 from conclave.formats.duration_fields import Seconds
@@ -34,7 +34,7 @@ class KeyringOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("key-status", read=True, writes=True)
-    def key_status(self, ctx: VaultContext) -> Response:
+    def key_status(self, ctx: RequestContext) -> Response:
         """Show the term of the encryption key, its time of installation, and the number of encryptions."""
         del ctx
         barrier = self._keys().barrier
@@ -48,14 +48,14 @@ class KeyringOperations(Engine):
 
     @operation("rotate", update=True, sudo=True)
     @operation("rotate/keyring", update=True, sudo=True)
-    def rotate(self, ctx: VaultContext) -> Response:
+    def rotate(self, ctx: RequestContext) -> Response:
         """Rotate the encryption key; existing data keeps its old key."""
         rotation.rotate(ctx.view, self._keys())
         return Response()
 
     @operation("rotate/config", read=True, sudo=True)
     @operation("rotate/keyring/config", read=True, sudo=True)
-    def read_rotation_config(self, ctx: VaultContext) -> Response:
+    def read_rotation_config(self, ctx: RequestContext) -> Response:
         """Show the configuration of automatic key rotation."""
         config = rotation.read_config(ctx.view)
         return Response(
@@ -68,7 +68,7 @@ class KeyringOperations(Engine):
 
     @operation("rotate/config", update=Rotation, sudo=True)
     @operation("rotate/keyring/config", update=Rotation, sudo=True)
-    def write_rotation_config(self, ctx: VaultContext, body: Rotation) -> Response:
+    def write_rotation_config(self, ctx: RequestContext, body: Rotation) -> Response:
         """Configure the automatic rotation of the encryption key."""
         given = {
             "enabled": body.enabled,

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from conclave.core.background.job_runner import NOT_WRITTEN
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
 from conclave.core.leases.revocation import lookup_lease, revoke_lease, revoke_prefix
@@ -77,7 +77,7 @@ class LeaseOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("leases/lookup", update=WhichLease, writes=False)
-    def lookup_lease(self, ctx: VaultContext, body: WhichLease) -> Response:
+    def lookup_lease(self, ctx: RequestContext, body: WhichLease) -> Response:
         """Describe a lease."""
         lease = lookup_lease(ctx.view, _required(body.lease_id))
         if lease is None:
@@ -86,23 +86,23 @@ class LeaseOperations(Engine):
 
     @operation("leases/lookup", list=Page, sudo=True)
     @operation("leases/lookup/{prefix...}", list=Page, sudo=True)
-    def list_leases(self, ctx: VaultContext, body: Page, prefix: str = "") -> Response | Later:
+    def list_leases(self, ctx: RequestContext, body: Page, prefix: str = "") -> Response | Later:
         """List the leases and prefixes directly below a prefix."""
         return list_names(ctx.view.area(AREA_LEASES), prefix, body)
 
     @operation("leases/renew", update=RenewLease)
     @operation("renew", update=RenewLease)
-    async def renew_lease(self, ctx: VaultContext, body: RenewLease) -> Step:
+    async def renew_lease(self, ctx: RequestContext, body: RenewLease) -> Step:
         """Renew a lease."""
         return await self._renew(ctx, _required(body.lease_id), body.increment)
 
     @operation("leases/renew/{url_lease_id...}", update=RenewLease)
     @operation("renew/{url_lease_id...}", update=RenewLease)
-    async def renew_named_lease(self, ctx: VaultContext, url_lease_id: str, body: RenewLease) -> Step:
+    async def renew_named_lease(self, ctx: RequestContext, url_lease_id: str, body: RenewLease) -> Step:
         """Renew the lease in the path."""
         return await self._renew(ctx, _required(body.lease_id or url_lease_id), body.increment)
 
-    async def _renew(self, ctx: VaultContext, lease_id: str, increment_seconds: int) -> Step:
+    async def _renew(self, ctx: RequestContext, lease_id: str, increment_seconds: int) -> Step:
         lease = _renewable(ctx, lease_id)
         context = self.lifecycle.vault.jobs.context_of(lease.mount_uuid, ctx.view)
         held = secret_leases.as_held(lease, increment_seconds)
@@ -112,7 +112,7 @@ class LeaseOperations(Engine):
         except (TimeoutError, OSError) as error:
             raise Unavailable(str(error) or NO_RESPONSE) from None
 
-        def keep(step: VaultContext) -> Response:
+        def keep(step: RequestContext) -> Response:
             leases_of(step.view).renew(_renewable(step, lease_id), renewed.expires_ns, step.now_ns)
             return Response(lease=renewed, warnings=context.warnings)
 
@@ -120,17 +120,17 @@ class LeaseOperations(Engine):
 
     @operation("leases/revoke", update=RevokeLease)
     @operation("revoke", update=RevokeLease)
-    def revoke_lease(self, ctx: VaultContext, body: RevokeLease) -> Response | Later:
+    def revoke_lease(self, ctx: RequestContext, body: RevokeLease) -> Response | Later:
         """Revoke a lease."""
         return self._revoke(ctx, _required(body.lease_id), is_awaited=body.sync)
 
     @operation("leases/revoke/{url_lease_id...}", update=RevokeLease)
     @operation("revoke/{url_lease_id...}", update=RevokeLease)
-    def revoke_named_lease(self, ctx: VaultContext, url_lease_id: str, body: RevokeLease) -> Response | Later:
+    def revoke_named_lease(self, ctx: RequestContext, url_lease_id: str, body: RevokeLease) -> Response | Later:
         """Revoke the lease in the path."""
         return self._revoke(ctx, _required(body.lease_id or url_lease_id), is_awaited=body.sync)
 
-    def _revoke(self, ctx: VaultContext, lease_id: str, *, is_awaited: bool) -> Response | Later:
+    def _revoke(self, ctx: RequestContext, lease_id: str, *, is_awaited: bool) -> Response | Later:
         lease = lookup_lease(ctx.view, lease_id)
         if lease is None:
             return Response()
@@ -139,8 +139,8 @@ class LeaseOperations(Engine):
         revoke_lease(ctx.view, lease)
         return Response(status=202 if lease.kind is LeaseKind.SECRET else 0)
 
-    async def _revoke_now(self, ctx: VaultContext, lease: LeaseRecord) -> Response:
-        def revoke(step: VaultContext) -> Response:
+    async def _revoke_now(self, ctx: RequestContext, lease: LeaseRecord) -> Response:
+        def revoke(step: RequestContext) -> Response:
             revoke_lease(step.view, lookup_lease(step.view, lease.id) or lease)
             return Response()
 
@@ -154,7 +154,7 @@ class LeaseOperations(Engine):
 
     @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
     @operation("revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
-    def revoke_prefix(self, ctx: VaultContext, prefix: str, body: RevokePrefix) -> Response | Later:
+    def revoke_prefix(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix."""
         if not prefix.strip("/"):
             raise unsupported_path()
@@ -166,8 +166,8 @@ class LeaseOperations(Engine):
         revoke_prefix(ctx.view, prefix)
         return Response(status=202)
 
-    async def _revoke_all_now(self, ctx: VaultContext, prefix: str, seconds: float) -> Response:
-        def revoke(step: VaultContext) -> Response:
+    async def _revoke_all_now(self, ctx: RequestContext, prefix: str, seconds: float) -> Response:
+        def revoke(step: RequestContext) -> Response:
             revoke_prefix(step.view, prefix)
             return Response()
 
@@ -186,7 +186,7 @@ class LeaseOperations(Engine):
 
     @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
     @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
-    def force_revocation(self, ctx: VaultContext, prefix: str, body: RevokePrefix) -> Response | Later:
+    def force_revocation(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix, even if their engines cannot revoke the secrets."""
         del body
         if not prefix.strip("/"):
@@ -195,13 +195,13 @@ class LeaseOperations(Engine):
             return self._try_then_force(ctx, prefix)
         return _force(ctx, prefix)
 
-    async def _try_then_force(self, ctx: VaultContext, prefix: str) -> Response:
+    async def _try_then_force(self, ctx: RequestContext, prefix: str) -> Response:
         with contextlib.suppress(InvalidRequest):
             await self._revoke_all_now(ctx, prefix, FORCE_SECONDS_MAX)
         return await ctx.atomically(lambda step: _force(step, prefix))  # type: ignore[arg-type]  # as above
 
     @operation("leases/count", read=Count)
-    def count_leases(self, ctx: VaultContext, body: Count) -> Response:
+    def count_leases(self, ctx: RequestContext, body: Count) -> Response:
         """Count the irrevocable leases, by mount."""
         failing = _irrevocable(ctx, body)
         mounts = self.lifecycle.vault.jobs.mounts(ctx.view)
@@ -209,20 +209,20 @@ class LeaseOperations(Engine):
         return Response({"counts": dict(Counter(accessors)), "lease_count": len(failing)})
 
     @operation("leases", read=Count, sudo=True)
-    def irrevocable_leases(self, ctx: VaultContext, body: Count) -> Response:
+    def irrevocable_leases(self, ctx: RequestContext, body: Count) -> Response:
         """List the irrevocable leases, with their errors. Their revocation is still retried."""
         failing = _irrevocable(ctx, body)
         leases = [{"lease_id": job.name, "error": redacted(job.error)} for job in failing]
         return Response({"lease_count": len(leases), "leases": sorted(leases, key=lambda each: each["lease_id"])})
 
     @operation("leases/tidy", update=True, writes=False)
-    def tidy(self, ctx: VaultContext) -> Response:
+    def tidy(self, ctx: RequestContext) -> Response:
         """Do nothing: the server tidies by itself."""
         del ctx
         return Response(status=202, warnings=["Expired leases are removed continuously; nothing was left."])
 
 
-def _force(ctx: VaultContext, prefix: str) -> Response:
+def _force(ctx: RequestContext, prefix: str) -> Response:
     revoke_prefix(ctx.view, prefix, is_forced=True)
     return Response()
 
@@ -234,14 +234,14 @@ def _required(given: str) -> str:
     return lease_id
 
 
-def _irrevocable(ctx: VaultContext, body: Count) -> list[Job]:
+def _irrevocable(ctx: RequestContext, body: Count) -> list[Job]:
     """Return the leases whose revocation keeps failing; no other kind can be counted, as in Vault."""
     if body.type != "irrevocable":
         raise NotFound
     return Jobs(ctx.view).failing(IRREVOCABLE_MAX)
 
 
-def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
+def _describe(ctx: RequestContext, lease: LeaseRecord) -> dict[str, Any]:
     described = {
         "expire_time": rfc3339(lease.expires_ns) if lease.expires_ns else None,
         "id": lease.id,
@@ -259,7 +259,7 @@ def _describe(ctx: VaultContext, lease: LeaseRecord) -> dict[str, Any]:
     return described
 
 
-def _renewable(ctx: VaultContext, lease_id: str) -> LeaseRecord:
+def _renewable(ctx: RequestContext, lease_id: str) -> LeaseRecord:
     """Return the lease of a secret that can be renewed.
 
     Raises:

@@ -4,7 +4,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.login.mfa import Codes, parse_codes
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Engine, Response, operation
@@ -27,7 +27,7 @@ class MfaOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("mfa/validate", update=Validate, authenticated=False)
-    def validate_login(self, ctx: VaultContext, body: Validate) -> Response:
+    def validate_login(self, ctx: RequestContext, body: Validate) -> Response:
         """Finish a login with its one-time codes, and return the token."""
         if not body.mfa_request_id:
             raise InvalidRequest("missing request ID")

@@ -14,7 +14,8 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.core.background.job_runner import JobRunner
-from conclave.core.context.caller import VaultContext, acl_of_caller
+from conclave.core.context.caller import acl_of_caller
+from conclave.core.context.request_context import RequestContext
 from conclave.core.leases.revocation import delete_aliases_later, is_clearing, revoke_mount, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned
@@ -152,27 +153,27 @@ class MountOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("mounts", read=True)
-    def list_mounts(self, ctx: VaultContext) -> Response | Later:
+    def list_mounts(self, ctx: RequestContext) -> Response | Later:
         """List the secrets engines."""
         return _describe_all(ctx, is_auth=False)
 
     @operation("mounts/{path...}/tune", read=True)
-    def read_mount_tuning(self, ctx: VaultContext, path: str) -> Response:
+    def read_mount_tuning(self, ctx: RequestContext, path: str) -> Response:
         """Show the settings of a secrets engine."""
         return _describe_tuning(ctx, normalize(path, is_auth=False))
 
     @operation("mounts/{path...}/tune", update=Tune)
-    def tune_mount(self, ctx: VaultContext, path: str, body: Tune) -> Response:
+    def tune_mount(self, ctx: RequestContext, path: str, body: Tune) -> Response:
         """Change settings of a secrets engine."""
         return _tune(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=False), body)
 
     @operation("mounts/{path...}", read=True)
-    def read_mount(self, ctx: VaultContext, path: str) -> Response:
+    def read_mount(self, ctx: RequestContext, path: str) -> Response:
         """Describe a secrets engine."""
         return _describe(ctx, _named(path, is_auth=False), "No secret engine mount at")
 
     @operation("mounts/{path...}", update=Enable)
-    def enable_mount(self, ctx: VaultContext, path: str, body: Enable) -> Response:
+    def enable_mount(self, ctx: RequestContext, path: str, body: Enable) -> Response:
         """Enable a secrets engine at a path."""
         full_path = _named(path, is_auth=False)
         if is_auth_path(full_path):
@@ -180,7 +181,7 @@ class MountOperations(Engine):
         return _enable(ctx, full_path, body, ctx.view.engines)
 
     @operation("mounts/{path...}", delete=True)
-    def disable_mount(self, ctx: VaultContext, path: str) -> Response:
+    def disable_mount(self, ctx: RequestContext, path: str) -> Response:
         """Disable a secrets engine: its leases are revoked, its data is deleted."""
         full_path = _named(path, is_auth=False)
         if is_auth_path(full_path) and _table(ctx).at(full_path) is not None:  # only sys/auth requires sudo
@@ -188,37 +189,37 @@ class MountOperations(Engine):
         return _disable(ctx, full_path)
 
     @operation("auth", read=True)
-    def list_methods(self, ctx: VaultContext) -> Response | Later:
+    def list_methods(self, ctx: RequestContext) -> Response | Later:
         """List the auth methods."""
         return _describe_all(ctx, is_auth=True)
 
     @operation("auth/{path...}/tune", read=True, sudo=True)
-    def read_method_tuning(self, ctx: VaultContext, path: str) -> Response:
+    def read_method_tuning(self, ctx: RequestContext, path: str) -> Response:
         """Show the settings of an auth method."""
         return _describe_tuning(ctx, normalize(path, is_auth=True))
 
     @operation("auth/{path...}/tune", update=Tune, sudo=True)
-    def tune_method(self, ctx: VaultContext, path: str, body: Tune) -> Response:
+    def tune_method(self, ctx: RequestContext, path: str, body: Tune) -> Response:
         """Change settings of an auth method."""
         return _tune(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=True), body)
 
     @operation("auth/{path...}", read=True, sudo=True)
-    def read_method(self, ctx: VaultContext, path: str) -> Response:
+    def read_method(self, ctx: RequestContext, path: str) -> Response:
         """Describe an auth method."""
         return _describe(ctx, _named(path, is_auth=True), "No auth engine at")
 
     @operation("auth/{path...}", update=Enable, sudo=True)
-    def enable_method(self, ctx: VaultContext, path: str, body: Enable) -> Response:
+    def enable_method(self, ctx: RequestContext, path: str, body: Enable) -> Response:
         """Enable an auth method at a path."""
         return _enable(ctx, _named(path, is_auth=True), body, ctx.view.methods)
 
     @operation("auth/{path...}", delete=True, sudo=True)
-    def disable_method(self, ctx: VaultContext, path: str) -> Response:
+    def disable_method(self, ctx: RequestContext, path: str) -> Response:
         """Disable an auth method: its tokens are revoked, its data is deleted."""
         return _disable(ctx, _named(path, is_auth=True))
 
     @operation("remount", update=Remount, sudo=True)
-    def remount(self, ctx: VaultContext, body: Remount) -> Response:
+    def remount(self, ctx: RequestContext, body: Remount) -> Response:
         """Move a mount to another path, also into or out of a namespace below; its leases are revoked."""
         source, target = body.from_.strip("/"), body.to.strip("/")
         if not source or not target:
@@ -234,7 +235,7 @@ class MountOperations(Engine):
         )
 
     @operation("remount/status/{migration_id}", read=True)
-    def remount_status(self, ctx: VaultContext, migration_id: str) -> Response:
+    def remount_status(self, ctx: RequestContext, migration_id: str) -> Response:
         """Show the status of a move; it is complete when the leases of the old path have been cleared."""
         moves = (ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()).moves
         move = next((move for move in moves if move.id == migration_id), None)
@@ -247,7 +248,7 @@ class MountOperations(Engine):
     # for user interfaces
 
     @operation("internal/ui/mounts", read=True, authenticated=False)
-    def visible_mounts(self, ctx: VaultContext) -> Response | Later:
+    def visible_mounts(self, ctx: RequestContext) -> Response | Later:
         """List the mounts that the client's token has access to, and those that are visible without a token."""
         acl = acl_of_caller(ctx)
         tables: dict[str, dict[str, Any]] = {"auth": {}, "secret": {}}
@@ -266,7 +267,7 @@ class MountOperations(Engine):
         return _after_each(ctx.view.router.mounts, show, Response(tables))
 
     @operation("internal/ui/mounts/{path...}", read=True, authenticated=False)
-    def preflight(self, ctx: VaultContext, path: str) -> Response:
+    def preflight(self, ctx: RequestContext, path: str) -> Response:
         """Describe the mount that a path belongs to, if the caller's token reaches anything in it."""
         view, within = namespace_routing.descend(ctx.view, path.strip("/"))
         acl = acl_of_caller(ctx, view)
@@ -282,7 +283,7 @@ class MountOperations(Engine):
         return Response(mount.describe() | {"path": below + mount.table_path})
 
 
-def _table(ctx: VaultContext) -> MountTable:
+def _table(ctx: RequestContext) -> MountTable:
     return MountTable(ctx.view.area(AREA_MOUNTS))
 
 
@@ -296,7 +297,7 @@ def _named(path: str, *, is_auth: bool) -> str:
 # -- showing --
 
 
-def _describe_all(ctx: VaultContext, *, is_auth: bool) -> Response | Later:
+def _describe_all(ctx: RequestContext, *, is_auth: bool) -> Response | Later:
     described: dict[str, Any] = {}
 
     def describe(mount: Mount) -> None:
@@ -321,14 +322,14 @@ async def _after_each_later(mounts: Iterable[Mount], work: Callable[[Mount], Non
     return response
 
 
-def _describe(ctx: VaultContext, path: str, absent: str) -> Response:
+def _describe(ctx: RequestContext, path: str, absent: str) -> Response:
     mount = _table(ctx).at(path)
     if mount is None:
         raise InvalidRequest(f"{absent} {table_path_of(path)}")
     return Response(mount.describe(), is_doubled=True)
 
 
-def _describe_tuning(ctx: VaultContext, path: str) -> Response:
+def _describe_tuning(ctx: RequestContext, path: str) -> Response:
     mount = _table(ctx).at(path)
     if mount is None:
         raise InvalidRequest(f'cannot fetch sysview for path "{path}"')
@@ -340,7 +341,7 @@ def _describe_tuning(ctx: VaultContext, path: str) -> Response:
 # -- enabling and disabling --
 
 
-def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engine]) -> Response:
+def _enable(ctx: RequestContext, path: str, body: Enable, known: Mapping[str, Engine]) -> Response:
     settings = convert_fields(NewSettings, body.config)
     kind = (body.plugin_name or settings.plugin_name) if body.type == "plugin" else body.type
     _check_type(kind, known, is_auth=is_auth_path(path))
@@ -374,7 +375,7 @@ def _enable(ctx: VaultContext, path: str, body: Enable, known: Mapping[str, Engi
     return Response()
 
 
-def _index_mount(ctx: VaultContext, view: StateView, mount: Mount) -> None:
+def _index_mount(ctx: RequestContext, view: StateView, mount: Mount) -> None:
     index_mount(view, mount)
     if view.namespaces.needs_all_headers(mount.uuid):
         ctx.require(Feature.VAULT_FIELDS, f"passing on more than {HEADERS_MAX} different headers in namespaces")
@@ -415,7 +416,7 @@ def _check_new_lifetimes(mount: Mount, limits: Limits) -> None:
         )
 
 
-def _disable(ctx: VaultContext, path: str) -> Response:
+def _disable(ctx: RequestContext, path: str) -> Response:
     mount = _table(ctx).remove(path)
     if mount is not None:
         revoke_mount(ctx.view, mount)
@@ -426,7 +427,7 @@ def _disable(ctx: VaultContext, path: str) -> Response:
     return Response()
 
 
-def _move(ctx: VaultContext, source: str, target: str) -> None:
+def _move(ctx: RequestContext, source: str, target: str) -> None:
     view = ctx.view
     old, old_path = namespace_routing.descend(view, source)
     new, new_path = namespace_routing.descend(view, target)
@@ -447,7 +448,7 @@ def _move(ctx: VaultContext, source: str, target: str) -> None:
 # -- tuning --
 
 
-def _tune(ctx: VaultContext, jobs: JobRunner, path: str, body: Tune) -> Response:
+def _tune(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Response:
     mount = _table(ctx).at(path)
     if mount is None:
         raise InvalidRequest(f'tune of path "{path}" failed: no mount entry found')
@@ -503,7 +504,7 @@ def _lifetime(given: str | None, before: int) -> int:
     return seconds
 
 
-def _with_settings(ctx: VaultContext, mount: Mount, body: Settings) -> Mount:
+def _with_settings(ctx: RequestContext, mount: Mount, body: Settings) -> Mount:
     """Return a mount with all settings but its lifetimes changed as wanted."""
     _check_settings(ctx, mount, body)
     given = {
@@ -528,7 +529,7 @@ def _with_settings(ctx: VaultContext, mount: Mount, body: Settings) -> Mount:
     return msgspec.structs.replace(mount, **{name: value for name, value in given.items() if value is not None})
 
 
-def _check_settings(ctx: VaultContext, mount: Mount, body: Settings) -> None:
+def _check_settings(ctx: RequestContext, mount: Mount, body: Settings) -> None:
     if body.listing_visibility is not None and body.listing_visibility not in _VISIBILITIES:
         raise InvalidRequest(f"invalid listing_visibility {body.listing_visibility}")
     if body.token_type is not None and body.token_type not in _TOKEN_TYPES:
@@ -541,7 +542,7 @@ def _check_settings(ctx: VaultContext, mount: Mount, body: Settings) -> None:
         raise InvalidRequest(f'key "{body.identity_token_key}" does not exist')
 
 
-def _has_signing_key(ctx: VaultContext, name: str) -> bool:
+def _has_signing_key(ctx: RequestContext, name: str) -> bool:
     identity = _table(ctx).at(IDENTITY_PATH)
     assert identity is not None, "identity/ is always mounted"
     return name == "default" or ("/" not in name and ctx.view.mount_storage(identity.uuid).exists(f"oidc/key/{name}"))

@@ -4,12 +4,12 @@ The leader collects the shares; `core/node/namespace_keys.py` shares the key wit
 Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a real server.
 """
 
-from typing import Annotated, Final, cast
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
 from conclave.core.background import namespace_lifecycle
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
 from conclave.core.seal.unsealing import Progress, parse_share
@@ -55,21 +55,21 @@ class NamespaceSealOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("namespaces/{name}/seal-status", read=True, writes=True)
-    def namespace_seal_status(self, ctx: VaultContext, name: str) -> Response:
+    def namespace_seal_status(self, ctx: RequestContext, name: str) -> Response:
         """Show whether a child namespace is sealed, and the progress of its unsealing."""
         namespace, seal = _sealable(ctx, name)
         progress = self.lifecycle.vault.namespace_keys.progress.get(namespace.id) or Progress()
         return _status(seal, progress, is_sealed=ctx.view.within(namespace).is_sealed)
 
     @operation("namespaces/{name}/seal", update=True)
-    def seal_namespace(self, ctx: VaultContext, name: str) -> Response:
+    def seal_namespace(self, ctx: RequestContext, name: str) -> Response:
         """Seal a child namespace: all nodes discard its key."""
         namespace, _ = _sealable(ctx, name)
         ctx.view.root.area(AREA_UNSEALED).delete(namespace.id)
         return Response()
 
     @operation("namespaces/{name}/unseal", update=NamespaceShare)
-    def unseal_namespace(self, ctx: VaultContext, name: str, body: NamespaceShare) -> Response | Later:
+    def unseal_namespace(self, ctx: RequestContext, name: str, body: NamespaceShare) -> Response | Later:
         """Enter one share of a child namespace's unseal key; the last one unseals it on all nodes."""
         namespace, seal = _sealable(ctx, name)
         entered = self.lifecycle.vault.namespace_keys.progress
@@ -87,10 +87,10 @@ class NamespaceSealOperations(Engine):
         return self.namespace_seal_status(ctx, name)
 
     async def _open_namespace(
-        self, ctx: VaultContext, namespace: Namespace, seal: NamespaceSeal, key: bytes
+        self, ctx: RequestContext, namespace: Namespace, seal: NamespaceSeal, key: bytes
     ) -> Response:
         def mark(step: Context) -> Response:
-            inner = cast("VaultContext", step)  # all contexts of sys/ have this type
+            inner = core_context(step)
             if _sealable(inner, namespace.name)[1] != seal:
                 raise InvalidRequest(ABSENT)
             inner.view.root.area(AREA_UNSEALED).put(namespace.id, fingerprint(key))
@@ -101,7 +101,7 @@ class NamespaceSealOperations(Engine):
         return _status(seal, Progress(), is_sealed=False)
 
     @operation("namespaces/{name}/delete-sealed", delete=DeleteSealed, sudo=True)
-    def delete_sealed_namespace(self, ctx: VaultContext, name: str, body: DeleteSealed) -> Response:
+    def delete_sealed_namespace(self, ctx: RequestContext, name: str, body: DeleteSealed) -> Response:
         """Delete a sealed child namespace without its key; its accounts in external systems remain."""
         namespace = child_named(ctx, name)
         if namespace is None:
@@ -116,7 +116,7 @@ class NamespaceSealOperations(Engine):
         return Response({"status": IN_PROGRESS})
 
 
-def child_named(ctx: VaultContext, path: str) -> Namespace | None:
+def child_named(ctx: RequestContext, path: str) -> Namespace | None:
     """Return the child namespace in a request's path; None if it does not exist.
 
     Raises:
@@ -156,7 +156,7 @@ def _numbers(text: str) -> tuple[int, int]:
     return int(given["shares"]), int(given["threshold"])
 
 
-def _sealable(ctx: VaultContext, name: str) -> tuple[Namespace, NamespaceSeal]:
+def _sealable(ctx: RequestContext, name: str) -> tuple[Namespace, NamespaceSeal]:
     namespace = child_named(ctx, name)
     if namespace is None or namespace.is_abandoned:
         raise InvalidRequest(ABSENT)

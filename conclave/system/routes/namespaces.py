@@ -6,12 +6,13 @@ Source: OpenBao's API page "sys/namespaces"; messages and JSON recorded from a r
 import hmac
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from operator import attrgetter
-from typing import Annotated, Any, Final, cast
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
 from conclave.core.background import namespace_lifecycle
-from conclave.core.context.caller import VaultContext, has_sudo
+from conclave.core.context.caller import has_sudo
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.request.namespace_routing import NOT_FOUND
 from conclave.core.routing.namespaces import PIECE_NAMES, Namespace
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
@@ -66,22 +67,22 @@ class NamespaceOperations(Engine):
     type = "system-namespaces"
 
     @operation("namespaces", list=True)
-    def list_namespaces(self, ctx: VaultContext) -> Later:
+    def list_namespaces(self, ctx: RequestContext) -> Later:
         """List the child namespaces."""
         return _listed(ctx, ctx.view.namespaces.children(ctx.view.namespace), attrgetter("path"))
 
     @operation("namespaces", scan=True)
-    def scan_namespaces(self, ctx: VaultContext) -> Later:
+    def scan_namespaces(self, ctx: RequestContext) -> Later:
         """List the namespaces at all levels below, oldest first."""
         return _listed(ctx, ctx.view.namespaces.descendants(ctx.view.namespace), attrgetter("created_ns", "path"))
 
     @operation("internal/ui/namespaces", read=True)
-    def visible_namespaces(self, ctx: VaultContext) -> Later:
+    def visible_namespaces(self, ctx: RequestContext) -> Later:
         """List the child namespaces in which the client's token has any permission."""
         return _visible(ctx)
 
     @operation("namespaces/{path...}", read=True)
-    def read_namespace(self, ctx: VaultContext, path: str) -> Response:
+    def read_namespace(self, ctx: RequestContext, path: str) -> Response:
         """Describe a child namespace."""
         namespace = child_named(ctx, path)
         if namespace is None:
@@ -90,7 +91,7 @@ class NamespaceOperations(Engine):
 
     @operation("namespaces/{path...}", update=NamespaceWrite)
     def write_namespace(
-        self, ctx: VaultContext, path: str, body: NamespaceWrite
+        self, ctx: RequestContext, path: str, body: NamespaceWrite
     ) -> Response | Coroutine[Any, Any, Step]:
         """Create a child namespace, or replace its metadata."""
         if body.pgp_keys and not body.seal:
@@ -106,7 +107,7 @@ class NamespaceOperations(Engine):
             return Response(namespace_lifecycle.create(ctx.view, path.strip("/"), metadata).describe())
         seal, key, shares = new_seal(body.seal, ctx.random)
 
-        def create(step: VaultContext, shown: list[str]) -> Response:
+        def create(step: RequestContext, shown: list[str]) -> Response:
             if child_named(step, path) is not None:
                 raise InvalidRequest(SEAL_AT_CREATION)
             created = namespace_lifecycle.create(step.view, path.strip("/"), metadata, seal, key)
@@ -115,12 +116,12 @@ class NamespaceOperations(Engine):
 
         async def create_with_pgp(keys: list[str]) -> Step:
             encrypted = await encrypt_shares("pgp_keys", keys, [bytes.fromhex(share) for share in shares])
-            return lambda step: create(cast("VaultContext", step), [each.message.hex() for each in encrypted])
+            return lambda step: create(core_context(step), [each.message.hex() for each in encrypted])
 
         return create_with_pgp(body.pgp_keys) if body.pgp_keys else create(ctx, shares)
 
     @operation("namespaces/{path...}", patch=NamespacePatch)
-    def patch_namespace(self, ctx: VaultContext, path: str, body: NamespacePatch) -> Response:
+    def patch_namespace(self, ctx: RequestContext, path: str, body: NamespacePatch) -> Response:
         """Change entries of a child namespace's metadata."""
         namespace = child_named(ctx, path)
         if namespace is None:
@@ -133,7 +134,7 @@ class NamespaceOperations(Engine):
         )
 
     @operation("namespaces/{path...}", delete=True)
-    def delete_namespace(self, ctx: VaultContext, path: str) -> Response:
+    def delete_namespace(self, ctx: RequestContext, path: str) -> Response:
         """Delete a child namespace: its tokens are revoked at once, its accounts and data are deleted in the background."""
         namespace = child_named(ctx, path)
         if namespace is None:
@@ -155,7 +156,7 @@ class NamespaceLockOperations(Engine):
 
     @operation("namespaces/api-lock/lock", update=Lock)
     @operation("namespaces/api-lock/lock/{path...}", update=Lock)
-    def lock_namespace(self, ctx: VaultContext, body: Lock, path: str = "") -> Response:
+    def lock_namespace(self, ctx: RequestContext, body: Lock, path: str = "") -> Response:
         """Reject all requests to a namespace and those below it, and return the key that unlocks it."""
         namespace = _lockable(ctx, path or body.path)
         if namespace.lock:
@@ -166,7 +167,7 @@ class NamespaceLockOperations(Engine):
 
     @operation("namespaces/api-lock/unlock", update=Unlock)
     @operation("namespaces/api-lock/unlock/{path...}", update=Unlock)
-    def unlock_namespace(self, ctx: VaultContext, body: Unlock, path: str = "") -> Response:
+    def unlock_namespace(self, ctx: RequestContext, body: Unlock, path: str = "") -> Response:
         """Unlock a namespace."""
         namespace, key = _lockable(ctx, path or body.path), clean_value(body.unlock_key)
         if not namespace.lock:
@@ -181,7 +182,7 @@ class NamespaceLockOperations(Engine):
         return Response(warnings=[] if key else ["Namespace unlocked using sudo capabilities"])
 
 
-async def _listed(ctx: VaultContext, namespaces: Iterable[Namespace], order: Callable[[Namespace], Any]) -> Response:
+async def _listed(ctx: RequestContext, namespaces: Iterable[Namespace], order: Callable[[Namespace], Any]) -> Response:
     here = ctx.view.namespace.path
     ordered = sorted([each async for each in cooperatively(namespaces, PIECE_NAMES)], key=order)
     found = {each.path.removeprefix(here): each.describe() async for each in cooperatively(ordered, PIECE_NAMES)}
@@ -190,7 +191,7 @@ async def _listed(ctx: VaultContext, namespaces: Iterable[Namespace], order: Cal
     return Response({"key_info": found, "keys": list(found)})
 
 
-async def _visible(ctx: VaultContext) -> Response:
+async def _visible(ctx: RequestContext) -> Response:
     acl, children = ctx.acl, ctx.view.namespaces.children(ctx.view.namespace)
     assert acl is not None, "this operation is authenticated"
     names = [f"{each.name}/" async for each in cooperatively(children, PIECE_NAMES) if acl.reaches(f"{each.name}/")]
@@ -211,7 +212,7 @@ def _checked(metadata: Mapping[str, Any]) -> dict[str, str]:
     return dict(metadata)
 
 
-def _with_metadata(ctx: VaultContext, namespace: Namespace, metadata: dict[str, str]) -> Response:
+def _with_metadata(ctx: RequestContext, namespace: Namespace, metadata: dict[str, str]) -> Response:
     if namespace.is_deleting:
         raise InvalidRequest(f'namespace "{namespace.path}" is being deleted; try again when it is gone')
     changed = structs.replace(namespace, metadata=metadata)
@@ -219,7 +220,7 @@ def _with_metadata(ctx: VaultContext, namespace: Namespace, metadata: dict[str, 
     return Response(changed.describe())
 
 
-def _lockable(ctx: VaultContext, path: str) -> Namespace:
+def _lockable(ctx: RequestContext, path: str) -> Namespace:
     namespace, unknown = ctx.view.namespaces.descend(ctx.view.namespace, path.strip("/") + "/")
     if unknown.strip("/") or namespace.is_deleting:
         raise InvalidRequest(ABSENT)

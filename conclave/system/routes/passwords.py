@@ -8,12 +8,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.policy.passwords import (
-    DIRECTORY,
-    StoredPasswordPolicy,
-    generate_password,
-    parse_password_policy,
-)
+from conclave.core.policy.passwords import DIRECTORY, StoredPasswordPolicy, generate_password, parse_password_policy
 from conclave.core.policy.policies import decode_text
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound

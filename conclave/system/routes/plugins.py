@@ -6,11 +6,11 @@ for each request; a reload closes the connections and fetched keys that the lead
 Source: Vault's API pages "sys/plugins/catalog", "…/reload", "…/pins" and "…/runtimes/catalog"; recorded from a real server.
 """
 
-from typing import Annotated, Any, Final, cast
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, Mount, mount_path_in
 from conclave.core.state.view import StateView
@@ -64,14 +64,14 @@ class PluginOperations(Engine):
     # the catalog
 
     @operation("plugins/catalog", read=True)
-    def read_catalog(self, ctx: VaultContext) -> Response:
+    def read_catalog(self, ctx: RequestContext) -> Response:
         """List all engines, auth methods and database plugins."""
         kinds = {kind: _built_in(ctx.view, kind) for kind in KINDS}
         detailed = [_describe(name) | {"type": kind} for kind, names in kinds.items() for name in names]
         return Response({**kinds, "detailed": detailed})
 
     @operation("plugins/catalog/{kind}", list=True, sudo=True)
-    def list_catalog(self, ctx: VaultContext, kind: str) -> Response:
+    def list_catalog(self, ctx: RequestContext, kind: str) -> Response:
         """List the plugins of a kind: `secret`, `auth` or `database`."""
         names = _built_in(ctx.view, kind)
         if not names:
@@ -79,7 +79,7 @@ class PluginOperations(Engine):
         return Response({"keys": names})
 
     @operation("plugins/catalog/{kind}/{name}", read=WhichVersion, sudo=True)
-    def read_plugin(self, ctx: VaultContext, kind: str, name: str, body: WhichVersion) -> Response:
+    def read_plugin(self, ctx: RequestContext, kind: str, name: str, body: WhichVersion) -> Response:
         """Describe a plugin."""
         if name not in _built_in(ctx.view, kind) or body.version not in ("", RUNNING_VERSION):
             raise NotFound
@@ -88,20 +88,20 @@ class PluginOperations(Engine):
 
     @operation("plugins/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
     @operation("plugins/runtimes/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
-    def register(self, ctx: VaultContext, kind: str, name: str) -> Response:
+    def register(self, ctx: RequestContext, kind: str, name: str) -> Response:
         """Reject: nothing can be registered."""
         del ctx, kind
         raise InvalidRequest(f'cannot register "{name}": {_BUILT_IN_ONLY}')
 
     @operation("plugins/catalog/{kind}/{name}", delete=True, writes=False, sudo=True)
-    def deregister(self, ctx: VaultContext, kind: str, name: str) -> Response:
+    def deregister(self, ctx: RequestContext, kind: str, name: str) -> Response:
         """Reject: built-in plugins cannot be removed, and there are no others."""
         if name in _built_in(ctx.view, kind):
             raise InvalidRequest(f'cannot deregister "{name}": {_BUILT_IN_ONLY}')
         return Response()
 
     @operation("plugins/runtimes/catalog", read=WhichRuntimes, list=WhichRuntimes, sudo=True)
-    def list_runtimes(self, ctx: VaultContext, body: WhichRuntimes) -> Response:
+    def list_runtimes(self, ctx: RequestContext, body: WhichRuntimes) -> Response:
         """List the runtimes of plugins: there are none."""
         del ctx
         if body.type not in ("", "container"):
@@ -109,25 +109,25 @@ class PluginOperations(Engine):
         return Response({"runtimes": []})
 
     @operation("plugins/runtimes/catalog/{kind}/{name}", read=True, delete=True, writes=False, sudo=True)
-    def find_runtime(self, ctx: VaultContext, kind: str, name: str) -> Response:
+    def find_runtime(self, ctx: RequestContext, kind: str, name: str) -> Response:
         """Reject: there is no such runtime."""
         del ctx, kind, name
         raise NotFound
 
     @operation("plugins/pins", read=True)
-    def list_pins(self, ctx: VaultContext) -> Response:
+    def list_pins(self, ctx: RequestContext) -> Response:
         """List the pinned versions: there are none."""
         del ctx
         return Response({"pinned_versions": []})
 
     @operation("plugins/pins/{kind}/{name}", read=True)
-    def read_pin(self, ctx: VaultContext, kind: str, name: str) -> Response:
+    def read_pin(self, ctx: RequestContext, kind: str, name: str) -> Response:
         """Reject: no version is pinned."""
         del ctx, kind, name
         raise NotFound("1 error occurred:\n\t* no pinned version for this plugin\n\n")
 
     @operation("plugins/pins/{kind}/{name}", update=WhichVersion, writes=False)
-    def pin(self, ctx: VaultContext, kind: str, name: str, body: WhichVersion) -> Response:
+    def pin(self, ctx: RequestContext, kind: str, name: str, body: WhichVersion) -> Response:
         """Reject: the version of a plugin changes with that of the server."""
         del ctx
         if not body.version:
@@ -135,7 +135,7 @@ class PluginOperations(Engine):
         raise InvalidRequest(f'cannot pin version {body.version} of {kind} plugin "{name}": {_BUILT_IN_ONLY}')
 
     @operation("plugins/pins/{kind}/{name}", delete=True, writes=False)
-    def unpin(self, ctx: VaultContext, kind: str, name: str) -> Response:
+    def unpin(self, ctx: RequestContext, kind: str, name: str) -> Response:
         """Succeed: no version is pinned."""
         del ctx, kind, name
         return Response()
@@ -143,7 +143,7 @@ class PluginOperations(Engine):
     # reloading
 
     @operation("plugins/reload/backend", update=Reload)
-    async def reload_backend(self, ctx: VaultContext, body: Reload) -> Response:
+    async def reload_backend(self, ctx: RequestContext, body: Reload) -> Response:
         """Reopen the connections of some mounts, or of all mounts of a plugin, in this namespace."""
         _check_scope(body)
         if body.plugin and body.mounts:
@@ -160,7 +160,7 @@ class PluginOperations(Engine):
         return _reloaded(ctx, len(mounts))
 
     @operation("plugins/reload/{kind}/{name}", update=Scope)
-    async def reload_everywhere(self, ctx: VaultContext, kind: str, name: str, body: Scope) -> Response:
+    async def reload_everywhere(self, ctx: RequestContext, kind: str, name: str, body: Scope) -> Response:
         """Reopen the connections of all mounts of a plugin, in all namespaces."""
         if kind not in (*KINDS, ANY_KIND):
             raise unsupported_path()
@@ -170,7 +170,7 @@ class PluginOperations(Engine):
             count += await self._reload_plugin(ctx, view, kind, name)
         return _reloaded(ctx, count)
 
-    async def _reload_plugin(self, ctx: VaultContext, view: StateView, kind: str, name: str) -> int:
+    async def _reload_plugin(self, ctx: RequestContext, view: StateView, kind: str, name: str) -> int:
         """Reload a plugin in one namespace, and return the number of its mounts or connections."""
         vault, count = self.lifecycle.vault, 0
         async for mount in cooperatively(view.router.mounts, AT_ONCE):
@@ -184,7 +184,7 @@ class PluginOperations(Engine):
 
     def _reconnecting(self, namespace_id: str, mount: Mount, plugin: str) -> Step:
         def step(ctx: MountContext) -> Response:
-            view = cast("VaultContext", ctx).view.of(namespace_id)
+            view = core_context(ctx).view.of(namespace_id)
             if view is None or mount.uuid not in view.router.by_uuid:
                 return Response({"count": 0})
             context = self.lifecycle.vault.jobs.context(mount, view)
@@ -224,5 +224,5 @@ def _mount_at(view: StateView, given: str) -> Mount:
     return mount
 
 
-def _reloaded(ctx: VaultContext, count: int) -> Response:
+def _reloaded(ctx: RequestContext, count: int) -> Response:
     return Response({"reload_id": new_uuid(ctx.random)}, warnings=[] if count else ["no plugins were reloaded"])

@@ -11,8 +11,9 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext, is_known_to_caller
+from conclave.core.context.caller import is_known_to_caller
 from conclave.core.context.permissions import acl_of, find_token, rights_of
+from conclave.core.context.request_context import RequestContext
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.lint import warnings_for
@@ -109,27 +110,27 @@ class PolicyOperations(Engine):
     type = "system-policies"
 
     @operation("policies/acl", list=True)
-    def list_policies(self, ctx: VaultContext) -> Later:
+    def list_policies(self, ctx: RequestContext) -> Later:
         """List the names of all policies."""
         return _list(ctx, "", lambda names: Response({"keys": names}))
 
     @operation("policies/acl/{name...}", list=True)
-    def list_policies_below(self, ctx: VaultContext, name: str) -> Later:
+    def list_policies_below(self, ctx: RequestContext, name: str) -> Later:
         """List the names of all policies that start with this name and a slash."""
         return _list(ctx, name, lambda names: Response({"keys": names}))
 
     @operation("policies/detailed/acl", list=True)
-    def list_policies_in_detail(self, ctx: VaultContext) -> Later:
+    def list_policies_in_detail(self, ctx: RequestContext) -> Later:
         """List all policies with their documents."""
         return _list_in_detail(ctx, "")
 
     @operation("policies/detailed/acl/{name...}", list=True)
-    def list_policies_below_in_detail(self, ctx: VaultContext, name: str) -> Later:
+    def list_policies_below_in_detail(self, ctx: RequestContext, name: str) -> Later:
         """List the policies that start with this name and a slash, and `root`, with their documents."""
         return _list_in_detail(ctx, name)
 
     @operation("policies/acl/{name...}", read=PolicyRead)
-    def read_policy(self, ctx: VaultContext, name: str, body: PolicyRead) -> Response:
+    def read_policy(self, ctx: RequestContext, name: str, body: PolicyRead) -> Response:
         """Show a policy."""
         if body.check not in ("", "all", "paths"):
             raise InvalidRequest('check must be "all" or "paths"')
@@ -142,13 +143,13 @@ class PolicyOperations(Engine):
         return Response(described)
 
     @operation("policies/acl/{name...}", update=PolicyWrite)
-    def write_policy(self, ctx: VaultContext, name: str, body: PolicyWrite) -> Response:
+    def write_policy(self, ctx: RequestContext, name: str, body: PolicyWrite) -> Response:
         """Create or replace a policy."""
         self._write(ctx, name, body.policy, body, _expiry_of(ctx, body))
         return Response()
 
     @operation("policies/acl/{name...}", patch=PolicyPatch)
-    def patch_policy(self, ctx: VaultContext, name: str, body: PolicyPatch) -> Response:
+    def patch_policy(self, ctx: RequestContext, name: str, body: PolicyPatch) -> Response:
         """Change some fields of a policy."""
         before = _store(ctx).read(name)
         if before is None:
@@ -160,13 +161,13 @@ class PolicyOperations(Engine):
         return Response()
 
     @operation("policies/acl/{name...}", delete=True)
-    def delete_policy(self, ctx: VaultContext, name: str) -> Response:
+    def delete_policy(self, ctx: RequestContext, name: str) -> Response:
         """Remove a policy."""
         _store(ctx).delete(name)
         return Response()
 
     @staticmethod
-    def _write(ctx: VaultContext, name: str, text: str, body: PolicyWrite | PolicyPatch, expires_ns: int) -> None:
+    def _write(ctx: RequestContext, name: str, text: str, body: PolicyWrite | PolicyPatch, expires_ns: int) -> None:
         """Create or replace a policy, if every member of the cluster can read it."""
         written = _store(ctx).write(
             name, text, ctx.now_ns, cas=body.cas, cas_required=body.cas_required, expires_ns=expires_ns
@@ -181,29 +182,29 @@ class PolicyOperations(Engine):
     # the older paths
 
     @operation("policy", read=True, list=True)
-    def list_legacy(self, ctx: VaultContext) -> Later:
+    def list_legacy(self, ctx: RequestContext) -> Later:
         """List the names of all policies."""
         return _list(ctx, "", lambda names: Response({"keys": names, "policies": names}, is_doubled=True))
 
     @operation("policy/{name...}", list=True)
-    def list_legacy_below(self, ctx: VaultContext, name: str) -> Later:
+    def list_legacy_below(self, ctx: RequestContext, name: str) -> Later:
         """List the names of all policies that start with this name and a slash."""
         return _list(ctx, name, lambda names: Response({"keys": names, "policies": names}, is_doubled=True))
 
     @operation("policy/{name...}", read=True)
-    def read_legacy(self, ctx: VaultContext, name: str) -> Response:
+    def read_legacy(self, ctx: RequestContext, name: str) -> Response:
         """Show a policy; its document is in the field `rules`."""
         return Response(_describe(_read(ctx, name), "rules"), is_doubled=True)
 
     @operation("policy/{name...}", update=LegacyPolicyWrite)
-    def write_legacy(self, ctx: VaultContext, name: str, body: LegacyPolicyWrite) -> Response:
+    def write_legacy(self, ctx: RequestContext, name: str, body: LegacyPolicyWrite) -> Response:
         """Create or replace a policy."""
         text = body.policy or body.rules
         self._write(ctx, name, text, body, _expiry_of(ctx, body))
         return Response(warnings=[] if body.policy else ["'rules' is deprecated, please use 'policy' instead"])
 
     @operation("policy/{name...}", delete=True)
-    def delete_legacy(self, ctx: VaultContext, name: str) -> Response:
+    def delete_legacy(self, ctx: RequestContext, name: str) -> Response:
         """Remove a policy."""
         _store(ctx).delete(name)
         return Response()
@@ -211,13 +212,13 @@ class PolicyOperations(Engine):
     # permissions of a token
 
     @operation("capabilities-self", update=Paths, writes=False)
-    def own_capabilities(self, ctx: VaultContext, body: Paths) -> Response | Later:
+    def own_capabilities(self, ctx: RequestContext, body: Paths) -> Response | Later:
         """Show the capabilities of the client's own token at some paths."""
         assert ctx.acl is not None, "this operation is authenticated"
         return _capabilities(ctx.acl, body.paths or body.path)
 
     @operation("capabilities", update=TokenPaths, writes=False)
-    def token_capabilities(self, ctx: VaultContext, body: TokenPaths) -> Response | Later:
+    def token_capabilities(self, ctx: RequestContext, body: TokenPaths) -> Response | Later:
         """Show the capabilities of a token at some paths."""
         if not body.token:
             raise InvalidRequest("1 error occurred:\n\t* no token found\n\n")
@@ -225,7 +226,7 @@ class PolicyOperations(Engine):
         return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
 
     @operation("capabilities-accessor", update=AccessorPaths, writes=False)
-    def accessor_capabilities(self, ctx: VaultContext, body: AccessorPaths) -> Response | Later:
+    def accessor_capabilities(self, ctx: RequestContext, body: AccessorPaths) -> Response | Later:
         """Show the capabilities of a token at some paths, by its accessor."""
         if not body.accessor:
             raise InvalidRequest("missing accessor")
@@ -235,7 +236,7 @@ class PolicyOperations(Engine):
         return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
 
     @operation("internal/ui/resultant-acl", read=True)
-    def resultant_acl(self, ctx: VaultContext) -> Response:
+    def resultant_acl(self, ctx: RequestContext) -> Response:
         """Show all permissions of the client's token, for user interfaces; rules with `+` cannot be shown in this form."""
         assert ctx.acl is not None, "this operation is authenticated"
         if ctx.acl.is_root:
@@ -253,18 +254,18 @@ def _below(view: StateView, start: str, *, is_open: bool) -> tuple[Router, str] 
     return view.within(namespace).router, rest
 
 
-def _store(ctx: VaultContext) -> PolicyStore:
+def _store(ctx: RequestContext) -> PolicyStore:
     return PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
 
 
-def _read(ctx: VaultContext, name: str) -> StoredPolicy:
+def _read(ctx: RequestContext, name: str) -> StoredPolicy:
     stored = _store(ctx).read(name)
     if stored is None:
         raise NotFound
     return stored
 
 
-async def _existing(ctx: VaultContext, prefix: str) -> AsyncIterator[StoredPolicy]:
+async def _existing(ctx: RequestContext, prefix: str) -> AsyncIterator[StoredPolicy]:
     """Yield the policies with this prefix, pausing regularly for other requests."""
     store = _store(ctx)
     start = f"{prefix.strip('/').lower()}/" if prefix else ""
@@ -274,21 +275,21 @@ async def _existing(ctx: VaultContext, prefix: str) -> AsyncIterator[StoredPolic
             yield stored
 
 
-async def _list(ctx: VaultContext, prefix: str, show: Callable[[list[str]], Response]) -> Response:
+async def _list(ctx: RequestContext, prefix: str, show: Callable[[list[str]], Response]) -> Response:
     names = [stored.name async for stored in _existing(ctx, prefix)]
     if not names:
         raise NotFound
     return show(names)
 
 
-async def _list_in_detail(ctx: VaultContext, prefix: str) -> Response:
+async def _list_in_detail(ctx: RequestContext, prefix: str) -> Response:
     found = {stored.name: _describe(stored, "policy") async for stored in _existing(ctx, prefix)}
     if not ctx.view.namespace.id:
         found |= {ROOT: _describe(_read(ctx, ROOT), "policy")}  # as measured, regardless of the prefix
     return Response({"keys": list(found), "key_info": found})
 
 
-def _expiry_of(ctx: VaultContext, body: PolicyWrite | PolicyPatch) -> int:
+def _expiry_of(ctx: RequestContext, body: PolicyWrite | PolicyPatch) -> int:
     """Return the expiration of a policy; 0 if there is none.
 
     Raises:
@@ -320,7 +321,7 @@ def _describe(stored: StoredPolicy, text_key: str) -> dict[str, Any]:
     return described
 
 
-def _acl_of_valid(ctx: VaultContext, record: TokenRecord | None) -> Acl:
+def _acl_of_valid(ctx: RequestContext, record: TokenRecord | None) -> Acl:
     """Return the permissions of a token.
 
     Raises:

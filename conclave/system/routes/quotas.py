@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.leases.store import leases_of
 from conclave.core.quotas.lease_counts import LeaseQuota
 from conclave.core.quotas.rate_limits import RateLimit, RateLimitTable
@@ -86,7 +86,7 @@ class QuotaOperations(Engine):
     type = "system-quotas"
 
     @operation("quotas/config", read=True)
-    def read_quota_config(self, ctx: VaultContext) -> Response:
+    def read_quota_config(self, ctx: RequestContext) -> Response:
         """Show the configuration of all rate limits."""
         settings = Settings(ctx.view.area(AREA_SETTINGS)).quotas
         return Response(
@@ -99,7 +99,7 @@ class QuotaOperations(Engine):
         )
 
     @operation("quotas/config", update=QuotaConfig, applies_locally=True)
-    def write_quota_config(self, ctx: VaultContext, body: QuotaConfig) -> Response:
+    def write_quota_config(self, ctx: RequestContext, body: QuotaConfig) -> Response:
         """Configure all rate limits."""
         Settings(ctx.view.area(AREA_SETTINGS)).quotas = QuotaSettings(
             body.enable_rate_limit_audit_logging,
@@ -110,7 +110,7 @@ class QuotaOperations(Engine):
         return Response()
 
     @operation("quotas/rate-limit", list=True)
-    def list_rate_limits(self, ctx: VaultContext) -> Response:
+    def list_rate_limits(self, ctx: RequestContext) -> Response:
         """List the names of all limits."""
         names = _table(ctx).names()
         if not names:
@@ -118,7 +118,7 @@ class QuotaOperations(Engine):
         return Response({"keys": names})
 
     @operation("quotas/rate-limit/{name}", read=True)
-    def read_rate_limit(self, ctx: VaultContext, name: str) -> Response:
+    def read_rate_limit(self, ctx: RequestContext, name: str) -> Response:
         """Show a limit."""
         limit = _table(ctx).at(name)
         if limit is None:
@@ -132,7 +132,7 @@ class QuotaOperations(Engine):
         return Response(described)
 
     @operation("quotas/rate-limit/{name}", update=RateLimitWrite, applies_locally=True)
-    def write_rate_limit(self, ctx: VaultContext, name: str, body: RateLimitWrite) -> Response:
+    def write_rate_limit(self, ctx: RequestContext, name: str, body: RateLimitWrite) -> Response:
         """Create or change a limit; its count starts again."""
         if not 0 < body.rate <= RATE_MAX or not math.isfinite(body.rate):
             raise InvalidRequest("'rate' is invalid")
@@ -157,13 +157,13 @@ class QuotaOperations(Engine):
         return Response()
 
     @operation("quotas/rate-limit/{name}", delete=True, applies_locally=True)
-    def delete_rate_limit(self, ctx: VaultContext, name: str) -> Response:
+    def delete_rate_limit(self, ctx: RequestContext, name: str) -> Response:
         """Remove a limit."""
         _table(ctx).remove(name)
         return Response()
 
     @operation("quotas/lease-count", list=True)
-    def list_lease_quotas(self, ctx: VaultContext) -> Response:
+    def list_lease_quotas(self, ctx: RequestContext) -> Response:
         """List the names of all lease-count quotas."""
         names = [quota.name for quota in leases_of(ctx.view).quotas.all()]
         if not names:
@@ -171,7 +171,7 @@ class QuotaOperations(Engine):
         return Response({"keys": names})
 
     @operation("quotas/lease-count/{name}", read=True)
-    def read_lease_quota(self, ctx: VaultContext, name: str) -> Response:
+    def read_lease_quota(self, ctx: RequestContext, name: str) -> Response:
         """Show a lease-count quota; `counter` is the number of its leases."""
         quotas = leases_of(ctx.view).quotas
         quota = quotas.at(name)
@@ -183,7 +183,7 @@ class QuotaOperations(Engine):
         return Response(structs.asdict(quota) | more)
 
     @operation("quotas/lease-count/{name}", update=LeaseQuotaWrite, applies_locally=True)
-    def write_lease_quota(self, ctx: VaultContext, name: str, body: LeaseQuotaWrite) -> Response:
+    def write_lease_quota(self, ctx: RequestContext, name: str, body: LeaseQuotaWrite) -> Response:
         """Create or replace a lease-count quota; existing leases count."""
         if not 0 < body.max_leases <= LEASES_MAX:
             raise InvalidRequest("'max_leases' is invalid")
@@ -201,7 +201,7 @@ class QuotaOperations(Engine):
         return Response()
 
     @operation("quotas/lease-count/{name}", delete=True, applies_locally=True)
-    def delete_lease_quota(self, ctx: VaultContext, name: str) -> Response:
+    def delete_lease_quota(self, ctx: RequestContext, name: str) -> Response:
         """Remove a lease-count quota."""
         leases = leases_of(ctx.view)
         leases.quotas.remove(name)
@@ -225,12 +225,12 @@ def _check_grouping(body: RateLimitWrite) -> None:
         raise InvalidRequest("secondary rate is only valid when using entity-based grouping")
 
 
-def _check_upgraded(ctx: VaultContext, feature: str) -> None:
+def _check_upgraded(ctx: RequestContext, feature: str) -> None:
     if not ctx.supports(Feature.ROLE_AND_LEASE_QUOTAS):
         raise Unavailable(f"{feature} can be set once every node of the cluster is upgraded")
 
 
-def _checked_role(ctx: VaultContext, path: str, role: str) -> str:
+def _checked_role(ctx: RequestContext, path: str, role: str) -> str:
     role = clean_value(role).lower()
     if not role:
         return ""
@@ -244,16 +244,16 @@ def _checked_role(ctx: VaultContext, path: str, role: str) -> str:
     return role
 
 
-def _table(ctx: VaultContext) -> RateLimitTable:
+def _table(ctx: RequestContext) -> RateLimitTable:
     return RateLimitTable(ctx.view.area(AREA_QUOTAS))
 
 
-def _locate(ctx: VaultContext, path: str) -> Location:
+def _locate(ctx: RequestContext, path: str) -> Location:
     namespace, within = ctx.view.namespaces.descend(ctx.view.namespace, path)
     return ctx.view.within(namespace).router.locate(within, namespace)
 
 
-def _checked_path(ctx: VaultContext, body: RateLimitWrite | LeaseQuotaWrite) -> str:
+def _checked_path(ctx: RequestContext, body: RateLimitWrite | LeaseQuotaWrite) -> str:
     path = body.path.lstrip("/")
     namespace, within = ctx.view.namespaces.descend(ctx.view.namespace, path.removesuffix("/") + "/")
     if not path or not within:

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 
 from conclave.cluster.errors import RemovalRejected, SignedAddressRejected
 from conclave.cluster.replica import Peer
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.state.autopilot_rules import change_rules, read_rules
 from conclave.formats.duration_fields import Seconds
@@ -332,7 +332,7 @@ class RaftOperations(Engine):
         return contact is not None and contact <= self.lifecycle.autopilot.last_contact_threshold_seconds
 
     @operation("storage/raft/autopilot/configuration", read=True)
-    def autopilot_configuration(self, ctx: VaultContext) -> Response:
+    def autopilot_configuration(self, ctx: RequestContext) -> Response:
         """Show the rules of autopilot."""
         rules = read_rules(ctx.view)
         return Response(
@@ -348,7 +348,7 @@ class RaftOperations(Engine):
         )
 
     @operation("storage/raft/autopilot/configuration", update=Autopilot)
-    def configure_autopilot(self, ctx: VaultContext, body: Autopilot) -> Response:
+    def configure_autopilot(self, ctx: RequestContext, body: Autopilot) -> Response:
         """Change the rules of autopilot."""
         given = {
             "cleanup_dead_servers": body.cleanup_dead_servers,

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct, field, structs
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.seal.rekey_results import store_result, stored_result
 from conclave.core.seal.unsealing import encode_share, parse_share
 from conclave.formats.text import one_word
@@ -45,13 +45,13 @@ class RekeyOperations(QuorumOperations):
     type = "system-rekeying"
 
     @operation("rotate/root", update=True, sudo=True)
-    async def rotate_root_key(self, ctx: VaultContext) -> Response:
+    async def rotate_root_key(self, ctx: RequestContext) -> Response:
         """Replace the root key and the encryption key; the key shares stay as they are."""
         lifecycle = self.lifecycle
         lifecycle.seal_manager.require_no_migration()
         write = await lifecycle.seal_manager.prepare() if self._seal_config.is_automatic else lifecycle.store_root_key
 
-        def step(inner: VaultContext, root_key: bytes) -> Response:
+        def step(inner: RequestContext, root_key: bytes) -> Response:
             write(inner.view, root_key)
             return Response()
 
@@ -62,7 +62,7 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rotate/root/init", read=True, writes=True)
     @operation("rotate/recovery/init", read=True, writes=True)
-    def read_rotation(self, ctx: VaultContext) -> Response:
+    def read_rotation(self, ctx: RequestContext) -> Response:
         """Show the progress of a change of the shares."""
         rekey = self._rekey(ctx)
         if not rekey.is_started:
@@ -71,7 +71,7 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rotate/root/init", update=StartRekey)
     @operation("rotate/recovery/init", update=StartRekey)
-    def start_rotation(self, ctx: VaultContext, body: StartRekey) -> Started:
+    def start_rotation(self, ctx: RequestContext, body: StartRekey) -> Started:
         """Start a change of the shares. A cluster without recovery keys returns its first ones at once."""
         if _is_recovery(ctx) and not self._required:
             return self._first_recovery_keys(ctx, body)
@@ -79,32 +79,32 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rotate/root/init", delete=True)
     @operation("rotate/recovery/init", delete=True)
-    def cancel_rotation(self, ctx: VaultContext) -> Response:
+    def cancel_rotation(self, ctx: RequestContext) -> Response:
         """Cancel a change of the shares."""
         self._rekey(ctx).cancel()
         return Response()
 
     @operation("rotate/root/update", update=GiveShare)
     @operation("rotate/recovery/update", update=GiveShare)
-    def update_rotation(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+    def update_rotation(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
         """Enter one of the current shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rotation_status, is_bare=False)
 
     @operation("rotate/root/verify", read=True, writes=True)
     @operation("rotate/recovery/verify", read=True, writes=True)
-    def read_rotation_verification(self, ctx: VaultContext) -> Response:
+    def read_rotation_verification(self, ctx: RequestContext) -> Response:
         """Show the progress of verifying the new shares."""
         return Response(self._verification_status(ctx))
 
     @operation("rotate/root/verify", update=GiveShare)
     @operation("rotate/recovery/verify", update=GiveShare)
-    def verify_rotation(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+    def verify_rotation(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
         """Enter one of the new shares; the last one puts them into effect."""
         return self._verify(ctx, body, is_bare=False)
 
     @operation("rotate/root/verify", delete=True)
     @operation("rotate/recovery/verify", delete=True)
-    def restart_rotation_verification(self, ctx: VaultContext) -> Response:
+    def restart_rotation_verification(self, ctx: RequestContext) -> Response:
         """Restart the verification of the new shares."""
         self._rekey(ctx).restart_verification(ctx.random)
         return Response(self._verification_status(ctx))
@@ -113,19 +113,19 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rekey/init", read=True, writes=True)
     @operation("rekey-recovery-key/init", read=True, writes=True)
-    def read_rekey(self, ctx: VaultContext) -> Response:
+    def read_rekey(self, ctx: RequestContext) -> Response:
         """Show the progress of a rekeying."""
         return Response(self._rekey_status(ctx), is_bare=True)
 
     @operation("rekey/init", update=StartRekey)
     @operation("rekey-recovery-key/init", update=StartRekey)
-    def start_rekey(self, ctx: VaultContext, body: StartRekey) -> Started:
+    def start_rekey(self, ctx: RequestContext, body: StartRekey) -> Started:
         """Start a change of the shares."""
         return self._start_rekey(ctx, body, lambda: Response(self._rekey_status(ctx), is_bare=True))
 
     @operation("rekey/init", delete=True)
     @operation("rekey-recovery-key/init", delete=True)
-    def cancel_rekey(self, ctx: VaultContext) -> Response:
+    def cancel_rekey(self, ctx: RequestContext) -> Response:
         """Cancel a rekeying; with a `nonce` in the body, only that one."""
         rekey, nonce = self._rekey(ctx), ctx.request.parameters().get("nonce")
         if rekey.is_started and nonce and one_word(str(nonce)) != rekey.nonce:
@@ -135,25 +135,25 @@ class RekeyOperations(QuorumOperations):
 
     @operation("rekey/update", update=GiveShare)
     @operation("rekey-recovery-key/update", update=GiveShare)
-    def update_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+    def update_rekey(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
         """Enter one of the current shares; the response to the last one has the new shares, also when it is repeated."""
         return self._give_share(ctx, body, self._rekey_status, is_bare=True)
 
     @operation("rekey/verify", read=True, writes=True)
     @operation("rekey-recovery-key/verify", read=True, writes=True)
-    def read_rekey_verification(self, ctx: VaultContext) -> Response:
+    def read_rekey_verification(self, ctx: RequestContext) -> Response:
         """Show the progress of verifying the new shares."""
         return Response(self._verification_status(ctx), is_bare=True)
 
     @operation("rekey/verify", update=GiveShare)
     @operation("rekey-recovery-key/verify", update=GiveShare)
-    def verify_rekey(self, ctx: VaultContext, body: GiveShare) -> Response | Later:
+    def verify_rekey(self, ctx: RequestContext, body: GiveShare) -> Response | Later:
         """Enter one of the new shares; the last one puts them into effect."""
         return self._verify(ctx, body, is_bare=True)
 
     @operation("rekey/verify", delete=True)
     @operation("rekey-recovery-key/verify", delete=True)
-    def restart_rekey_verification(self, ctx: VaultContext) -> Response:
+    def restart_rekey_verification(self, ctx: RequestContext) -> Response:
         """Restart the verification of the new shares."""
         self._rekey(ctx).restart_verification(ctx.random)
         return Response(self._verification_status(ctx), is_bare=True)
@@ -164,7 +164,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/recovery/backup", read=True, writes=True)
     @operation("rekey/backup", read=True, writes=True)
     @operation("rekey/recovery-key-backup", read=True, writes=True)
-    def read_backup(self, ctx: VaultContext) -> Response:
+    def read_backup(self, ctx: RequestContext) -> Response:
         """Return the backup of the encrypted shares, by the fingerprints of their PGP keys."""
         # Shares that wait for verification may be cancelled, so they replace the stored ones only when they take effect.
         rekey = self._rekey_of_path(ctx)
@@ -178,7 +178,7 @@ class RekeyOperations(QuorumOperations):
     @operation("rotate/recovery/backup", delete=True)
     @operation("rekey/backup", delete=True)
     @operation("rekey/recovery-key-backup", delete=True)
-    def delete_backup(self, ctx: VaultContext) -> Response:
+    def delete_backup(self, ctx: RequestContext) -> Response:
         """Delete the backup of the encrypted shares."""
         rekey = self._rekey_of_path(ctx)
         if rekey.unverified is not None:
@@ -188,16 +188,16 @@ class RekeyOperations(QuorumOperations):
 
     # -- common parts --
 
-    def _rekey(self, ctx: VaultContext) -> Rekey:
+    def _rekey(self, ctx: RequestContext) -> Rekey:
         """Return the ceremony that the request's path names, if the seal has it."""
         if _is_recovery(ctx) and not self._seal_config.is_automatic:
             raise InvalidRequest(f"recovery {'rekeying' if 'rekey' in ctx.request.path else 'keys'} not supported")
         return self._rekey_of_path(ctx)
 
-    def _rekey_of_path(self, ctx: VaultContext) -> Rekey:
+    def _rekey_of_path(self, ctx: RequestContext) -> Rekey:
         return self.lifecycle.recovery_rekey if _is_recovery(ctx) else self.lifecycle.rekey
 
-    def _start_rekey(self, ctx: VaultContext, body: StartRekey, respond: Callable[[], Response]) -> Started:
+    def _start_rekey(self, ctx: RequestContext, body: StartRekey, respond: Callable[[], Response]) -> Started:
         self._require_shares()
         numbers = self._checked_numbers(ctx, body)
 
@@ -211,7 +211,7 @@ class RekeyOperations(QuorumOperations):
 
         return start_with_pgp() if body.pgp_keys else start(None)
 
-    def _start_now(self, ctx: VaultContext, body: StartRekey, prepared: NewShares | None) -> None:
+    def _start_now(self, ctx: RequestContext, body: StartRekey, prepared: NewShares | None) -> None:
         self._rekey(ctx).start(
             self._checked_numbers(ctx, body),
             ctx.random,
@@ -220,7 +220,7 @@ class RekeyOperations(QuorumOperations):
             has_backup=body.backup or body.capital_backup,
         )
 
-    def _checked_numbers(self, ctx: VaultContext, body: StartRekey) -> SealConfig:
+    def _checked_numbers(self, ctx: RequestContext, body: StartRekey) -> SealConfig:
         """Return the numbers of the new shares, if this rekeying can start."""
         if body.backup or body.capital_backup:
             if not body.pgp_keys:
@@ -240,7 +240,7 @@ class RekeyOperations(QuorumOperations):
         require_one_each("pgp_keys", body.pgp_keys, numbers.secret_shares)
         return numbers
 
-    async def _first_recovery_keys(self, ctx: VaultContext, body: StartRekey) -> Response:
+    async def _first_recovery_keys(self, ctx: RequestContext, body: StartRekey) -> Response:
         prepared = await _prepared(ctx, body, self._checked_numbers(ctx, body))
         self.lifecycle.seal_manager.verify(NO_KEY)  # the number of shares is stored in clear, and proves nothing
         self._start_now(ctx, body, prepared)
@@ -255,7 +255,7 @@ class RekeyOperations(QuorumOperations):
             rekey.finish(nonce)
 
     def _give_share(
-        self, ctx: VaultContext, body: GiveShare, status: Callable[[VaultContext], dict[str, Any]], *, is_bare: bool
+        self, ctx: RequestContext, body: GiveShare, status: Callable[[RequestContext], dict[str, Any]], *, is_bare: bool
     ) -> Response | Later:
         nonce = self._check_share(body)
         response = _respond_again(ctx, body.key, nonce)
@@ -271,7 +271,7 @@ class RekeyOperations(QuorumOperations):
             else self._put_into_effect(ctx, created, body.key, nonce, complete)
         )
 
-    def _verify(self, ctx: VaultContext, body: GiveShare, *, is_bare: bool) -> Response | Later:
+    def _verify(self, ctx: RequestContext, body: GiveShare, *, is_bare: bool) -> Response | Later:
         nonce = self._check_share(body)
         response = _respond_again(ctx, body.key, nonce)
         if response is not None:
@@ -283,13 +283,13 @@ class RekeyOperations(QuorumOperations):
         return self._put_into_effect(ctx, created, body.key, nonce, complete)
 
     async def _put_into_effect(
-        self, ctx: VaultContext, created: NewShares, key: str, nonce: str, complete: Response
+        self, ctx: RequestContext, created: NewShares, key: str, nonce: str, complete: Response
     ) -> Response:
         """Put the new shares into effect, and store the response for the client that entered the last share."""
         ceremony = self._rekey(ctx).nonce
         write = await self._writer(created)
 
-        def step(inner: VaultContext, root_key: bytes) -> Response:
+        def step(inner: RequestContext, root_key: bytes) -> Response:
             if self._rekey(ctx).nonce != ceremony:  # cancelled in the meantime
                 raise InvalidRequest(NOT_STARTED)
             write(inner.view, root_key)
@@ -312,7 +312,7 @@ class RekeyOperations(QuorumOperations):
             )
         return lambda view, root_key: put_seal(view, created.config, created.key, root_key)
 
-    def _rotation_status(self, ctx: VaultContext) -> dict[str, Any]:
+    def _rotation_status(self, ctx: RequestContext) -> dict[str, Any]:
         rekey = self._rekey(ctx)
         config = rekey.config
         pgp = {"pgp_fingerprints": rekey.fingerprints, "backup": rekey.has_backup} if rekey.fingerprints else {}
@@ -327,7 +327,7 @@ class RekeyOperations(QuorumOperations):
             "verification_required": rekey.needs_verification,
         }
 
-    def _rekey_status(self, ctx: VaultContext) -> dict[str, Any]:
+    def _rekey_status(self, ctx: RequestContext) -> dict[str, Any]:
         rekey = self._rekey(ctx)
         config = rekey.config
         status: dict[str, Any] = {
@@ -343,7 +343,7 @@ class RekeyOperations(QuorumOperations):
         }
         return status | ({"verification_nonce": rekey.verification_nonce} if rekey.verification_nonce else {})
 
-    def _rekeyed(self, ctx: VaultContext, created: NewShares, nonce: str) -> dict[str, Any]:
+    def _rekeyed(self, ctx: RequestContext, created: NewShares, nonce: str) -> dict[str, Any]:
         """Return the new shares, which are shown only once."""
         return {
             "backup": self._rekey(ctx).has_backup,
@@ -356,7 +356,7 @@ class RekeyOperations(QuorumOperations):
             "verification_required": self._rekey(ctx).unverified is not None,
         }
 
-    def _verification_status(self, ctx: VaultContext) -> dict[str, Any]:
+    def _verification_status(self, ctx: RequestContext) -> dict[str, Any]:
         rekey = self._rekey(ctx)
         if rekey.unverified is None:
             raise NotFound("no rekey verification in progress")
@@ -369,15 +369,15 @@ class RekeyOperations(QuorumOperations):
         }
 
 
-def _is_recovery(ctx: VaultContext) -> bool:
+def _is_recovery(ctx: RequestContext) -> bool:
     return "recovery" in ctx.request.path
 
 
-def _backups(ctx: VaultContext) -> Backups:
+def _backups(ctx: RequestContext) -> Backups:
     return Backups(ctx.view, is_recovery=_is_recovery(ctx))
 
 
-async def _prepared(ctx: VaultContext, body: StartRekey, numbers: SealConfig) -> NewShares | None:
+async def _prepared(ctx: RequestContext, body: StartRekey, numbers: SealConfig) -> NewShares | None:
     """Return new shares for the request's PGP keys; None if it has none."""
     if not body.pgp_keys:
         return None
@@ -385,7 +385,7 @@ async def _prepared(ctx: VaultContext, body: StartRekey, numbers: SealConfig) ->
     return structs.replace(created, encrypted=await encrypt_shares("pgp_keys", body.pgp_keys, created.shares))
 
 
-def _respond_again(ctx: VaultContext, key: str, nonce: str) -> dict[str, Any] | None:
+def _respond_again(ctx: RequestContext, key: str, nonce: str) -> dict[str, Any] | None:
     """Return the stored response of a finished ceremony, if this is its last share again."""
     try:
         return stored_result(ctx.view, nonce, parse_share(key))

@@ -11,7 +11,8 @@ import msgspec
 from msgspec import Meta, Struct
 
 import conclave
-from conclave.core.context.caller import VaultContext, acl_of_caller
+from conclave.core.context.caller import acl_of_caller
+from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.acl import Acl
 from conclave.core.request import namespace_routing
 from conclave.core.routing.mounts import Mount
@@ -43,7 +44,7 @@ class SpecOperations(Engine):
 
     @operation("internal/specs/openapi", read=SpecFields, authenticated=False)
     @operation("internal/specs/openapi", update=SpecFields, writes=False, authenticated=False)
-    def describe_api(self, ctx: VaultContext, body: SpecFields) -> Response | Later:
+    def describe_api(self, ctx: RequestContext, body: SpecFields) -> Response | Later:
         """Describe all paths that are visible to the client, as OpenAPI."""
         acl = acl_of_caller(ctx)
         mounts = sorted(ctx.view.router.mounts, key=lambda mount: mount.path)
@@ -52,7 +53,7 @@ class SpecOperations(Engine):
         return _document(described, version) if len(mounts) <= PIECE else _document_later(described, version)
 
     @operation("internal/help/{path...}", read=True, authenticated=False)
-    def help_on_path(self, ctx: VaultContext, path: str) -> Response:
+    def help_on_path(self, ctx: RequestContext, path: str) -> Response:
         """Describe one path."""
         view, within = namespace_routing.descend(ctx.view, path)
         if acl_of_caller(ctx, view) is None:
@@ -71,7 +72,7 @@ class SpecOperations(Engine):
         return Response({"help": help_text, "see_also": None, "openapi": document}, is_bare=True)
 
 
-def _described(ctx: VaultContext, acl: Acl | None, mount: Mount, *, is_generic: bool) -> bytes:
+def _described(ctx: RequestContext, acl: Acl | None, mount: Mount, *, is_generic: bool) -> bytes:
     """Return the paths of a mount; nothing if it is not visible to the client."""
     is_shown = (acl is not None and acl.reaches(mount.path)) or mount.listing_visibility == "unauth"
     engine = _engine_of(ctx, mount)
@@ -88,6 +89,6 @@ async def _document_later(mounts: Iterable[bytes], version: str) -> Response:
     return _document([described async for described in cooperatively(mounts, PIECE)], version)
 
 
-def _engine_of(ctx: VaultContext, mount: Mount) -> Engine | None:
+def _engine_of(ctx: RequestContext, mount: Mount) -> Engine | None:
     registry = ctx.view.methods if mount.is_auth else ctx.view.engines
     return registry.get(mount.engine_key)

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Raw, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.request import wrapping
 from conclave.crypto.drbg import SEED_BYTES, hmac_drbg
 from conclave.formats import base64_text
@@ -161,17 +161,17 @@ class ToolOperations(Engine):
         return Response(Raw(canonical_object(ctx.request.body)))
 
     @operation("wrapping/unwrap", update=WhichToken)
-    def unwrap(self, ctx: VaultContext, body: WhichToken) -> Response:
+    def unwrap(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Unwrap a response, once."""
         return wrapping.unwrap(ctx, body.token)
 
     @operation("wrapping/rewrap", update=WhichToken)
-    def rewrap(self, ctx: VaultContext, body: WhichToken) -> Response:
+    def rewrap(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Move a wrapped response to a new token."""
         return wrapping.rewrap(ctx, body.token)
 
     @operation("wrapping/lookup", read=WhichToken, update=WhichToken, authenticated=False, writes=False)
-    def lookup_wrapping(self, ctx: VaultContext, body: WhichToken) -> Response:
+    def lookup_wrapping(self, ctx: RequestContext, body: WhichToken) -> Response:
         """Look up a wrapping token without unwrapping it."""
         return Response(wrapping.lookup(ctx, body.token))
 

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.state import versions
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS
 from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, is_listed_accessor
@@ -37,7 +37,7 @@ class UsageOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("version-history", list=True)
-    def version_history(self, ctx: VaultContext) -> Response:
+    def version_history(self, ctx: RequestContext) -> Response:
         """List the versions that have led this cluster."""
         found = versions.history(ctx.view.root)
         if not found:
@@ -53,7 +53,7 @@ class UsageOperations(Engine):
         return Response({"key_info": shown, "keys": list(shown)})
 
     @operation("locked-users", read=WhichLocked, writes=True)
-    def locked_users(self, ctx: VaultContext, body: WhichLocked) -> Response:
+    def locked_users(self, ctx: RequestContext, body: WhichLocked) -> Response:
         """List the locked users."""
         locked = self.lifecycle.vault.pipeline.lockouts.locked_names(ctx.view)
         accessors: list[dict[str, Any]] = [
@@ -72,33 +72,33 @@ class UsageOperations(Engine):
         return Response({"by_namespace": [namespace] if total else [], "total": total})
 
     @operation("locked-users/{mount_accessor}/unlock/{alias_identifier...}", update=True)
-    def unlock(self, ctx: VaultContext, mount_accessor: str, alias_identifier: str) -> Response:
+    def unlock(self, ctx: RequestContext, mount_accessor: str, alias_identifier: str) -> Response:
         """Unlock a user."""
         if mount_accessor in ctx.view.router.auth_mounts:
             self.lifecycle.vault.pipeline.lockouts.succeeded(mount_accessor, alias_identifier)
         return Response()
 
     @operation("internal/counters/tokens", read=True, writes=True)
-    async def count_tokens(self, ctx: VaultContext) -> Response:
+    async def count_tokens(self, ctx: RequestContext) -> Response:
         """Count the service tokens."""
         select = partial(is_listed_accessor, ctx.view.area(AREA_TOKENS))
         total = sum([await _count(ctx, AREA_TOKENS, path, select) for path in ACCESSOR_DIRECTORIES])
         return Response({"counters": {"service_tokens": {"total": total}}})
 
     @operation("internal/counters/entities", read=True, writes=True)
-    async def count_entities(self, ctx: VaultContext) -> Response:
+    async def count_entities(self, ctx: RequestContext) -> Response:
         """Count the entities."""
         total = await _count(ctx, AREA_IDENTITY, "entity")
         return Response({"counters": {"entities": {"total": total}}})
 
     @operation("internal/counters/requests", read=True)
-    def count_requests(self, ctx: VaultContext) -> Response:
+    def count_requests(self, ctx: RequestContext) -> Response:
         """Reject: requests are not counted here; see sys/metrics."""
         del ctx
         raise NotFound("The functionality has been removed on this path")
 
 
-async def _count(ctx: VaultContext, area: str, path: str, select: Callable[[str], bool] = bool) -> int:
+async def _count(ctx: RequestContext, area: str, path: str, select: Callable[[str], bool] = bool) -> int:
     """Count the selected names in a directory, in steps."""
     directory = ctx.view.area(area).directory
     total, cursor = 0, b""

@@ -27,14 +27,14 @@ import os
 from collections.abc import AsyncIterator, Callable, Iterable
 from enum import IntEnum
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.replica import NodeState, Peer
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.namespace_keys import MESSAGE_PREFIX
 from conclave.core.seal import rotation
 from conclave.core.seal.keys import Keys
@@ -153,7 +153,7 @@ _root_keys = msgspec.msgpack.Decoder(tuple[bytes, ...])
 
 RootKeyWriter = Callable[[StateView, bytes], None]
 """Writes the record that opens the new root key, in the same entry as the change."""
-RootKeyStep = Callable[[VaultContext, bytes], Response]
+RootKeyStep = Callable[[RequestContext, bytes], Response]
 """The same within a request; returns the response."""
 
 
@@ -196,7 +196,7 @@ class RootKeyRotation:
         if outdated:
             raise InvalidRequest(OUTDATED.format(names=", ".join(outdated)))
 
-    async def change(self, ctx: VaultContext, step: RootKeyStep) -> Response:
+    async def change(self, ctx: RequestContext, step: RootKeyStep) -> Response:
         """Put a new root key and a new key term into effect; return the response of `step` after the commit.
 
         The entry also contains the response, for the node that has forwarded the request.
@@ -204,15 +204,15 @@ class RootKeyRotation:
         Raises:
             InvalidRequest: a member does not support it.
             Unavailable: another change is in progress, or no other unsealed member accepted the key; nothing has changed.
-            RequestError, NotLeader: as for `VaultContext.conclude`.
+            RequestError, NotLeader: as for `RequestContext.conclude`.
         """
         async with self._changing() as root_key:
 
-            def replace(inner: VaultContext) -> Response:
+            def replace(inner: RequestContext) -> Response:
                 self._replace(inner.view, root_key)
                 return step(inner, root_key)
 
-            return await ctx.conclude(lambda inner: replace(cast("VaultContext", inner)))
+            return await ctx.conclude(lambda inner: replace(core_context(inner)))
 
     async def change_in_background(self, write: RootKeyWriter) -> None:
         """Do the same as `change`, without a request.

@@ -4,16 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from conclave.cluster.raft import (
-    NO_LIMIT,
-    Compacted,
-    CorruptLog,
-    Entry,
-    EntryKind,
-    NotInLog,
-    Snapshot,
-    SnapshotMeta,
-)
+from conclave.cluster.raft import NO_LIMIT, Compacted, CorruptLog, Entry, EntryKind, NotInLog, Snapshot, SnapshotMeta
 from conclave.cluster.raft.log import RaftLog, Unstable
 from tests.support.raft_storage import MemoryStorage
 

@@ -6,14 +6,7 @@ The numbers are those of `bugs.md`, which names the source of each bug, and the 
 import pytest
 
 from conclave.cluster.raft import ConfChange, ConfChangeKind, ConfState, Entry, Message, MessageKind, Role
-from tests.cluster.raft.harness import (
-    BASE_INDEX,
-    ELECTION_TICKS,
-    HEARTBEAT_TICKS,
-    READ_LEASE_TICKS,
-    Cluster,
-    give_log,
-)
+from tests.cluster.raft.harness import BASE_INDEX, ELECTION_TICKS, HEARTBEAT_TICKS, READ_LEASE_TICKS, Cluster, give_log
 from tests.cluster.raft.test_bugs import isolated, links
 from tests.cluster.raft.test_follower import snapshot
 

@@ -2,15 +2,7 @@
 
 from random import Random
 
-from conclave.cluster.raft import (
-    ConfState,
-    HardState,
-    Message,
-    MessageKind,
-    Raft,
-    Snapshot,
-    SnapshotMeta,
-)
+from conclave.cluster.raft import ConfState, HardState, Message, MessageKind, Raft, Snapshot, SnapshotMeta
 from conclave.cluster.replication.core_settings import core_settings
 from conclave.cluster.timing import READ_LEASE_TICKS
 from tests.support.raft_storage import MemoryStorage

@@ -2,13 +2,7 @@
 
 import pytest
 
-from conclave.core.login.lockout import (
-    DEFAULTS,
-    NAME_CHARACTERS_MAX,
-    LockoutFields,
-    Lockouts,
-    tuned,
-)
+from conclave.core.login.lockout import DEFAULTS, NAME_CHARACTERS_MAX, LockoutFields, Lockouts, tuned
 from conclave.core.routing.mounts import LockoutSettings
 from tests.clients import client, rejection
 

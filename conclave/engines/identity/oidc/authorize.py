@@ -10,7 +10,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.login import tickets
 from conclave.engines.identity.oidc import oauth
 from conclave.engines.identity.oidc.oauth import INVALID_REQUEST, Grant, OAuthError
@@ -49,7 +49,7 @@ class AuthorizeOperations(Engine):
     """The operations that begin a sign-in."""
 
     @operation("oidc/provider/{name}/authorize", read=Authorize, update=Authorize, writes=True)
-    def authorize(self, ctx: VaultContext, name: str, body: Authorize) -> Response:
+    def authorize(self, ctx: RequestContext, name: str, body: Authorize) -> Response:
         """Return an authorization code for the caller's entity; it works once, within five minutes."""
         try:
             grant = _grant(ctx, oauth.provider_named(ctx, name), body)
@@ -96,7 +96,7 @@ def _client(ctx: Context, provider: Provider, body: Application) -> Client:
     return client
 
 
-def _grant(ctx: VaultContext, provider: Provider, body: Authorize) -> Grant:
+def _grant(ctx: RequestContext, provider: Provider, body: Authorize) -> Grant:
     client, token = _client(ctx, provider, body), ctx.token_record
     assert token is not None, "the operation is authenticated"
     _check_parameters(client, body)

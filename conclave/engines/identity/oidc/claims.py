@@ -16,7 +16,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.templates import TemplateEntity
@@ -85,7 +85,7 @@ def filled(templates: Iterable[str], template_entity: TemplateEntity, now_ns: in
     return {name: value for name, value in claims.items() if name not in RESERVED}
 
 
-def standard_claims(ctx: VaultContext, issuer: str, subject: str, audience: str, ttl_seconds: int) -> dict[str, Any]:
+def standard_claims(ctx: RequestContext, issuer: str, subject: str, audience: str, ttl_seconds: int) -> dict[str, Any]:
     """Return the claims that every token has."""
     now = ctx.now_ns // NANOSECONDS
     return {

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.engines.identity.oidc.records import ANY, OPENID, Client, Key, Provider, Role
 from conclave.engines.identity.oidc.signing import ALGORITHMS
 from conclave.engines.identity.settings import Name
@@ -45,7 +45,7 @@ class DiscoveryOperations(Engine):
         return Response()
 
     @operation("oidc/.well-known/openid-configuration", read=True, authenticated=False)
-    def describe_issuer(self, ctx: VaultContext) -> Response:
+    def describe_issuer(self, ctx: RequestContext) -> Response:
         """Return the discovery document of identity tokens."""
         return Response(_document(token_issuer(ctx), "id_token"), is_bare=True)
 
@@ -55,7 +55,7 @@ class DiscoveryOperations(Engine):
         return Response({"keys": keys_used_by(ctx, Role)}, is_bare=True)
 
     @operation("oidc/provider/{name}/.well-known/openid-configuration", read=True, authenticated=False)
-    def describe_provider(self, ctx: VaultContext, name: str) -> Response:
+    def describe_provider(self, ctx: RequestContext, name: str) -> Response:
         """Return the discovery document of a provider."""
         provider = Provider.at_path(ctx, name)
         issuer = provider_issuer(ctx, provider)
@@ -101,7 +101,7 @@ def _path(ctx: Context, prefix: str = "/v1/") -> str:
     return f"{prefix}{quote(ctx.request.namespace)}identity/oidc"
 
 
-def token_issuer(ctx: VaultContext) -> str:
+def token_issuer(ctx: RequestContext) -> str:
     """Return the issuer of identity tokens."""
     return (_configured_origin(ctx) or ctx.runtime.leader_address) + _path(ctx)
 
@@ -112,7 +112,7 @@ def is_token_issuer(ctx: Context, issuer: str) -> bool:
     return issuer == origin + _path(ctx) if origin else issuer.endswith(_path(ctx))
 
 
-def provider_issuer(ctx: VaultContext, provider: Provider) -> str:
+def provider_issuer(ctx: RequestContext, provider: Provider) -> str:
     """Return the issuer of a provider's tokens."""
     return f"{provider.issuer or ctx.runtime.leader_address}{_path(ctx)}/provider/{quote(provider.name)}"
 

@@ -11,7 +11,7 @@ from urllib.parse import unquote_plus
 
 from msgspec import Meta
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.login import tickets
@@ -48,7 +48,7 @@ class ExchangeOperations(Engine):
     """The operations that finish a sign-in."""
 
     @operation("oidc/provider/{name}/token", update=Exchange, authenticated=False)
-    def exchange(self, ctx: VaultContext, name: str, body: Exchange) -> Response:
+    def exchange(self, ctx: RequestContext, name: str, body: Exchange) -> Response:
         """Exchange an authorization code for an ID token and an access token."""
         try:
             tokens = _tokens(ctx, oauth.provider_named(ctx, name), body)
@@ -57,7 +57,7 @@ class ExchangeOperations(Engine):
         return Response(tokens | {"token_type": "Bearer"}, is_bare=True, headers={"Pragma": "no-cache"})
 
     @operation("oidc/provider/{name}/userinfo", read=True, update=True, writes=False, authenticated=False)
-    def userinfo(self, ctx: VaultContext, name: str) -> Response:
+    def userinfo(self, ctx: RequestContext, name: str) -> Response:
         """Return the current claims of the user; the request's bearer token is an access token of this provider."""
         try:
             return Response(_userinfo(ctx, oauth.provider_named(ctx, name)), is_bare=True)
@@ -65,7 +65,7 @@ class ExchangeOperations(Engine):
             return error.respond() if error.code == INVALID_REQUEST else error.respond(HTTPStatus.FORBIDDEN)
 
 
-def _tokens(ctx: VaultContext, provider: Provider, body: Exchange) -> dict[str, Any]:
+def _tokens(ctx: RequestContext, provider: Provider, body: Exchange) -> dict[str, Any]:
     client = _authenticated(ctx, body)
     key = Key.known(ctx, client.key)
     for record in (provider, key):
@@ -101,7 +101,7 @@ def _authenticated(ctx: Context, body: Exchange) -> Client:
     return client
 
 
-def _redeem(ctx: VaultContext, provider: Provider, client: Client, body: Exchange) -> Grant:
+def _redeem(ctx: RequestContext, provider: Provider, client: Client, body: Exchange) -> Grant:
     """Return the grant behind a code. A failed attempt spends the code, too."""
     if not (body.code and body.redirect_uri):
         raise OAuthError(INVALID_REQUEST, f"{'redirect_uri' if body.code else 'code'} parameter is required")
@@ -121,7 +121,7 @@ def _redeem(ctx: VaultContext, provider: Provider, client: Client, body: Exchang
     return grant
 
 
-def _user_tokens(ctx: VaultContext, provider: Provider, client: Client, key: Key, body: Exchange) -> dict[str, Any]:
+def _user_tokens(ctx: RequestContext, provider: Provider, client: Client, key: Key, body: Exchange) -> dict[str, Any]:
     grant = _redeem(ctx, provider, client, body)
     entity = oauth.assigned_entity(ctx, client, grant.entity_id, INVALID_REQUEST)
     access_token, _ = tokens_of(ctx.view).create(
@@ -144,7 +144,7 @@ def _user_tokens(ctx: VaultContext, provider: Provider, client: Client, key: Key
     return {"access_token": access_token, "expires_in": client.access_token_ttl_seconds, "id_token": pair.sign(claims)}
 
 
-def _client_token(ctx: VaultContext, provider: Provider, client: Client, key: Key, scope: str) -> dict[str, Any]:
+def _client_token(ctx: RequestContext, provider: Provider, client: Client, key: Key, scope: str) -> dict[str, Any]:
     """Return a signed access token about the client itself."""
     seconds = min(client.access_token_ttl_seconds, key.verification_ttl_seconds)
     granted = oauth.scope_text(oauth.granted_scopes(ctx, provider, scope))
@@ -153,7 +153,7 @@ def _client_token(ctx: VaultContext, provider: Provider, client: Client, key: Ke
     return {"access_token": key.pairs[0].sign(claims, "at+jwt"), "expires_in": seconds}
 
 
-def _userinfo(ctx: VaultContext, provider: Provider) -> dict[str, Any]:
+def _userinfo(ctx: RequestContext, provider: Provider) -> dict[str, Any]:
     token = tokens_of(ctx.view).lookup(ctx.view.area(AREA_TOKENS), ctx.request.token, ctx.now_ns)
     if token is None or not token.is_batch or token.path != _token_path(provider) or token.meta is None:
         raise OAuthError("invalid_token", "a valid access token of this provider must be sent as a Bearer token")
@@ -164,7 +164,7 @@ def _userinfo(ctx: VaultContext, provider: Provider) -> dict[str, Any]:
     return _scope_claims(ctx, provider, entity, token.meta["scope"]) | {"sub": token.meta["sub"]}
 
 
-def _scope_claims(ctx: VaultContext, provider: Provider, entity: Entity, scope: str) -> dict[str, Any]:
+def _scope_claims(ctx: RequestContext, provider: Provider, entity: Entity, scope: str) -> dict[str, Any]:
     templates = [each.template for each in oauth.granted_scopes(ctx, provider, scope)]
     return filled(templates, template_entity(ctx, entity), ctx.now_ns)
 

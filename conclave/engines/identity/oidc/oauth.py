@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.entities import Entity
 from conclave.engines.identity.oidc.providers import conflict_of
 from conclave.engines.identity.oidc.records import ALLOW_ALL, OPENID, Assignment, Client, Provider, Scope
@@ -75,7 +75,7 @@ def scope_text(scopes: list[Scope]) -> str:
     return " ".join([OPENID, *(scope.name for scope in scopes)])
 
 
-def assigned_entity(ctx: VaultContext, client: Client, entity_id: str, error_code: str) -> Entity:
+def assigned_entity(ctx: RequestContext, client: Client, entity_id: str, error_code: str) -> Entity:
     """Return an entity that may use a client now, or raise `OAuthError` with this code."""
     store = identities(ctx)
     entity = store.resolve_entity(entity_id)

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct, structs
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.engines.identity.oidc.claims import Template, checked_template, claim_names
 from conclave.engines.identity.oidc.discovery import WriteIssuer, checked_origin, provider_issuer
 from conclave.engines.identity.oidc.records import OPENID, Provider, Scope, allows
@@ -38,12 +38,12 @@ class ProviderOperations(Engine):
     """The operations on providers and scopes."""
 
     @operation("oidc/provider", list=ListProviders)
-    def list_providers(self, ctx: VaultContext, body: ListProviders) -> Later:
+    def list_providers(self, ctx: RequestContext, body: ListProviders) -> Later:
         """List the providers, with their settings."""
         return _listed(ctx, body)
 
     @operation("oidc/provider/{name}", read=True)
-    def read_provider(self, ctx: VaultContext, name: str) -> Response:
+    def read_provider(self, ctx: RequestContext, name: str) -> Response:
         """Show a provider."""
         return Response(_described(ctx, Provider.at_path(ctx, name)))
 
@@ -99,12 +99,12 @@ def conflict_of(scopes: Iterable[Scope]) -> str:
     return ""
 
 
-async def _listed(ctx: VaultContext, body: ListProviders) -> Response:
+async def _listed(ctx: RequestContext, body: ListProviders) -> Response:
     providers = (Provider.find(ctx, name) for name in Provider.names(ctx, Page(body.after)))
     wanted = body.allowed_client_id
     found = [each async for each in in_pieces(providers) if each and (not wanted or allows(each, wanted))]
     return listed({provider.name: _described(ctx, provider) for provider in found[: max(body.limit, 0) or None]})
 
 
-def _described(ctx: VaultContext, provider: Provider) -> dict[str, Any]:
+def _described(ctx: RequestContext, provider: Provider) -> dict[str, Any]:
     return shown(provider, WriteProvider) | {"issuer": provider_issuer(ctx, provider)}

@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field, structs
 
-from conclave.core.context.caller import VaultContext
+from conclave.core.context.request_context import RequestContext
 from conclave.engines.identity.oidc.claims import Template, checked_template, filled, standard_claims
 from conclave.engines.identity.oidc.discovery import is_token_issuer, keys_used_by, token_issuer
 from conclave.engines.identity.oidc.keys import save_with_key
@@ -60,7 +60,7 @@ class TokenOperations(Engine):
         return Role.delete(ctx, name)
 
     @operation("oidc/token/{name}", read=True)
-    def sign_token(self, ctx: VaultContext, name: str) -> Response:
+    def sign_token(self, ctx: RequestContext, name: str) -> Response:
         """Return a signed token about the caller's entity."""
         entity, role = caller(ctx), Role.find(ctx, name)
         if role is None:
@@ -75,7 +75,7 @@ class TokenOperations(Engine):
         return Response({"client_id": role.client_id, "token": key.pairs[0].sign(claims), "ttl": role.ttl_seconds})
 
     @operation("oidc/introspect", update=Introspect, writes=False)
-    def introspect(self, ctx: VaultContext, body: Introspect) -> Response:
+    def introspect(self, ctx: RequestContext, body: Introspect) -> Response:
         """Tell whether an identity token is valid and its entity is enabled."""
         try:
             _verify(ctx, clean_value(body.token), clean_value(body.client_id))
@@ -96,7 +96,7 @@ def _configured(ctx: Context, name: str, body: WriteRole) -> Role:
     return structs.replace(role, template=checked_template(role.template))
 
 
-def _verify(ctx: VaultContext, text: str, client_id: str) -> None:
+def _verify(ctx: RequestContext, text: str, client_id: str) -> None:
     token = read_token(text)
     keys = (public_key(jwk) for jwk in keys_used_by(ctx, Role) if jwk["kid"] == token.header.kid)
     claims, now_seconds = verified_claims(token, keys, ALGORITHMS), ctx.now_ns // NANOSECONDS

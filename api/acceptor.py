@@ -114,7 +114,6 @@ class Acceptor:
         self._handshakes: set[asyncio.Task[None]] = set()
 
     def start(self, backlog: int) -> None:
-        """Start to listen."""
         loop = asyncio.get_running_loop()
         for each in self._sockets:
             each.listen(backlog)

@@ -160,5 +160,4 @@ async def _chunks(http_request: HttpRequest) -> AsyncIterator[bytes]:
 
 
 def new_app(context: ListenerContext) -> Starlette:
-    """Return the application of one listener."""
     return Starlette(routes=[Route("/{path:path}", endpoint=Endpoint(context))])

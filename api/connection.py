@@ -81,8 +81,6 @@ def too_late(seconds: int) -> Unavailable:
 
 
 class State(Enum):
-    """The state of a connection."""
-
     IDLE = "idle"  # or in the middle of a head
     RECEIVING = "receiving"  # collecting a body
     RESPONDING = "responding"  # on the ASGI bridge, the body may still be arriving
@@ -453,7 +451,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     # -- responses --
 
     def _serve(self, parsed: Request | HttpResponse, body: bytes, *, is_counted: bool = False) -> None:
-        """Serve a complete request."""
         if isinstance(parsed, HttpResponse):
             self._send(parsed)
             return

@@ -50,8 +50,6 @@ _POLL_SECONDS: Final = 0.01
 
 
 class ListenerSettings(Struct, frozen=True):
-    """The settings of one listener."""
-
     address: str = "127.0.0.1:0"  # "127.0.0.1:8200", "[::]:8200"; port 0 takes a free one
     unix: UnixSocket | None = None  # a socket in the file system instead of TCP
     name: str = "listener"  # for messages

@@ -92,7 +92,6 @@ class Ticker:
         self._arm(self._interval_seconds)
 
     def stop(self) -> None:
-        """Stop."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -217,7 +217,6 @@ def _open(directory: Path, table_count: int, map_bytes: int, *, is_read_only: bo
 
 
 def _translate(error: lmdb.Error, directory: Path) -> StorageError:
-    """Translate an LMDB error."""
     where = directory.name
     if isinstance(error, lmdb.MapFullError):
         return Full(f"{where}: the map is full; it grows when the node is started again")

@@ -24,7 +24,6 @@ def check(
     """Return the response to a preflight or rejected request, or the headers to add to the core's response.
 
     Args:
-        rules: the allowed origins.
         method: as sent.
         headers: names in lower case.
     """

@@ -74,7 +74,6 @@ class HttpResponse(Struct, frozen=True):
 
 
 def respond(request: Request, outcome: Outcome) -> HttpResponse:
-    """Return the response to a request."""
     if isinstance(outcome, errors.RequestError):
         if request.path in _WITHOUT_MESSAGE and isinstance(outcome, errors.UnsupportedOperation):
             return rejection(errors.UnsupportedOperation())

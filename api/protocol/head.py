@@ -82,8 +82,6 @@ class Headers(Struct, frozen=True):
 
 
 class Head(Struct, frozen=True):
-    """The head of one request."""
-
     method: bytes
     path: bytes  # raw, as sent: "/v1/secret/data/a%20b"
     query: bytes

@@ -120,7 +120,6 @@ def request_of(
         method: as sent; methods are case-sensitive.
         raw_path: as sent, without the query.
         raw_query: the part after the question mark.
-        request_headers: the relevant headers.
         request_id: a UUID, for the envelope and the logs.
         remote: the client's address and port.
 

@@ -31,7 +31,6 @@ def decide_join(
     """Decide whether to add a node, or to issue another join ticket to a member that never received one.
 
     Args:
-        record: the current membership.
         node_id: the name chosen by the new node.
         cluster_address: where peers reach the new node, "host:port".
         incarnation: of its data directory.

@@ -61,7 +61,6 @@ class MembershipRecord(Struct, array_like=True, frozen=True):
     removed: tuple[int, ...] = ()
 
     def member(self, raft_id: int) -> Member | None:
-        """Return the member with this Raft id."""
         return next((member for member in self.members if member.raft_id == raft_id), None)
 
     def named(self, node_id: str) -> Member | None:

@@ -60,7 +60,6 @@ class Renewal:
         adopt: stores and uses a new certificate and its private key.
         validity: of a certificate.
         clock: seconds, monotone.
-        utc_now: the date.
     """
 
     def __init__(

@@ -122,7 +122,6 @@ class Roster:
 
         Args:
             matches: each member's log index, as known to a leader; others use the announced ones.
-            commit: the commit index.
             now: the monotone clock, in seconds.
             wall_clock_ns: the same time as nanoseconds since 1970.
         """

@@ -68,7 +68,6 @@ _decode_signed_address = msgspec.msgpack.Decoder(SignedAddress).decode
 
 
 def encode_signed(claim: SignedAddress, private_key_pem: bytes) -> bytes:
-    """Encode an address with its signature."""
     encoded = _encode(claim)
     return _encode(_Signed(encoded, sign(private_key_pem, _DOMAIN + encoded)))
 

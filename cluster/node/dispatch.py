@@ -60,7 +60,6 @@ class Links(Receiver):
     Args:
         raft_id: this node.
         transport: the connections to the peers; its owner starts and closes it.
-        roster: the members.
         driver: receives Raft messages.
         rpcs: receives responses, and serves requests.
         sender, receiver: of snapshots.

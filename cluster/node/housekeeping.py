@@ -76,7 +76,6 @@ class Housekeeping:
         self._hand_over_at = 0.0  # no attempt before this time
 
     def start(self) -> None:
-        """Start."""
         loop = asyncio.get_running_loop()
         self._tasks = [
             loop.create_task(self._repeat(ROUND_SECONDS, self._check_leadership), name="leadership housekeeping"),
@@ -86,7 +85,6 @@ class Housekeeping:
         ]
 
     async def stop(self) -> None:
-        """Stop."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

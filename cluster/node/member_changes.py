@@ -52,7 +52,6 @@ class Members:
     Args:
         identity: of this node, at the moment of the call.
         driver: appends changes to the log.
-        roster: the current members.
         links: reaches the next leader.
         timing: durations.
         validity: of the certificates of new members.

@@ -121,7 +121,6 @@ class NodeSettings(Struct, frozen=True):
 
     @property
     def certificate_validity(self) -> dt.timedelta:
-        """The validity of members' certificates."""
         return dt.timedelta(seconds=self.certificate_seconds)
 
 

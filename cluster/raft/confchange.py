@@ -39,7 +39,6 @@ class Changer:
     """Computes the result of changes to one configuration.
 
     Args:
-        configuration: the current one.
         progress: of each of its members.
         new_progress: creates the progress of a new member.
     """

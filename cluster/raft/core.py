@@ -592,7 +592,6 @@ class Raft:
         return HardState(self.term, self.vote, self.log.committed)
 
     def has_ready(self) -> bool:
-        """Tell whether `ready` has anything to return."""
         unstable = self.log.unstable
         return bool(
             self._messages

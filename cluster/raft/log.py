@@ -142,12 +142,10 @@ class RaftLog:
         return self._storage.first_index() if first is None else first
 
     def last_index(self) -> int:
-        """Return the index of the last entry."""
         last = self.unstable.last_index()
         return self._storage.last_index() if last is None else last
 
     def last_term(self) -> int:
-        """Return the term of the last entry."""
         return self.term(self.last_index())
 
     def term(self, index: int) -> int:
@@ -167,7 +165,6 @@ class RaftLog:
         return self._storage.term(index)
 
     def matches(self, index: int, term: int) -> bool:
-        """Tell whether the log has this entry."""
         try:
             return self.term(index) == term
         except (Compacted, NotInLog):
@@ -326,5 +323,4 @@ def total_size(entries: Iterable[Entry]) -> int:
 
 
 def payload_size(entries: Iterable[Entry]) -> int:
-    """Return the payload bytes of entries."""
     return sum([len(entry.data) for entry in entries])

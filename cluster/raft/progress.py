@@ -40,7 +40,6 @@ class Inflights:
 
     @property
     def is_full(self) -> bool:
-        """Tell whether the window is full."""
         return len(self._sent) >= self._max_messages or self._bytes >= self._max_bytes
 
     def add(self, last_index: int, size: int) -> None:
@@ -162,5 +161,4 @@ class Progress:
 
     @property
     def is_paused(self) -> bool:
-        """Tell whether sending is paused."""
         return self.state is ProgressState.SNAPSHOT or self.flow_paused

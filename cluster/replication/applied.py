@@ -107,5 +107,4 @@ class AppliedLog:
 
 
 def removes(change: ConfChangeV2, raft_id: int) -> bool:
-    """Tell whether a change removes a member."""
     return any(single.kind is ConfChangeKind.REMOVE and single.node == raft_id for single in change.changes)

@@ -240,7 +240,6 @@ class Driver:
 
     @property
     def is_only_voter(self) -> bool:
-        """Whether this node is the only voter."""
         return self.record.conf_state.voters == (self._raft_id,)
 
     def matches(self) -> dict[int, int]:

@@ -39,7 +39,6 @@ class DurableLog(raft.LogStorage):
     """`raft.LogStorage` over a `LogStore`.
 
     Args:
-        store: the log.
         conf_state: the configuration at the applied index.
         applied_index: of the state machine. The commit index is never below it, although a commit index alone is not synced.
         take_snapshot: called when a peer needs one.
@@ -94,7 +93,6 @@ def newest_sizes(store: LogStore, *, entries_max: int, bytes_max: int) -> Iterat
     """Yield the index and size of the newest stored entries, in order.
 
     Args:
-        store: the log.
         entries_max: approximate limit of their number.
         bytes_max: approximate limit of their total size.
 

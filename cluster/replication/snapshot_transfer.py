@@ -341,7 +341,6 @@ class SnapshotReceiver:
         _check_place(snapshot, installation)
 
     async def _request_chunk(self, peer: int, request: ChunkRequest) -> bytes:
-        """Return the requested chunk."""
         for _ in range(ATTEMPTS_MAX):
             if self._is_closed:
                 raise TransferFailed("this node is stopping")

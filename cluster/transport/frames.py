@@ -179,7 +179,6 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def encode(frame: Frame) -> bytes:
-    """Encode a frame."""
     body = _encode(frame)
     return _HEADER.pack(len(body) + 2, VERSION, _NUMBERS[type(frame)]) + body
 

@@ -145,8 +145,6 @@ class Sink(Struct, frozen=True):
 
 
 class AutoAuth(Struct, frozen=True):
-    """`auto_auth`."""
-
     method: Method
     sink: tuple[Sink, ...] = ()
     enable_reauth_on_new_credentials: bool = False
@@ -210,8 +208,6 @@ class TemplateConfig(Struct, frozen=True):
 
 
 class Exec(Struct, frozen=True):
-    """`exec`."""
-
     command: Command
     restarts: Literal["always", "never"] = field(default="always", name="restart_on_secret_changes")
     restart_stop_signal: signal.Signals = signal.SIGTERM
@@ -228,16 +224,12 @@ class Persist(Struct, frozen=True):
 
 
 class Cache(Struct, frozen=True):
-    """`cache`."""
-
     auto_auth_mode: AutoAuthMode = field(default="false", name="use_auto_auth_token")
     disable_caching_dynamic_secrets: bool = False
     persist: Persist | None = None
 
 
 class ApiProxy(Struct, frozen=True):
-    """`api_proxy`."""
-
     auto_auth_mode: AutoAuthMode = field(default="false", name="use_auto_auth_token")
     prepend_configured_namespace: bool = False
 
@@ -249,8 +241,6 @@ class OwnApi(Struct, frozen=True):
 
 
 class Listener(Struct, frozen=True):
-    """`listener`."""
-
     type: Literal["tcp", "unix"]
     place: Place = field(default=Place(""), name="address")
     role: Literal["default", "metrics_only"] = "default"
@@ -272,8 +262,6 @@ class Listener(Struct, frozen=True):
 
 
 class Telemetry(Struct, frozen=True):
-    """`telemetry`."""
-
     metrics_prefix: str = "vault"
 
 

@@ -78,7 +78,6 @@ class Command(NamedTuple):
 
     @property
     def all_flags(self) -> tuple[Flag, ...]:
-        """All flags that it accepts."""
         return (*self.flags, *HTTP_FLAGS) if self.is_http else self.flags
 
 

@@ -97,7 +97,6 @@ class Parsed(NamedTuple):
     """A parsed command line.
 
     Attributes:
-        values: the flags.
         arguments: the remaining words, in order.
         overlooked: arguments that look like flags, but come after the first argument.
     """

@@ -132,7 +132,6 @@ def auth_rows(auth: Mapping[str, Any]) -> list[list[str]]:
 
 
 def wrapping_rows(wrapping: Mapping[str, Any]) -> list[list[str]]:
-    """Return the rows of a wrapping token."""
     rows = [
         ["wrapping_token:", wrapping.get("token") or ""],
         ["wrapping_accessor:", wrapping.get("accessor") or ""],

@@ -67,7 +67,6 @@ class Transport:
         """Send a request, and wait for the head of its response.
 
         Args:
-            request: the request.
             keeps_alive: whether to reuse connections. The caller must then read the whole body, and all URLs must have
                 the same host.
 

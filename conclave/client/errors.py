@@ -33,7 +33,6 @@ class Rejected(ServerError):
     """The server returned an error status.
 
     Attributes:
-        status: the HTTP status.
         messages: the server's own error messages.
     """
 

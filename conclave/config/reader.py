@@ -97,7 +97,6 @@ def load(paths: Sequence[Path], environment: Mapping[str, str], base: ServerConf
     Args:
         paths: files, or directories, whose `.hcl` and `.json` files are read in alphabetical order.
         environment: of the process.
-        base: the defaults.
 
     Raises:
         ConfigError: a file cannot be read, a value is invalid, or there is no storage or listener.

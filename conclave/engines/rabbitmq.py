@@ -106,8 +106,6 @@ class WriteLease(Struct):
 
 
 class WriteRole(Struct):
-    """The fields of a role."""
-
     tags: Annotated[str, Meta(description="Tags of the accounts, separated by commas.")] = ""
     vhosts: Annotated[Any, Meta(description="Rights in virtual hosts, as JSON: {VHOST: {configure, write, read}}.")] = (
         ""

@@ -57,8 +57,6 @@ class CreateKey(Struct):
 
 
 class Validate(Struct):
-    """The code to validate."""
-
     code: Annotated[str, Meta(description="The digits that the user entered.")] = ""
 
 

@@ -111,7 +111,6 @@ def parse(
     """Parse a document: JSON if its first character is a brace, else HCL.
 
     Args:
-        text: the whole text.
         source: the file's name, for messages.
         allows_colons: whether to accept `key: value` as `key = value` outside JSON, which HCL does not allow.
         reads_octal: whether a number with a leading zero is octal, as in `mode = 0600`.

@@ -83,7 +83,6 @@ class SecretId(Struct, array_like=True, frozen=True):
     token_bound_cidrs: list[str] = []
 
     def is_expired(self, now_ns: int) -> bool:
-        """Whether it has expired."""
         return 0 < self.expires_ns <= now_ns
 
 
@@ -105,8 +104,6 @@ class WriteRole(TokenFields):
 
 
 class GenerateSecretId(Struct):
-    """The new secret id."""
-
     metadata: Annotated[str, Meta(description="A JSON object of strings, which becomes the tokens' metadata.")] = ""
     cidr_list: Annotated[list[str], Meta(description="Networks from which it can be used.")] = []
     token_bound_cidrs: Annotated[list[str], Meta(description="Networks from which its tokens can be used.")] = []
@@ -121,8 +118,6 @@ class CustomSecretId(GenerateSecretId):
 
 
 class WhichSecretId(Struct):
-    """A secret id."""
-
     secret_id: Annotated[str, Meta(description="The secret id.")] = ""
 
 
@@ -133,14 +128,10 @@ class WhichAccessor(Struct):
 
 
 class RoleId(Struct):
-    """A role id."""
-
     role_id: Annotated[str, Meta(description="The role id.")] = ""
 
 
 class Credentials(Struct):
-    """The credentials of a machine."""
-
     role_id: Annotated[str, Meta(description="The role id.")] = ""
     secret_id: Annotated[str, Meta(description="The secret id.")] = ""
 
@@ -149,6 +140,8 @@ class Credentials(Struct):
 
 
 class AppRole(Engine):
+    """Logins of machines, with a role id and a secret id."""
+
     """Roles for machines."""
 
     type = "approle"

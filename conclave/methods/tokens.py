@@ -102,8 +102,6 @@ class Create(Struct):
 
 
 class Which(Struct):
-    """A token."""
-
     token: Annotated[str, Meta(description="Its text.")] = ""
 
 
@@ -114,8 +112,6 @@ class LookUpSelf(Struct):
 
 
 class WhichAccessor(Struct):
-    """A token, by its accessor."""
-
     accessor: Annotated[str, Meta(description="Its accessor.")] = ""
 
 
@@ -144,7 +140,7 @@ class RenewAccessor(Struct):
 
 
 class TokenMethod(Engine):
-    """Tokens."""
+    """Tokens and their roles: create, look up, renew and revoke."""
 
     type = "token"
     preparable = frozenset({"create", "create_orphan", "create_by_role"})

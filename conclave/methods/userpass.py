@@ -55,22 +55,16 @@ class WriteUser(TokenFields):
 
 
 class Password(Struct):
-    """A new password."""
-
     password: Annotated[str, Meta(description="The password.")] = ""
     password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password.")] = ""
 
 
 class Policies(Struct):
-    """New policies."""
-
     token_policies: Annotated[list[str] | None, Meta(description="The policies.")] = None
     policies: Annotated[list[str] | None, Meta(description="The older name of token_policies.")] = None
 
 
 class Credentials(Struct):
-    """The credentials of a user."""
-
     password: Annotated[str, Meta(description="The password.")] = ""
 
 

@@ -59,7 +59,6 @@ class PublicKey(Struct, frozen=True):
     """A key for the signatures of tokens.
 
     Attributes:
-        key: the key.
         id: its id in the key set, or empty.
         algorithm: the only algorithm for this key; empty for all of its type.
     """
@@ -78,8 +77,6 @@ class PublicKey(Struct, frozen=True):
 
 
 class Header(Struct, frozen=True):
-    """The header of a token."""
-
     alg: str
     kid: str | None = None
     crit: Any = None
@@ -145,7 +142,6 @@ def verified_claims(token: SignedToken, keys: Iterable[PublicKey], algorithms: S
     """Check the signature of a token, and return its claims.
 
     Args:
-        token: the token.
         keys: trusted keys; the signature must match one of them.
         algorithms: the accepted ones among `ALGORITHMS`.
 

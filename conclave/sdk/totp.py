@@ -41,7 +41,6 @@ class CodeKey(Struct, frozen=True, array_like=True):
         return now_ns // (self.period_seconds * NANOSECONDS)
 
     def code(self, step: int) -> str:
-        """Return the code of a time step."""
         # Many services hand out secrets of 80 bits, fewer than RFC 4226 requires.
         generator = HOTP(self.secret, self.digits, ALGORITHMS[self.algorithm](), enforce_key_length=False)
         return generator.generate(step).decode()

@@ -101,7 +101,6 @@ class Server:
     """One node, assembled from its parts.
 
     Args:
-        config: its configuration.
         where: its addresses.
         fork_server: forks its workers; None for a single process.
 

@@ -36,7 +36,6 @@ class Gauges:
 
     Args:
         vault: of the node.
-        metrics: its table.
     """
 
     def __init__(self, vault: "Vault", metrics: Metrics) -> None:

@@ -107,12 +107,10 @@ class Initialized(Struct, frozen=True):
 
     @property
     def shares_hex(self) -> list[str]:
-        """The shares in hex."""
         return [share.hex() for share in self.shares]
 
     @property
     def shares_base64(self) -> list[str]:
-        """The shares in base64."""
         return [unsealing.encode_share(share) for share in self.shares]
 
 

@@ -69,7 +69,6 @@ class LogFile:
         os.close(before)
 
     def close(self) -> None:
-        """Close the file."""
         os.close(self._descriptor)
 
     def _open(self) -> int:

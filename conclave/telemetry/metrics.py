@@ -85,7 +85,6 @@ class Gauge:
         self._value += amount
 
     def set(self, value: float) -> None:
-        """Give it a value."""
         self._value = value
 
     def follow(self, read: Callable[[], float]) -> None:

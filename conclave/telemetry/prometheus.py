@@ -64,7 +64,6 @@ def as_json(metrics: Metrics, timestamp: str) -> bytes:
     """Return the metrics as JSON.
 
     Args:
-        metrics: the table.
         timestamp: "2026-11-24 00:24:00 +0000 UTC".
     """
     page: dict[str, Any] = {

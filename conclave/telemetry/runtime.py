@@ -74,7 +74,6 @@ class CollectorWatch:
         gc.callbacks.append(self._collecting)
 
     def stop(self) -> None:
-        """Stop measuring."""
         gc.callbacks.remove(self._collecting)
 
     def _collecting(self, phase: Literal["start", "stop"], _info: dict[str, int]) -> None:

@@ -17,8 +17,6 @@ _LAST: Final = b"\xff" * 32
 
 
 class Row(NamedTuple):
-    """A row of a queue."""
-
     time_ns: int
     value: bytes
 

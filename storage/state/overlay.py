@@ -98,13 +98,11 @@ class _Batch:
         self._sizes_bytes[table] = size
 
     def clear(self, table: int) -> None:
-        """Empty one table."""
         self.layers[table].clear()
         self._sizes_bytes[table] = 0
         self.is_cleared[table] = True
 
     def changes(self, table: int) -> dict[bytes, bytes | None]:
-        """Return the changes of one table."""
         return {key: value for records in self.layers[table].values() for key, value in records.items()}
 
 

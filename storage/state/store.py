@@ -144,7 +144,6 @@ class StateStore(Protocol):
         """Return a value, as of the last refresh.
 
         Args:
-            key: the storage key.
             table: 0 or 1; None: the live one.
         """
 

@@ -18,7 +18,6 @@ class Credential:
     """A value that is delivered in a file.
 
     Args:
-        path: the file.
         is_removed: delete the file after reading it.
         follows_links: delete the target of a link, not the link.
         opened: converts new content; called once for each.

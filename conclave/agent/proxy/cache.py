@@ -126,7 +126,6 @@ class Cache(Worker):
         self._evict(tests[kind])
 
     def entries(self) -> list[Entry]:
-        """Return all entries."""
         with self._lock:
             return list(self._entries.values())
 

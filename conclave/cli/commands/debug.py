@@ -72,8 +72,6 @@ def debug(call: Call) -> int:
 
 
 class _Collector:
-    """One collection."""
-
     def __init__(self, call: Call, targets: list[str]) -> None:
         self._client: Client = call.client
         self._flags = call.flags

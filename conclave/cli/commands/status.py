@@ -85,7 +85,6 @@ def seal_document(seal: dict[str, Any], leadership: dict[str, Any]) -> Fields:
 
 
 def status_rows(shown: dict[str, Any]) -> list[list[str]]:
-    """Return the rows of `status`."""
     is_sealed = shown["sealed"]
     rows = [
         ["Seal Type", shown["type"]],

@@ -50,7 +50,6 @@ def browser_login(call: Call, path: str, given: dict[str, Any]) -> Secret:
     """Log in through the browser.
 
     Args:
-        call: the command.
         path: where the method is mounted.
         given: the K=V pairs of the command line.
 

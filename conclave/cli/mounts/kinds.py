@@ -78,7 +78,6 @@ class MountKind(NamedTuple):
             return call.client.fetch("GET", self.api_path).get("data") or {}
 
     def show_all(self, call: Call) -> int:
-        """List the mounts."""
         mounts = self.mounted(call)
         if show_document(call, mounts):
             return EXIT_OK

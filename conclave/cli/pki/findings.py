@@ -67,7 +67,6 @@ class Mount:
         return data
 
     def names(self, endpoint: str) -> list[str]:
-        """Return the names of a listing."""
         return list(self.find(endpoint, is_listing=True).get("keys") or [])
 
     def find(self, endpoint: str, *, is_listing: bool = False) -> dict[str, Any]:

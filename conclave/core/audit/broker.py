@@ -62,7 +62,6 @@ class AuditDevice(Struct, array_like=True, frozen=True):
     is_declared: bool = False  # by the configuration, which alone can change it
 
     def style(self) -> Style:
-        """Return its format."""
         is_raw = is_switched_on(self.options, "log_raw")
         hide = (lambda text: text) if is_raw else hasher(self.key)
         hide_accessor = hide if is_switched_on(self.options, "hmac_accessor", default=True) else lambda text: text
@@ -127,7 +126,6 @@ class AuditBroker:
 
     Args:
         forbidden: directories where audit logs are not allowed.
-        now_ns: the time.
         seconds: a clock that never goes back.
     """
 

@@ -118,8 +118,6 @@ def request_record(
     """Return the record of a request before it is served, or after it was rejected.
 
     Args:
-        subject: the request.
-        now_ns: the time.
         style: how the device writes.
         error: why it was rejected.
         hashed: its fields as hashed for this device, if already computed.

@@ -245,15 +245,12 @@ class TokenRecords:
         return found  # type: ignore[return-value]  # each name has records of one type
 
     def exists(self, path: str) -> bool:
-        """Whether there is a record."""
         return self._records.exists(path)
 
     def put(self, path: str, value: bytes | Struct) -> None:
-        """Store a record."""
         self._records.put(path, value)
 
     def delete(self, path: str) -> bool:
-        """Remove a record."""
         return self._records.delete(path)
 
     def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:

@@ -66,9 +66,7 @@ class Identities:
     """The identities of a namespace, in one directory.
 
     Args:
-        storage: the directory.
         random: returns random bytes.
-        now_ns: the time.
     """
 
     __slots__ = ("_now_ns", "_random", "_storage", "groups")
@@ -110,7 +108,6 @@ class Identities:
         return entity
 
     def direct_group_ids(self, entity_id: str) -> list[str]:
-        """Return the groups with an entity as a direct member."""
         path = f"member/{entity_id}/"
         return self._storage.list(path) if self._storage.exists(path) else []  # A listing costs more than a read.
 
@@ -125,16 +122,13 @@ class Identities:
     # -- entities --
 
     def entity(self, entity_id: str) -> Entity | None:
-        """Return an entity by its id."""
         return self._storage.recall(f"entity/{entity_id}", Entity) if is_id(entity_id) else None
 
     def entity_named(self, name: str) -> Entity | None:
-        """Return an entity by its name."""
         entity_id = self._storage.get(f"entity_name/{name_key(name)}")
         return None if entity_id is None else self.entity(entity_id.decode())
 
     def entity_by_external_id(self, external_id: str) -> Entity | None:
-        """Return an entity by its id in an external system."""
         entity_id = self._storage.get(_external_key(external_id)) if external_id else None
         return None if entity_id is None else self.entity(entity_id.decode())
 
@@ -266,7 +260,6 @@ class Identities:
     # -- aliases --
 
     def alias(self, alias_id: str) -> Alias | None:
-        """Return an alias by its id."""
         return self._storage.recall(f"alias/{alias_id}", Alias) if is_id(alias_id) else None
 
     def alias_named(self, mount_accessor: str, name: str) -> Alias | None:
@@ -284,7 +277,6 @@ class Identities:
         return (alias for alias in found if alias is not None)
 
     def aliases_of(self, entity: Entity) -> list[Alias]:
-        """Return the aliases of an entity."""
         found = (self.alias(alias_id) for alias_id in entity.alias_ids)
         return [alias for alias in found if alias is not None]
 

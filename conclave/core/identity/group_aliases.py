@@ -26,7 +26,6 @@ class GroupAliases:
 
     Args:
         storage: the identities' directory.
-        now_ns: the time.
     """
 
     __slots__ = ("_now_ns", "_storage")
@@ -36,7 +35,6 @@ class GroupAliases:
         self._now_ns = now_ns
 
     def find(self, alias_id: str) -> Alias | None:
-        """Return an alias by its id."""
         return self._storage.get(f"group_alias/{alias_id}", Alias) if is_id(alias_id) else None
 
     def named(self, mount_accessor: str, name: str) -> Alias | None:
@@ -44,7 +42,6 @@ class GroupAliases:
         return self._at(_key(mount_accessor, name))
 
     def of(self, group_id: str) -> Alias | None:
-        """Return the alias of a group."""
         return self._at(f"group_alias_of/{group_id}")
 
     def _at(self, path: str) -> Alias | None:

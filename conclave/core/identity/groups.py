@@ -71,7 +71,6 @@ class Groups:
     Args:
         storage: the identities' directory.
         random: returns random bytes.
-        now_ns: the time.
     """
 
     __slots__ = ("_left_bytes", "_now_ns", "_random", "_storage", "index")
@@ -96,7 +95,6 @@ class Groups:
         return _after_moves(group, moved) if moved else group
 
     def named(self, name: str) -> Group | None:
-        """Return a group by its name."""
         group_id = self._storage.get(f"group_name/{name_key(name)}")
         return None if group_id is None else self.find(group_id.decode())
 

@@ -46,11 +46,9 @@ class MemberIndex:
     # -- members --
 
     def has(self, group_id: str, entity_id: str) -> bool:
-        """Whether the index has this member."""
         return self._storage.exists(f"group_member/{group_id}/{entity_id}")
 
     def has_any(self, group_id: str) -> bool:
-        """Whether the index has any member of a group."""
         return self._storage.exists(f"group_member/{group_id}/")
 
     def count(self, group_id: str, limit: int) -> int:

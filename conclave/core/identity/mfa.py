@@ -80,7 +80,6 @@ class MfaRecords:
         self._storage = storage
 
     def methods(self) -> Mapping[str, Method]:
-        """Return the methods by id."""
         return self._storage.recall("mfa/methods", dict[str, Method]) or {}
 
     def set_method(self, method_id: str, method: Method | None) -> None:
@@ -88,7 +87,6 @@ class MfaRecords:
         self._put("mfa/methods", {**self.methods(), method_id: method})
 
     def enforcements(self) -> Mapping[str, Enforcement]:
-        """Return the enforcements by name."""
         return self._storage.recall(_ENFORCEMENTS, _Enforcements) or {}
 
     def set_enforcement(self, name: str, enforcement: Enforcement | None) -> None:

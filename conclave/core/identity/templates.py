@@ -36,7 +36,6 @@ class TemplateEntity:
     """The entity of a token; aliases and groups are read at most once, and only if a template needs them.
 
     Args:
-        entity: the entity.
         aliases: returns its aliases.
         groups: returns its groups and their ancestors.
     """
@@ -50,12 +49,10 @@ class TemplateEntity:
 
     @cached_property
     def groups_by_id(self) -> Mapping[str, GroupHead]:
-        """Its groups by their ids."""
         return {group.id: group for group in self.groups()}
 
     @cached_property
     def groups_by_name(self) -> Mapping[str, GroupHead]:
-        """Its groups by their names."""
         return {group.name: group for group in self.groups()}
 
 

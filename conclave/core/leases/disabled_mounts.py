@@ -31,7 +31,6 @@ def disabled_mount(view: StateView, mount_uuid: str) -> Mount | None:
 
 
 def disabled_mounts(view: StateView) -> list[Mount]:
-    """Return the disabled mounts."""
     area = view.area(AREA_DISABLED_MOUNTS)
     names, _ = area.directory.list_piece(limit=LISTED_MAX)
     return [mount for mount in (area.get(uuid, Mount) for uuid in names) if mount is not None]

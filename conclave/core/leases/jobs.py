@@ -38,8 +38,6 @@ _ERROR_CHARACTERS_MAX: Final = 500
 
 
 class JobKind(StrEnum):
-    """The kind of work."""
-
     LEASE = "lease"
     PENDING = "unborn"
     TASK = "task"
@@ -139,7 +137,6 @@ class Jobs:
         return self._queues.next_times(after, limit=limit)
 
     def has_any(self, mount_uuid: str) -> bool:
-        """Whether a mount has jobs."""
         return self._storage.exists(f"{mount_uuid}/")
 
     def drop(self, mount_uuid: str, kind: JobKind, prefix: str = "") -> None:

@@ -197,7 +197,6 @@ def revoke_held(view: StateView, token: str, limit: int) -> int:
 
 
 def holds_leases(view: StateView, token: str) -> bool:
-    """Whether a token has leases."""
     return view.area(AREA_HELD).exists(f"{token}/")
 
 

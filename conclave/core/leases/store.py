@@ -208,7 +208,6 @@ class Leases:
         """Return expired leases of all namespaces, oldest first, and the number of examined rows of the table.
 
         Args:
-            now_ns: the time.
             limit: of the examined rows.
             skip: number of the oldest rows to skip.
         """

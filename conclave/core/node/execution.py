@@ -144,7 +144,6 @@ class Execution(Executor, Runtime):
         """Propose a transaction; if that fails, the request is rejected.
 
         Args:
-            transaction: the changes.
             settled: called with the result.
             attempt: of the request.
             outcome: for the forwarding node, in case it queries another leader.

@@ -54,8 +54,6 @@ UNKNOWN_OUTCOME: Final = (
 
 
 class RpcKind(IntEnum):
-    """The kind of an RPC to the leader."""
-
     EXECUTE = 0
     OUTCOME = 1
     UPLOAD = 2  # see uploads.py
@@ -63,8 +61,6 @@ class RpcKind(IntEnum):
 
 
 class Reply(IntEnum):
-    """The leader's reply."""
-
     RESPONSE = 0
     NOT_HAPPENED = 1
     UNKNOWN = 2

@@ -46,5 +46,4 @@ class ResponseCache:
         return response if response and self._now() <= until else None
 
     def clear(self) -> None:
-        """Remove all responses."""
         self._responses.clear()

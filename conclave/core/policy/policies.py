@@ -442,7 +442,6 @@ class PolicyStore:
     """Policies by name, in one directory.
 
     Args:
-        storage: the directory.
         now_ns: the time; expired policies are ignored. 0 includes them.
     """
 
@@ -499,7 +498,6 @@ class PolicyStore:
         Args:
             name: case-insensitive; stored in lower case.
             text: HCL or JSON, possibly in base64.
-            now_ns: the time.
             cas: the version to replace, negative if there must be none; None to skip this check.
             cas_required: whether later writes need `cas`; None keeps the current setting.
             expires_ns: its expiry; 0: none.

@@ -126,15 +126,12 @@ class LeaseQuotas:
         self._replace(sorted([*others, quota], key=lambda each: each.name))
 
     def remove(self, name: str) -> None:
-        """Remove a quota, if it exists."""
         self._replace([quota for quota in self.all() if quota.name != name])
 
     def remove_mount(self, mount_path: str) -> None:
-        """Remove the quotas of a removed mount."""
         self._replace([quota for quota in self.all() if not quota.path.startswith(mount_path)])
 
     def move_mount(self, old_path: str, new_path: str) -> None:
-        """Move the quotas of a mount to another path."""
 
         def moved(quota: LeaseQuota) -> LeaseQuota:
             return structs.replace(quota, path=new_path + quota.path.removeprefix(old_path))

@@ -43,11 +43,7 @@ class RateLimit(Struct, array_like=True, frozen=True):
 
 
 class RateLimitTable:
-    """The limits, in one directory.
-
-    Args:
-        storage: the directory.
-    """
+    """The limits, in one directory."""
 
     __slots__ = ("_storage",)
 
@@ -79,17 +75,14 @@ class RateLimitTable:
         self._storage.put(quote(limit.name, safe=""), limit)
 
     def remove(self, name: str) -> None:
-        """Remove a limit, if it exists."""
         self._storage.delete(quote(name, safe=""))
 
     def remove_mount(self, mount_path: str) -> None:
-        """Remove the limits of a removed mount and of its paths."""
         for limit in self.all():
             if limit.path.startswith(mount_path):
                 self.remove(limit.name)
 
     def move_mount(self, old_path: str, new_path: str) -> None:
-        """Move the limits of a mount and of its paths to another path."""
         for limit in self.all():
             if limit.path.startswith(old_path):
                 moved = structs.replace(limit, path=new_path + limit.path.removeprefix(old_path))

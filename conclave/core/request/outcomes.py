@@ -49,7 +49,6 @@ class _Wire(Struct, array_like=True, omit_defaults=True):
 
 
 def encode(outcome: Outcome) -> bytes:
-    """Encode an outcome."""
     if isinstance(outcome, errors.RequestError):
         location = outcome.location if isinstance(outcome, errors.Redirected) else ""
         return msgspec.msgpack.encode(

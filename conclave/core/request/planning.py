@@ -135,7 +135,6 @@ class Planner:
         """Describe a request for logs, without any data of the client: mount, pattern and operation.
 
         Args:
-            request: the request.
             view: None on a sealed node.
         """
         operation = request.operation.value

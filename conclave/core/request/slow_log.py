@@ -34,7 +34,6 @@ class SlowLog:
     """Measures how long requests block the event loop.
 
     Args:
-        monotonic_seconds: the clock.
         place_of: describes a request without confidential data.
     """
 

@@ -105,7 +105,6 @@ class Mount(Struct, array_like=True, frozen=True):
 
     @property
     def is_auth(self) -> bool:
-        """Whether it is an auth method."""
         return is_auth_path(self.path)
 
     @property

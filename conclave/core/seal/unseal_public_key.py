@@ -25,7 +25,6 @@ class UnsealPublicKey(Struct, array_like=True, frozen=True):
 
 
 def public_key_for(unseal_key: bytes) -> UnsealPublicKey:
-    """Return the public key of an unseal key."""
     return UnsealPublicKey(unseal_public_key_of(unseal_key), _hash(join_key(unseal_key)))
 
 

@@ -23,7 +23,6 @@ _RULES: Final = "autopilot"
 
 
 def read_rules(view: StateView) -> AutopilotRules:
-    """Return the current rules."""
     return view.area(AREA_CLUSTER).get(_RULES, AutopilotRules) or AutopilotRules()
 
 

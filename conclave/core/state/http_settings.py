@@ -81,7 +81,6 @@ class HttpRules:
 
     @property
     def settings(self) -> HttpSettings:
-        """All settings together."""
         return HttpSettings._make(getattr(self, name) for name in HttpSettings._fields)
 
     @settings.setter

@@ -51,7 +51,6 @@ class NamespaceCipher:
         self._key = key
 
     def require_key(self) -> bytes:
-        """Return the key."""
         if self._key is None:
             raise Sealed(NAMESPACE_SEALED)
         return self._key

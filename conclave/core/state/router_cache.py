@@ -85,7 +85,6 @@ class NamespaceRouterCache:
         return self._known[uuid][0].router(view)
 
     def clear(self) -> None:
-        """Drop all routers."""
         while self._known:
             self._drop_oldest()
 

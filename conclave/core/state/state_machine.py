@@ -53,8 +53,6 @@ T = TypeVar("T")
 
 
 class ProposalResult(Enum):
-    """The outcome of a proposal."""
-
     COMMITTED = "committed"
     NOTHING = "nothing"  # nothing to commit and nothing in flight: valid if this node leads
     LOST = "lost"

@@ -120,7 +120,6 @@ class JobQueue(Generic[J]):
         self._forget_idle(namespace_id, client_id)
 
     def waiting(self) -> list[J]:
-        """Return all waiting jobs."""
         clients = (client for namespace in self._namespaces.values() for client in namespace.clients.values())
         return [each.job for client in clients for each in client.waiting]
 

@@ -96,7 +96,6 @@ class TokenRecord(Struct, array_like=True, frozen=True):
 
     @property
     def is_root(self) -> bool:
-        """Whether it is a root token."""
         return ROOT in self.policies
 
     @property
@@ -255,7 +254,6 @@ class Tokens:
 
         Args:
             storage: the directory of tokens.
-            now_ns: the time.
             policies: exactly the ones of the new token, sorted.
             path: of the request that creates it.
             ttl_seconds: its lifetime; 0: unlimited.
@@ -267,8 +265,6 @@ class Tokens:
             is_renewable: whether it can be renewed.
             display_name: shown by lookups, as are the next four.
             meta: free text by name.
-            entity_id: its entity.
-            role: its token role.
             bound_cidrs: the networks for its use.
             text: the token, if chosen by the client; empty for a random one.
             max_ttl_seconds: its maximum age with renewals; 0: the system's.

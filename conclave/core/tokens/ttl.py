@@ -35,7 +35,6 @@ def lifetime(
         parameters: the settings of its role or request; 0 means not set.
         mount: its auth mount, with the system's lifetimes if it has none of its own.
         created_ns: the time of its creation; `now_ns` for a new one.
-        now_ns: the time.
         increment_seconds: the requested increment of a renewal, which overrides the role's.
 
     Raises:

@@ -172,7 +172,6 @@ def hidden(text: str, passwords: Sequence[str], new_passwords: Sequence[str] = (
     """Return a message of a database without the passwords that it may quote.
 
     Args:
-        text: the message.
         passwords: of the engine's account.
         new_passwords: those in statements. Messages quote them with escapes, or cut off, so their parts are hidden too.
     """

@@ -64,11 +64,9 @@ class Entities(Records[Entity, WriteEntity]):
     unknown = "entity not found from id"
 
     def find(self, record_id: str) -> Entity | None:
-        """Return an entity by its id."""
         return self.store.entity(record_id)
 
     def find_named(self, name: str) -> Entity | None:
-        """Return an entity by its name."""
         return self.store.entity_named(name)
 
     @cached_property
@@ -77,7 +75,6 @@ class Entities(Records[Entity, WriteEntity]):
         return auth_mounts(self.ctx)
 
     def all(self) -> Iterator[Entity]:
-        """Yield all entities."""
         return self.store.entities()
 
     def save(self, before: Entity | None, body: WriteEntity) -> Response:
@@ -131,8 +128,6 @@ class Entities(Records[Entity, WriteEntity]):
 
 
 class EntityOperations(Engine):
-    """The operations on entities."""
-
     @operation("entity", update=WriteEntity)
     def write_entity(self, ctx: RequestContext, body: WriteEntity) -> Response | Later:
         """Create an entity, or change the one with this id, external id or name."""

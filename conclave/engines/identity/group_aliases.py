@@ -22,8 +22,6 @@ from conclave.sdk import Engine, InvalidRequest, Later, NotFound, Response, oper
 
 
 class WriteGroupAlias(TrimmedIds):
-    """A group alias."""
-
     id: Annotated[str, Meta(description="The id of the alias to change.")] = ""
     name: Annotated[str, Meta(description="The group's name at the auth mount.")] = ""
     mount_accessor: Annotated[str, Meta(description="The auth mount's accessor.")] = ""
@@ -31,8 +29,6 @@ class WriteGroupAlias(TrimmedIds):
 
 
 class GroupAliasOperations(Engine):
-    """The operations on group aliases."""
-
     @operation("group-alias", update=WriteGroupAlias)
     def write_group_alias(self, ctx: RequestContext, body: WriteGroupAlias) -> Response:
         """Create a group alias, with a group of its own if none is named, or change the one with this id."""

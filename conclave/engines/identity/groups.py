@@ -56,7 +56,6 @@ class Groups(Records[Group, WriteGroup]):
 
     @cached_property
     def aliases(self) -> GroupAliases:
-        """The aliases of groups."""
         return group_aliases(self.ctx)
 
     @cached_property
@@ -65,15 +64,12 @@ class Groups(Records[Group, WriteGroup]):
         return auth_mounts(self.ctx)
 
     def find(self, record_id: str) -> Group | None:
-        """Return a group by its id."""
         return self.store.groups.find(record_id)
 
     def find_named(self, name: str) -> Group | None:
-        """Return a group by its name."""
         return self.store.groups.named(name)
 
     def all(self) -> Iterator[Group]:
-        """Yield all groups."""
         return self.store.groups.all()
 
     def save(self, before: Group | None, body: WriteGroup) -> Response | Later:
@@ -187,8 +183,6 @@ def _type_after(before: Group | None, body: WriteGroup) -> str:
 
 
 class GroupOperations(Engine):
-    """The operations on groups."""
-
     @operation("group", update=WriteGroup, body_bytes_max=BODY_BYTES_MAX)
     def write_group(self, ctx: RequestContext, body: WriteGroup) -> Response | Later:
         """Create a group, or change the one with this id or name."""

@@ -26,8 +26,6 @@ class WriteEnforcement(Struct):
 
 
 class MfaEnforcementOperations(Engine):
-    """The operations on enforcements."""
-
     @operation("mfa/login-enforcement", list=True)
     def list_enforcements(self, ctx: RequestContext) -> Response:
         """List the enforcements, with their settings."""

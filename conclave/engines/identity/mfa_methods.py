@@ -79,8 +79,6 @@ class EntitySecret(OwnSecret):
 
 
 class MfaMethodOperations(Engine):
-    """The operations on MFA methods."""
-
     @operation("mfa/method/totp/generate", update=OwnSecret)
     async def generate_own_secret(self, ctx: RequestContext, body: OwnSecret) -> Step:
         """Set up an authenticator for the caller's entity, unless it has one."""

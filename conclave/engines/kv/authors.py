@@ -30,7 +30,6 @@ UPGRADE: Final = Author("kv_upgrade", "upgrade")
 
 
 def author_of(ctx: Context, operation: str) -> Author:
-    """Return the author of this request."""
     token = ctx.token
     assert token is not None, "every write has a token"
     client = client_id(token.entity_id, ctx.request.namespace, token.policies)

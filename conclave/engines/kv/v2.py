@@ -99,8 +99,6 @@ class Write(Struct):
 
 
 class ReadVersion(Struct):
-    """The version to read."""
-
     version: Annotated[int, Meta(description="Its number; the newest by default.")] = 0
 
 
@@ -118,14 +116,10 @@ class Subkeys(Struct):
 
 
 class VersionNumbers(Struct):
-    """Several versions."""
-
     versions: Annotated[list[int], Meta(description="Their numbers.")] = []
 
 
 class Settings(Struct):
-    """The settings of a mount."""
-
     max_versions: Annotated[int | None, Meta(description="Number of versions to keep; 0 means 10.")] = None
     cas_required: Annotated[bool | None, Meta(description="Whether each write needs `cas`.")] = None
     delete_version_after: Annotated[
@@ -135,8 +129,6 @@ class Settings(Struct):
 
 
 class MetadataWrite(Settings):
-    """The metadata of a secret."""
-
     delete_version_after: Annotated[
         Seconds | None, Meta(description="Lifetime of a version; 0: the mount's setting.")
     ] = None

@@ -193,8 +193,6 @@ class WriteConfig(RootRotation):
 
 
 class ConfigOperations(Engine):
-    """The configuration."""
-
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
         """Set how the directory is reached; the connection is not verified."""

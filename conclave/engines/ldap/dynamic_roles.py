@@ -150,8 +150,6 @@ class DynamicLease(Struct, frozen=True, array_like=True, tag="made"):
 
 
 class DynamicRoleOperations(Engine):
-    """Dynamic roles and their credentials."""
-
     @operation("role/{name...}", update=WriteRole)
     def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
         """Create or change a role."""

@@ -66,16 +66,12 @@ class WriteLibrary(Struct):
 
 
 class CheckOut(Struct):
-    """The fields of a check-out."""
-
     ttl: Annotated[Seconds | None, Meta(description="How long the loan lasts, if shorter than the library says.")] = (
         None
     )
 
 
 class CheckIn(Struct):
-    """The fields of a check-in."""
-
     service_account_names: Annotated[
         list[UserName], Meta(description="The users to check in; not needed for a single one.")
     ] = []

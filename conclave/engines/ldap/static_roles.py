@@ -61,8 +61,6 @@ class WriteStaticRole(Struct):
 
 
 class StaticRoleOperations(Engine):
-    """Static roles and their credentials."""
-
     @operation("static-role/{name...}", update=WriteStaticRole)
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
         """Create a static role, which rotates the account's password, or change it."""

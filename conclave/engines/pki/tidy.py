@@ -55,8 +55,6 @@ class AutoTidy(TidyOptions):
 
 
 class TidyOperations(Engine):
-    """The operations of tidy."""
-
     @operation("tidy", update=TidyOptions)
     def start_tidy(self, ctx: MountContext, body: TidyOptions) -> Response:
         """Start removing expired certificates, revocations or issuers."""

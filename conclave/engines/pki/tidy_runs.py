@@ -33,8 +33,6 @@ _Replicated: TypeAlias = Annotated[bool, ignored("there is no replication betwee
 
 
 class TidyOptions(Struct):
-    """The fields of `tidy`."""
-
     tidy_cert_store: Annotated[bool, Meta(description="Remove expired certificates.")] = False
     tidy_revoked_certs: Annotated[bool, Meta(description="Remove expired revoked certificates, also from CRLs.")] = (
         False

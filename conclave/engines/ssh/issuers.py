@@ -60,7 +60,6 @@ class Issuers(Struct, frozen=True, array_like=True):
     default_id: str = ""
 
     def find(self, reference: str) -> Issuer | None:
-        """Return an issuer; None if there is none."""
         if reference == DEFAULT:
             return self.by_id.get(self.default_id)
         return next((each for each in self.by_id.values() if reference in (each.id, each.name)), None)
@@ -97,8 +96,6 @@ class Issuers(Struct, frozen=True, array_like=True):
 
 
 class Name(Struct):
-    """The name of an issuer."""
-
     issuer_name: Annotated[str, Meta(description="A unique name, by which roles can refer to the issuer.")] = ""
 
 
@@ -129,7 +126,6 @@ class Default(Struct):
 
 
 def issuers_of(ctx: Context) -> Issuers:
-    """Return the issuers of a mount."""
     return ctx.storage.recall(_RECORD, Issuers) or Issuers()
 
 

@@ -33,8 +33,6 @@ class PasswordLease(Struct, frozen=True, array_like=True):
 
 
 class Host(Struct):
-    """A host."""
-
     ip: Annotated[str, Meta(description="The address of the host.", max_length=128)] = ""
 
 

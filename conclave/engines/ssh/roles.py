@@ -109,7 +109,6 @@ def entries(text: str) -> list[str]:
 
 
 def find_role(ctx: Context, name: str) -> Role | None:
-    """Return a role; None if there is none."""
     return ctx.storage.recall(f"roles/{name}", Role)
 
 

@@ -28,8 +28,6 @@ _JSON_START: Final = "ey"  # in base64
 
 
 class Backup(Struct):
-    """The backup to restore."""
-
     backup: Annotated[Data, Meta(description="The result of `backup`, also of Vault or OpenBao.")] = ""
     name: Annotated[str, Meta(description="Another name for the key.")] = ""
     force: Annotated[bool, Meta(description="Replace an existing key.")] = False

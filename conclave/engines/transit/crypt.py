@@ -41,8 +41,6 @@ class Item(Struct):
 
 
 class Encrypt(Struct):
-    """The value to encrypt."""
-
     plaintext: Annotated[str, Meta(description="The value, base64.")] = MISSING
     context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
     associated_data: Annotated[str, Meta(description="Authenticated together with the ciphertext; base64.")] = ""
@@ -57,8 +55,6 @@ class Encrypt(Struct):
 
 
 class Decrypt(Struct):
-    """The value to decrypt."""
-
     ciphertext: Annotated[str, Meta(description="The result of `encrypt`.")] = MISSING
     context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
     associated_data: Annotated[str, Meta(description="The same as for the encryption; base64.")] = ""
@@ -82,8 +78,6 @@ class Rewrap(Struct):
 
 
 class DataKey(Struct):
-    """The new data key."""
-
     bits: Annotated[int, Meta(description="Its length: 128, 256 or 512.")] = 256
     context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
     associated_data: Annotated[str, Meta(description="Authenticated together with the ciphertext; base64.")] = ""

@@ -31,8 +31,6 @@ CACHE_SIZE_MIN: Final = 10
 
 
 class CreateKey(Struct):
-    """The new key."""
-
     type: Annotated[str, Meta(description="Its type, such as aes256-gcm96, ed25519, ecdsa-p256, rsa-2048.")] = (
         "aes256-gcm96"
     )
@@ -57,8 +55,6 @@ class CreateKey(Struct):
 
 
 class ReadKey(Struct):
-    """Options for reading a key."""
-
     context: Annotated[str, Meta(description="For a derived ed25519 key: shows the public keys of this context.")] = ""
 
 

@@ -350,7 +350,6 @@ def version_of(ctx: Context, private: PrivateKey) -> KeyVersion:
 
 
 def find(ctx: Context, name: str) -> Key | None:
-    """Return a key by its name; None if there is none."""
     return ctx.storage.recall(f"key/{name}", Key)
 
 
@@ -377,7 +376,6 @@ def checked(key: Key | None, missing: str = NOT_FOUND) -> Key:
 
 
 def save(ctx: Context, key: Key) -> None:
-    """Store a key."""
     ctx.storage.put(f"key/{key.name}", key)
 
 

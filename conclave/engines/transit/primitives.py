@@ -53,8 +53,6 @@ HASHES: Final[dict[str, hashes.HashAlgorithm]] = {
 
 
 class KeyType(Struct, frozen=True):
-    """The properties of a key type."""
-
     name: str
     label: str  # the name in its versions' descriptions: "P-256"
     key_bytes: int = 0  # length of a symmetric key
@@ -70,7 +68,6 @@ class KeyType(Struct, frozen=True):
 
     @property
     def is_symmetric(self) -> bool:
-        """Whether the key is symmetric."""
         return self.generate is None
 
 
@@ -306,7 +303,6 @@ def decrypt_symmetric(cipher: Cipher, ciphertext: bytes, associated: bytes, nonc
 
 
 def cipher_of(kind: KeyType, key: bytes) -> Cipher:
-    """Return the cipher of a symmetric key."""
     if kind.name == "xchacha20-poly1305":
         return XChaCha20Poly1305(key)
     return ChaCha20Poly1305(key) if kind.name == "chacha20-poly1305" else AESGCM(key)

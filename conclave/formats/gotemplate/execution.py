@@ -54,7 +54,6 @@ class Template:
         """Parse a template.
 
         Args:
-            text: the template.
             functions: in addition to the built-in ones; see `functions`.
             name: for messages.
             delimiters: around actions; an empty one means the default.

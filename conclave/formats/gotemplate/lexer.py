@@ -17,8 +17,6 @@ KEYWORDS: Final = frozenset({"block", "break", "continue", "define", "else", "en
 
 
 class Kind(Enum):
-    """The kind of a token."""
-
     TEXT = auto()  # outside actions
     LEFT = auto()
     RIGHT = auto()

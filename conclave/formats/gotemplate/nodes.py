@@ -54,8 +54,6 @@ class Variable(Struct, frozen=True):
 
 
 class Function(Struct, frozen=True):
-    """The name of a function."""
-
     at: int
     name: str
 

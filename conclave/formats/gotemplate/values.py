@@ -29,8 +29,6 @@ class Receiver:
 
 
 class Missing:
-    """The type of `MISSING`."""
-
     def __repr__(self) -> str:
         return "<no value>"
 

@@ -74,12 +74,10 @@ class Certificate:
         return isinstance(other, Certificate) and self.der == other.der
 
     def __hash__(self) -> int:
-        """Hash the bytes."""
         return hash(self.der)
 
     @property
     def serial_number(self) -> int:
-        """Its serial number."""
         return self.view.serial_number
 
     @property

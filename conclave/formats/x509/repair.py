@@ -58,8 +58,6 @@ class Element(NamedTuple):
 
 
 class Extension(NamedTuple):
-    """An extension."""
-
     oid: bytes  # encoded
     is_critical: bool
     value: bytes

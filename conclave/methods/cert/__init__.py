@@ -84,8 +84,6 @@ class WriteConfig(Struct):
 
 
 class CertificateLogin(Struct):
-    """The fields of a login."""
-
     name: Annotated[str, Meta(description="The role; by default the first that accepts the certificate.")] = ""
 
 

@@ -59,8 +59,6 @@ from conclave.sdk.names import DEFAULT
 
 
 class TokenLogin(Struct):
-    """The fields of a login with a token."""
-
     role: Annotated[str, Meta(description="The role; `default_role` of the configuration if not set.")] = ""
     jwt: Annotated[str, Meta(description="The signed token.")] = ""
     distributed_claim_access_token: Annotated[

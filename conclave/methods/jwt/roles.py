@@ -63,8 +63,6 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
 
 
 class WriteRole(TokenFields):
-    """The fields of a role."""
-
     role_type: Annotated[str, Meta(description="`jwt` for login with a token, `oidc` for login through a browser.")] = (
         BROWSER
     )

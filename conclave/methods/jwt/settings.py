@@ -74,8 +74,6 @@ class Config(Struct, frozen=True, array_like=True, dict=True):
 
 
 class WriteConfig(Struct):
-    """The fields of `config`."""
-
     jwt_validation_pubkeys: Annotated[list[str], Meta(description="Static public keys or certificates, as PEM.")] = []
     jwks_url: Annotated[str, Meta(description="Address of a JSON Web Key Set.")] = ""
     jwks_ca_pem: Annotated[str, Meta(description="CA certificates for `jwks_url`, as PEM.")] = ""
@@ -126,7 +124,6 @@ def checked(sent: WriteConfig, before: Config, *, is_confined: bool) -> Config:
     """Validate the fields, without a call to the provider, and return the configuration. It may read a file.
 
     Args:
-        sent: the fields.
         before: the stored configuration, or a new one with a `state_key` of 32 bytes.
         is_confined: whether the mount is in a namespace.
 

@@ -111,8 +111,6 @@ class WriteConfig(Struct):
 
 
 class TokenLogin(Struct):
-    """The fields of a login."""
-
     role: Annotated[str, Meta(description="The role.")] = ""
     jwt: Annotated[str, Meta(description="The token of the pod's service account.")] = ""
 

@@ -73,7 +73,6 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
 
     Args:
         server: the API server, with the reviewer's token.
-        token: the token.
         claims: of the token.
         audience: the required audience; empty for that of the token.
 

@@ -32,7 +32,6 @@ class Reviewer:
 
     Args:
         ctx: of the request.
-        server: the API server.
         health: records the results.
         has_own_token: whether `server` has the method's token, and not the client's.
     """

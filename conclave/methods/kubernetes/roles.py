@@ -82,7 +82,6 @@ def changed(role: Role | None, sent: WriteRole, selector: Selector | None) -> Ro
 
     Args:
         role: None for a new one.
-        sent: the fields.
         selector: the parsed selector among them, if there is one.
 
     Raises:

@@ -33,8 +33,6 @@ class Grant(Struct, frozen=True, array_like=True):
 
 
 class WriteGroup(Struct):
-    """The fields of a group."""
-
     policies: Annotated[list[str], Meta(description="The policies of its members.")] = []
 
 

@@ -59,8 +59,6 @@ class User(Struct, frozen=True, array_like=True):
 
 
 class WriteUser(Struct):
-    """The fields of a user."""
-
     policies: Annotated[list[str], Meta(description="The user's policies.")] = []
 
 

@@ -34,8 +34,6 @@ _OLDER_NAMES: Final = {
 
 
 class TokenFields(Struct):
-    """The settings of tokens."""
-
     token_policies: Annotated[list[str] | None, Meta(description="Their policies.")] = None
     token_ttl: Annotated[Seconds | None, Meta(description="Their lifetime.")] = None
     token_max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime with renewals.")] = None

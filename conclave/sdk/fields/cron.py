@@ -37,8 +37,6 @@ _FIELDS: Final[tuple[tuple[str, int, int, dict[str, int]], ...]] = (
 
 
 class Schedule(Struct, frozen=True):
-    """The times of a schedule."""
-
     minutes: frozenset[int]
     hours: frozenset[int]
     days: frozenset[int]

@@ -74,7 +74,6 @@ class ScheduledSnapshots:
         vault: the core to save.
         snapshots: saves and verifies.
         schedule: the interval and the directory.
-        utc_now: the date.
     """
 
     def __init__(

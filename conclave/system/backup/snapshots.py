@@ -175,7 +175,6 @@ class Snapshots:
         """Replace this cluster's state by that of an uploaded file; on the leader.
 
         Args:
-            upload: the file.
             is_forced: accept a snapshot with other keys, after which this node is sealed.
 
         Raises:
@@ -491,7 +490,6 @@ def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) ->
     """Return the records that a restore keeps, by storage key; None for those that stay absent.
 
     Args:
-        view: the current state.
         keys: of the current state.
         keyring: the snapshot's; key terms of the state may be missing in it.
         now_ns: the start of the new key term.

@@ -47,8 +47,6 @@ class EnableAudit(Struct):
 
 
 class HashInput(Struct):
-    """A value."""
-
     input: Annotated[str, Meta(description="The value.")] = ""
 
 

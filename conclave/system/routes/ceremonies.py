@@ -30,8 +30,6 @@ Started: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
 
 
 class GiveShare(Struct):
-    """One share."""
-
     key: Annotated[str, Meta(description="The share, in hex or base64.")] = ""
     nonce: Annotated[str, Meta(description="Nonce of the ceremony.")] = ""
 

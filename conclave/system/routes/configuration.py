@@ -44,8 +44,6 @@ class AuditedHeader(Struct):
 
 
 class HeaderValues(Struct):
-    """Values of a header."""
-
     values: Annotated[list[str], Meta(description="The values.")] = []
     multivalue: Annotated[bool, Meta(description="No effect: all values are always stored.")] = False
 

@@ -70,8 +70,6 @@ class RawRead(Struct):
 
 
 class RawWrite(Struct):
-    """A record."""
-
     value: Annotated[str, Meta(description="Its value.")] = ""
     encoding: Annotated[str, Meta(description="`base64` if the value is encoded like that.")] = ""
 

@@ -41,14 +41,10 @@ FORCE_SECONDS_MAX: Final = 5
 
 
 class WhichLease(Struct):
-    """A lease."""
-
     lease_id: Annotated[str, Meta(description="Its id.")] = ""
 
 
 class RevokeLease(WhichLease):
-    """A lease to revoke."""
-
     sync: Annotated[bool, Meta(description="Whether to wait until its secret is revoked.")] = True
 
 

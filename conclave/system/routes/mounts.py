@@ -102,8 +102,6 @@ class NewSettings(Settings):
 
 
 class Enable(Struct):
-    """The mount to enable."""
-
     type: Annotated[str, Meta(description='Which engine: "kv", "kv-v2", "approle" …')] = ""
     description: Annotated[str, Meta(description="A human-readable description.")] = ""
     config: Annotated[dict[str, Any], Meta(description="Lifetimes and visibility.")] = {}

@@ -50,8 +50,6 @@ class NamespacePatch(Struct):
 
 
 class Lock(Struct):
-    """The namespace to lock."""
-
     path: Annotated[str, Meta(description="A namespace below that of the request; by default, that one itself.")] = ""
 
 

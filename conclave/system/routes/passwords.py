@@ -19,8 +19,6 @@ POLICY_CHARACTERS_MAX: Final = 64 * 1024
 
 
 class PasswordPolicyWrite(Struct):
-    """A password policy's document."""
-
     policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64.")] = ""
     entropy_source: Annotated[str, Meta(description="Only `platform`: the operating system's source.")] = ""
 

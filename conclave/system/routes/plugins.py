@@ -31,14 +31,10 @@ _BUILT_IN_ONLY: Final = "engines, auth methods and database plugins come with th
 
 
 class WhichVersion(Struct):
-    """A version of a plugin."""
-
     version: Annotated[str, Meta(description="Only the running version exists.")] = ""
 
 
 class WhichRuntimes(Struct):
-    """The selected runtimes."""
-
     type: Annotated[str, Meta(description="Only `container`.")] = ""
 
 

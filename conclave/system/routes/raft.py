@@ -38,8 +38,6 @@ STATEMENT_CHARACTERS_MAX: Final = 128 * 1024
 
 
 class Join(Struct):
-    """The cluster to join."""
-
     leader_api_addr: Annotated[str, Meta(description="API address of a node of the cluster.")] = ""
     leader_ca_cert: Annotated[str, Meta(description="PEM of the CA that signed its API certificate.")] = ""
     leader_client_cert: Annotated[str, Meta(description="PEM of a client certificate for that API.")] = ""
@@ -77,8 +75,6 @@ class ChallengeResponse(Struct):
 
 
 class MemberAddress(Struct):
-    """A member's address."""
-
     statement: Annotated[
         str,
         Meta(
@@ -88,8 +84,6 @@ class MemberAddress(Struct):
 
 
 class ServerId(Struct):
-    """A member."""
-
     server_id: Annotated[str, Meta(description="Its node id.")] = ""
 
 

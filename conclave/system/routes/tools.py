@@ -80,8 +80,6 @@ class Hash(Struct):
 
 
 class WhichToken(Struct):
-    """A wrapping token."""
-
     token: Annotated[str, Meta(description="The token; by default, that of the request.")] = ""
 
 
@@ -93,8 +91,6 @@ class EncodedToken(Struct):
 
 
 class Level(Struct):
-    """The level of a logger."""
-
     level: Annotated[str, Meta(description="`trace`, `debug`, `info`, `warn` or `error`.")] = ""
 
 

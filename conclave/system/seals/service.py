@@ -66,7 +66,6 @@ class KeyService(ABC):
     """One key in an external system.
 
     Args:
-        block: its configuration.
         location: the settings that identify the key; no secrets.
 
     Attributes:

@@ -230,7 +230,6 @@ class RootGeneration:
 
     @property
     def is_started(self) -> bool:
-        """Whether a generation is in progress."""
         return bool(self.nonce)
 
     @property

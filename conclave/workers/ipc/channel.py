@@ -84,7 +84,6 @@ class Channel(asyncio.Protocol):
             self._transport.write(len(frame).to_bytes(LENGTH_BYTES) + frame)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start."""
         self._transport = cast("asyncio.Transport", transport)
 
     def data_received(self, data: bytes) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.storage.state.overlay import Overlay
 
@@ -40,29 +41,30 @@ class WatchedOverlay(Overlay):
     read_set: ReadSet
     busy_area = b""
 
+    @override
     def get(self, key: bytes, *, uncommitted: bool) -> bytes | None:
-        """See `Overlay`."""
         value = Overlay.get(self, key, uncommitted=False)
         if uncommitted:
             self.read_set.tags[key] = value and value[-TAG_BYTES:]
         return value
 
+    @override
     def keys(self, prefix: bytes, *, uncommitted: bool, start: bytes = b"", limit: int | None = None) -> list[bytes]:
-        """See `Overlay`."""
         found = super().keys(prefix, uncommitted=False, start=start, limit=limit)
         if uncommitted:
             self.read_set.listings.append((prefix, start, limit, list(found)))
         return found
 
+    @override
     def has_records(self, prefix: bytes, *, uncommitted: bool, without: Collection[bytes] = ()) -> bool:
-        """See `Overlay`."""
         found = super().has_records(prefix, uncommitted=False, without=without)
         if uncommitted:
             self.read_set.occupancies.append((prefix, list(without), found))
         return found
 
+    @override
     def has_marker(self, key: bytes) -> bool:
-        """See `Overlay`. The caller puts a missing marker, which is right even if another write has put it meanwhile.
+        """The caller puts a missing marker, which is right even if another write has put it meanwhile.
 
         So the first writes to a new directory do not conflict.
         """
@@ -71,15 +73,16 @@ class WatchedOverlay(Overlay):
             self.read_set.markers.append(key)
         return is_there
 
+    @override
     def proposes_under(self, prefix: bytes) -> bool:
-        """Like `Overlay`'s; caches call this before they serve a writing transaction."""
+        """Caches call this before they serve a writing transaction."""
         if prefix == self.busy_area:
             return True
         self.read_set.areas.add(prefix)
         return False
 
+    @override
     def proposed_keys(self, prefix: bytes) -> AbstractSet[bytes]:
-        """See `proposes_under`."""
         self.read_set.areas.add(prefix)
         return frozenset()
 

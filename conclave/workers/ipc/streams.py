@@ -42,7 +42,6 @@ class Offers:
             self._open.pop(number)[1]()
 
     def close(self) -> None:
-        """Close all streams."""
         for number in list(self._open):
             self.drop(number)
 

@@ -27,7 +27,6 @@ class LocalState:
     """The state and the rules for one worker's requests.
 
     Args:
-        mirror: the state.
         pipeline: engines and caches.
         boot_ns: the clock of the lease page.
         await_config: blocks until `use` has been called with this generation or a later one.

@@ -50,8 +50,6 @@ async def run(descriptors: Descriptors) -> None:
 
 
 class Worker:
-    """The parts of one worker."""
-
     def __init__(self, descriptors: Descriptors) -> None:
         self._socket = socket.socket(fileno=descriptors.channel)
         self._config_sync = socket.socket(fileno=descriptors.config_sync)

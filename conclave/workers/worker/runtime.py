@@ -35,7 +35,6 @@ class WorkerRuntime:
 
     @property
     def leader_services(self) -> "WorkerRuntime":
-        """This object."""
         return self
 
     @property

@@ -22,7 +22,6 @@ def bounded(size: int) -> int:
 
 
 def of_text(function: Callable[[str], object]) -> Function:
-    """Declare a function of one string."""
 
     def call(text: str) -> object:
         return function(text)
@@ -40,7 +39,6 @@ def of_texts(function: Callable[[str, str], object]) -> Function:
 
 
 def of_list(function: Callable[[list[Any]], object]) -> Function:
-    """Declare a function of one list."""
 
     def call(items: list[Any]) -> object:
         return function(items)

@@ -40,8 +40,6 @@ class WriteAssignment(Struct):
 
 
 class ClientOperations(Engine):
-    """The operations on clients and assignments."""
-
     @operation("oidc/client", list=Page)
     def list_clients(self, ctx: Context, body: Page) -> Later:
         """List the clients, without their secrets."""

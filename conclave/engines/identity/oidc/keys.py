@@ -47,8 +47,6 @@ class WriteKey(Struct):
 
 
 class Rotate(Struct):
-    """A rotation."""
-
     verification_ttl: Annotated[
         Duration | None,
         Meta(description="Overrides the key's setting once; 0 invalidates the old key's tokens at once."),
@@ -56,8 +54,6 @@ class Rotate(Struct):
 
 
 class KeyOperations(Engine):
-    """The operations on keys."""
-
     @operation("oidc/key", list=Page)
     def list_keys(self, ctx: Context, body: Page) -> Response:
         """List the signing keys."""

@@ -35,8 +35,6 @@ class WriteScope(Struct):
 
 
 class ProviderOperations(Engine):
-    """The operations on providers and scopes."""
-
     @operation("oidc/provider", list=ListProviders)
     def list_providers(self, ctx: RequestContext, body: ListProviders) -> Later:
         """List the providers, with their settings."""

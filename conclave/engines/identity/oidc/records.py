@@ -38,7 +38,6 @@ class Named(Struct, frozen=True, array_like=True):
 
     @classmethod
     def find(cls, ctx: Context, name: str) -> Self | None:
-        """Return the record with this name."""
         found = ctx.storage.recall(f"oidc/{cls.kind}/{name}", cls) if _is_name(name) else None
         return found or next((each for each in _BUILT_IN if isinstance(each, cls) and each.name == name), None)
 
@@ -203,7 +202,6 @@ class Client(Named, frozen=True):
 
     @classmethod
     def with_id(cls, ctx: Context, client_id: str) -> Self | None:
-        """Return the client with this id."""
         name = ctx.storage.recall(f"oidc/client_id/{client_id}", bytes) if _is_name(client_id) else None
         return None if name is None else cls.find(ctx, name.decode())
 

@@ -36,7 +36,6 @@ class KeyPair(Struct, frozen=True, array_like=True, dict=True):
 
     @property
     def algorithm(self) -> str:
-        """The algorithm of its signatures."""
         return self.jwk["alg"]
 
     @cached_property

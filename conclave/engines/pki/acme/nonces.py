@@ -38,7 +38,6 @@ class Nonces:
         return ctx.resource("acme-nonces", _Window(WINDOW), lambda window: cls(ctx.random(32), window.size))
 
     def issue(self) -> str:
-        """Return a new nonce."""
         self._latest += 1
         byte, bit = divmod(self._latest % self._window, 8)
         self._unused[byte] |= 1 << bit

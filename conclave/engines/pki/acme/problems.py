@@ -50,7 +50,6 @@ class Problem(Exception):
         self._more = more or {}
 
     def document(self) -> dict[str, Any]:
-        """Return the problem document."""
         kind = f"urn:ietf:params:acme:error:{self.kind}"
         return {"type": kind, "detail": self.detail, "status": self.status, **self._more}
 

@@ -65,7 +65,6 @@ class Account(Struct, array_like=True):
         return [order for each in self.recent_orders if (order := storage.get(ORDERS + each, Order))]
 
     def save(self, storage: Storage) -> None:
-        """Store the account."""
         storage.put(ACCOUNTS + self.id, self)
 
 
@@ -103,7 +102,6 @@ class Order(Struct, array_like=True):
         return f"{UNFINISHED}{self.account_id}/{self.id}"
 
     def status(self, now_ns: int) -> Status:
-        """Return the status of the order."""
         if self.serial:
             return Status.VALID
         unproven = {self.status_of(each, now_ns) for each in self.authorizations} - {Status.VALID}
@@ -117,13 +115,11 @@ class Order(Struct, array_like=True):
         return Status.EXPIRED if is_expired else authorization.status
 
     def owner(self, storage: Storage) -> Account:
-        """Return the account of the order."""
         account = storage.get(ACCOUNTS + self.account_id, Account)
         assert account is not None, "an account is kept while it has orders"
         return account
 
     def save(self, storage: Storage) -> None:
-        """Store the order."""
         storage.put(ORDERS + self.id, self)
 
 

@@ -120,7 +120,6 @@ def kind_of(key: PublicKey) -> KeyKind:
 
 
 def type_of(key: PrivateKey) -> str:
-    """Return the type of a private key."""
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return "ec"
     return "rsa" if isinstance(key, rsa.RSAPrivateKey) else "ed25519"

@@ -39,7 +39,6 @@ class NewKey(Struct, frozen=True):
 
 
 def new_keys(spec: KeySpec, count: int) -> list[NewKey]:
-    """Generate keys."""
     privates = [spec.kind.generate() for _ in range(count)]
     strings = [written_key(key, spec.form, spec.private_key_format) for key in privates]
     publics = [key.public_key() for key in privates]

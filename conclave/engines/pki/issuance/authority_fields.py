@@ -124,8 +124,6 @@ class GenerateRoot(ConstrainedFields):
 
 
 class SignIntermediate(ConstrainedFields):
-    """The fields of `sign-intermediate`."""
-
     csr: fields.Csr = ""
     issuer_ref: fields.IssuerRef = DEFAULT
     issuer_name: Annotated[String, ignored("the certificate becomes an issuer only by an import")] = ""

@@ -52,8 +52,6 @@ class Domains(Struct, frozen=True):
 
 
 class Role(Struct, dict=True):
-    """The fields of a role."""
-
     issuer_ref: fields.IssuerRef = DEFAULT
     ttl: Annotated[Seconds, Meta(description="The default lifetime; 0: the mount's.")] = 0
     max_ttl: Annotated[Seconds, Meta(description="The longest `ttl`; 0: the mount's.")] = 0
@@ -158,8 +156,6 @@ class Role(Struct, dict=True):
 
 
 class RoleOperations(Engine):
-    """The operations on roles."""
-
     @operation("roles", list=Page)
     def list_roles(self, ctx: Context, body: Page) -> Response | Later:
         """List the roles."""

@@ -53,8 +53,6 @@ from conclave.sdk.x509 import Certificate
 
 
 class SignSelfIssued(Struct):
-    """The fields of `sign-self-issued`."""
-
     certificate: Annotated[str, Meta(description="The self-issued certificate of an authority, in PEM form.")] = ""
     issuer_ref: IssuerRef = DEFAULT
     require_matching_certificate_algorithms: Annotated[

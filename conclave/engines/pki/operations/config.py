@@ -28,8 +28,6 @@ class SetDefaultIssuer(SetDefault):
 
 
 class ConfigOperations(Engine):
-    """The operations below `config/`."""
-
     @operation("config/cluster", read=True)
     def read_cluster(self, ctx: Context) -> Response:
         """Return the addresses of this mount."""

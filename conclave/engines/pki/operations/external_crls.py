@@ -37,14 +37,10 @@ class CrlFields(Struct):
 
 
 class ResignCrls(CrlFields):
-    """The fields of `resign-crls`."""
-
     crls: Annotated[list[str], Meta(description="CRLs of this issuer, in PEM form.", max_length=CRLS_MAX)] = []
 
 
 class SignRevocationList(CrlFields):
-    """The fields of `sign-revocation-list`."""
-
     revoked_certs: Annotated[
         list[dict[str, Any]], Meta(description="Objects with `serial_number`, `revocation_time` and `extensions`.")
     ] = []

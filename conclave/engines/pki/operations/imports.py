@@ -37,8 +37,6 @@ class SetSigned(Struct):
 
 
 class ImportOperations(Engine):
-    """The operations that import issuers."""
-
     @operation("config/ca", update=Bundle)
     @operation("issuers/import/bundle", update=Bundle)
     async def import_bundle(self, ctx: Context, body: Bundle) -> Step:

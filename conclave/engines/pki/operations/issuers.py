@@ -28,8 +28,6 @@ _BEHAVIORS: Final = ("err", "truncate", "permit", "always_enforce_err")
 
 
 class IssuerOperations(Engine):
-    """The operations on issuers."""
-
     @operation("issuers", list=Page, authenticated=False)
     def list_issuers(self, ctx: Context, body: Page) -> Response:
         """List the issuers, with their names."""

@@ -37,15 +37,11 @@ class LeafFields(fields.CertificateFields):
 
 
 class Issue(LeafFields):
-    """The fields of `issue`."""
-
     key_type: Annotated[str, Meta(description="`rsa`, `ec` or `ed25519`, if the role's type is `any`.")] = ""
     key_bits: fields.KeyBits = 0
 
 
 class Sign(LeafFields):
-    """The fields of `sign`."""
-
     csr: fields.Csr = ""
 
 

@@ -17,8 +17,6 @@ from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 
 
 class NameKey(Struct):
-    """The name of a key."""
-
     key_name: fields.KeyName = ""
 
 
@@ -39,8 +37,6 @@ class ImportKey(NameKey):
 
 
 class KeyOperations(Engine):
-    """The operations on keys."""
-
     @operation("keys", list=Page)
     def list_keys(self, ctx: Context, body: Page) -> Response:
         """List the keys, with their names."""

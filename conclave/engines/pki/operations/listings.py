@@ -36,8 +36,6 @@ _AT_ONCE: Final = 32
 
 
 class ListingOperations(Engine):
-    """The listings."""
-
     @operation("certs", list=Page)
     def list_certificates(self, ctx: Context, body: Page) -> Later:
         """List the serial numbers of the stored certificates."""

@@ -33,8 +33,6 @@ class OcspRequest(Struct):
 
 
 class OcspOperations(Engine):
-    """The OCSP responder."""
-
     @operation("ocsp", update=OcspRequest, writes=False, authenticated=False)
     def post_ocsp(self, ctx: Context, body: OcspRequest) -> Response | Later:
         """Respond to the OCSP request in the body."""

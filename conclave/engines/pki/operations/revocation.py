@@ -37,15 +37,11 @@ class LeasedCertificate(Struct, frozen=True, array_like=True):
 
 
 class Revoke(Struct):
-    """The fields of `revoke`."""
-
     serial_number: Annotated[String, Meta(description="The serial number, in hexadecimal with colons or dashes.")] = ""
     certificate: Annotated[str, Meta(description="Or the certificate in PEM form; it need not be stored.")] = ""
 
 
 class RevokeWithKey(Revoke):
-    """The fields of `revoke-with-key`."""
-
     private_key: Annotated[str, Meta(description="The certificate's private key, in PEM form.")] = ""
 
 

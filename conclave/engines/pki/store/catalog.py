@@ -99,7 +99,6 @@ class Issuer(Struct, array_like=True, dict=True):
 
     @cached_property
     def certificate(self) -> Certificate:
-        """Its certificate."""
         return Certificate(self.der)
 
     @cached_property
@@ -109,12 +108,10 @@ class Issuer(Struct, array_like=True, dict=True):
 
     @cached_property
     def subject(self) -> x509.Name:
-        """Its subject."""
         return self.certificate.subject
 
     @cached_property
     def constraints(self) -> Constraints | None:
-        """Its name constraints."""
         found = extensions.find(self.certificate, x509.NameConstraints)
         return None if found is None else Constraints(found)
 
@@ -333,7 +330,6 @@ class Catalog(Struct, array_like=True):
         return issuer, True
 
     def remove_key(self, storage: Storage, key_id: str) -> None:
-        """Delete a key."""
         del self.keys[key_id]
         storage.delete(f"keys/{key_id}")
         if self.default_key == key_id:

@@ -103,7 +103,6 @@ class CrlStore:
         return self._storage.get(f"{self._directory}/state", CrlState) or CrlState()
 
     def save(self, state: CrlState) -> None:
-        """Store the state."""
         self._storage.put(f"{self._directory}/state", state)
 
     def published(self, kind: str) -> Published | None:

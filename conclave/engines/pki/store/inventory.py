@@ -38,7 +38,6 @@ class StoredCertificate(Expiring, frozen=True):
 
     @property
     def certificate(self) -> Certificate:
-        """The parsed certificate."""
         return Certificate(self.der)
 
 

@@ -188,6 +188,17 @@ class JoinRequest(Struct, frozen=True):
     protocol: int = 0  # as in `Peer`
 
 
+class NewMember(Struct, frozen=True):
+    """The leader's data of a node that wants to join: the public part of its `JoinRequest`, and whether it will vote."""
+
+    node_id: str
+    cluster_address: str
+    request_pem: bytes
+    incarnation: bytes
+    protocol: int
+    is_voter: bool
+
+
 class JoinTicket(Struct, frozen=True):
     """The leader's response to a node that has proved that it holds the unseal key."""
 
@@ -249,17 +260,7 @@ class Membership(Protocol):
             secrets to store behind the barrier: {"authority_key": PEM of the cluster CA's private key}.
         """
 
-    async def admit(
-        self,
-        *,
-        node_id: str,
-        cluster_address: str,
-        request_pem: bytes,
-        incarnation: bytes,
-        is_voter: bool,
-        protocol: int,
-        authority_key_pem: bytes,
-    ) -> JoinTicket:
+    async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
         """Sign a new node's certificate, and add it as a learner; it is promoted once it has caught up.
 
         Raises:

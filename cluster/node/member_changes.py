@@ -28,7 +28,7 @@ from conclave.cluster.membership.records import Identity, Member, change_for, en
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.node.dispatch import Links
 from conclave.cluster.raft import ConfChangeKind
-from conclave.cluster.replica import JoinTicket, NodeState
+from conclave.cluster.replica import JoinTicket, NewMember, NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.timing import Timing
@@ -80,17 +80,7 @@ class Members:
         self._changed_at: float | None = None
         self._lock = asyncio.Lock()  # each change is decided on the result of the previous one
 
-    async def admit(
-        self,
-        *,
-        node_id: str,
-        cluster_address: str,
-        request_pem: bytes,
-        incarnation: bytes,
-        is_voter: bool,
-        protocol: int,
-        authority_key_pem: bytes,
-    ) -> JoinTicket:
+    async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
         """Add a node as a learner and return its join ticket; see `replica.Membership.admit`.
 
         Raises:
@@ -103,27 +93,27 @@ class Members:
                 raise JoinRejected("the key of this cluster's authority is not available; see this node's log")
             action, member = decide_join(
                 self._driver.record,
-                node_id=node_id,
-                cluster_address=cluster_address,
-                incarnation=incarnation,
-                protocol=protocol,
-                has_taken_part=self._has_taken_part(node_id),
+                node_id=new.node_id,
+                cluster_address=new.cluster_address,
+                incarnation=new.incarnation,
+                protocol=new.protocol,
+                has_taken_part=self._has_taken_part(new.node_id),
             )
             raft_id = member.raft_id if member is not None else new_raft_id(self._runtime.random_bytes)
             certificate_pem = sign_request(
-                request_pem,
+                new.request_pem,
                 cluster_id=identity.cluster_id,
                 raft_id=raft_id,
-                node_id=node_id,
+                node_id=new.node_id,
                 authority_pem=identity.authority_pem,
                 authority_key_pem=authority_key_pem,
                 now=self._runtime.utc_now(),
                 validity=self._validity,
             )
             if action is JoinAction.ADD:
-                new = Member(raft_id, node_id, cluster_address, "", incarnation, is_voter)
-                await self._change(ConfChangeKind.ADD_LEARNER, new)
-                log.info("added a node", extra={"node_id": node_id, "raft_id": raft_id})
+                member = Member(raft_id, new.node_id, new.cluster_address, "", new.incarnation, new.is_voter)
+                await self._change(ConfChangeKind.ADD_LEARNER, member)
+                log.info("added a node", extra={"node_id": new.node_id, "raft_id": raft_id})
             record = encode_record(self._driver.record)
             return JoinTicket(identity.cluster_id, raft_id, certificate_pem, identity.authority_pem, record)
 

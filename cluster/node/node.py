@@ -55,6 +55,7 @@ from conclave.cluster.replica import (
     JoinTicket,
     LogPosition,
     Membership,
+    NewMember,
     NodeState,
     Peer,
     Peers,
@@ -425,26 +426,8 @@ class Node(Replica, Peers, Membership):
         return {"authority_key": authority_key_pem}
 
     @override
-    async def admit(
-        self,
-        *,
-        node_id: str,
-        cluster_address: str,
-        request_pem: bytes,
-        incarnation: bytes,
-        is_voter: bool,
-        protocol: int,
-        authority_key_pem: bytes,
-    ) -> JoinTicket:
-        return await self._joined().members.admit(
-            node_id=node_id,
-            cluster_address=cluster_address,
-            request_pem=request_pem,
-            incarnation=incarnation,
-            is_voter=is_voter,
-            protocol=protocol,
-            authority_key_pem=authority_key_pem,
-        )
+    async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
+        return await self._joined().members.admit(new, authority_key_pem)
 
     @override
     def join_request(self) -> JoinRequest:

@@ -22,7 +22,7 @@ from msgspec import Struct, structs
 
 import conclave
 from conclave.cluster.errors import ClusterError, JoinRejected, NoQuorum, NotAlone, NotLeader
-from conclave.cluster.replica import AutopilotRules, JoinTicket, NodeState
+from conclave.cluster.replica import AutopilotRules, JoinTicket, NewMember, NodeState
 from conclave.core.local_node import Event
 from conclave.core.node.vault import REMOVED, Vault
 from conclave.core.policy.policies import PolicyStore
@@ -533,26 +533,15 @@ class Lifecycle:
             self._secret(JOIN_KEY), node_id, now_seconds=now_ns // 1_000_000_000, random=os.urandom
         )
 
-    async def admit(
-        self,
-        *,
-        node_id: str,
-        proof: bytes,
-        cluster_address: str,
-        request_pem: bytes,
-        incarnation: bytes,
-        is_voter: bool,
-        protocol: int,
-        now_ns: int,
-    ) -> JoinTicket:
+    async def admit(self, new: NewMember, proof: bytes, now_ns: int) -> JoinTicket:
         """Admit a node that has opened its challenge; on the leader.
 
         Raises:
             InvalidRequest: the proof is wrong, or the node cannot be a member; the message says why.
         """
-        claims = unsealing.JoinClaims(cluster_address, request_pem, incarnation, is_voter)
+        claims = unsealing.JoinClaims(new.cluster_address, new.request_pem, new.incarnation, new.is_voter)
         now_seconds = now_ns // 1_000_000_000
-        if not unsealing.is_proof(self._secret(JOIN_KEY), node_id, proof, claims, now_seconds=now_seconds):
+        if not unsealing.is_proof(self._secret(JOIN_KEY), new.node_id, proof, claims, now_seconds=now_seconds):
             raise InvalidRequest("invalid answer given: this node does not hold the cluster's unseal key")
         if self._authorizing is not None:
             await asyncio.wait([self._authorizing], timeout=AUTHORITY_SECONDS_MAX)
@@ -560,15 +549,7 @@ class Lifecycle:
             raise Unavailable(RESTORING)
         self.vault.admitting += 1
         try:
-            return await self.vault.membership.admit(
-                node_id=node_id,
-                cluster_address=cluster_address,
-                request_pem=request_pem,
-                incarnation=incarnation,
-                is_voter=is_voter,
-                protocol=protocol,
-                authority_key_pem=self._secret(AUTHORITY_KEY),
-            )
+            return await self.vault.membership.admit(new, self._secret(AUTHORITY_KEY))
         except JoinRejected as error:
             raise InvalidRequest(str(error)) from error
         except NoQuorum as error:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.node.node import Node, NodeSettings, TransportFactory
-from conclave.cluster.replica import AutopilotRules, JoinRequest, JoinTicket, LogPosition, NodeState
+from conclave.cluster.replica import AutopilotRules, JoinRequest, JoinTicket, LogPosition, NewMember, NodeState
 from conclave.cluster.transport.tls import Local, Transport
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied, StateStore
@@ -192,15 +192,10 @@ async def join(member: Member, leader: Member, authority_key: bytes, *, is_voter
 
 async def admit(request: JoinRequest, leader: Node, authority_key: bytes, *, is_voter: bool = True) -> JoinTicket:
     """Have a leader answer a node that wants to join."""
-    return await leader.admit(
-        node_id=request.node_id,
-        cluster_address=request.cluster_address,
-        request_pem=request.request_pem,
-        incarnation=request.incarnation,
-        is_voter=is_voter,
-        protocol=request.protocol,
-        authority_key_pem=authority_key,
+    new = NewMember(
+        request.node_id, request.cluster_address, request.request_pem, request.incarnation, request.protocol, is_voter
     )
+    return await leader.admit(new, authority_key)
 
 
 def is_settled(member: Member, voters: int) -> bool:

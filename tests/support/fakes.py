@@ -22,6 +22,7 @@ from conclave.cluster.replica import (
     JoinRequest,
     JoinTicket,
     LogPosition,
+    NewMember,
     NodeState,
     Peer,
     StateMachine,
@@ -256,20 +257,9 @@ class FakeReplica:
         self.lead()
         return {"authority_key": self.authority}
 
-    async def admit(
-        self,
-        *,
-        node_id: str,
-        cluster_address: str,
-        request_pem: bytes,
-        incarnation: bytes,
-        is_voter: bool,
-        protocol: int,
-        authority_key_pem: bytes,
-    ) -> JoinTicket:
-        del cluster_address, request_pem, incarnation, is_voter, protocol
+    async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
         assert authority_key_pem == self.authority
-        self.admitted.append(node_id)
+        self.admitted.append(new.node_id)
         return JoinTicket("cluster", 7, b"certificate", b"authority", b"membership")
 
     def join_request(self) -> JoinRequest:

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.cluster.errors import RemovalRejected, SignedAddressRejected
-from conclave.cluster.replica import Peer
+from conclave.cluster.replica import NewMember, Peer
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.state.autopilot_rules import change_rules, read_rules
@@ -208,16 +208,9 @@ class RaftOperations(Engine):
             incarnation = base64.b64decode(body.incarnation, validate=True)
         except (binascii.Error, ValueError):
             raise InvalidRequest("'answer' and 'incarnation' must be base64") from None
-        ticket = await self.lifecycle.admit(
-            node_id=body.server_id,
-            proof=proof,
-            cluster_address=body.cluster_addr,
-            request_pem=body.certificate_request.encode(),
-            incarnation=incarnation,
-            is_voter=not body.non_voter,
-            protocol=body.protocol,
-            now_ns=ctx.now_ns,
-        )
+        request_pem = body.certificate_request.encode()
+        new = NewMember(body.server_id, body.cluster_addr, request_pem, incarnation, body.protocol, not body.non_voter)
+        ticket = await self.lifecycle.admit(new, proof, ctx.now_ns)
         data = {
             "cluster_id": ticket.cluster_id,
             "raft_id": str(ticket.raft_id),

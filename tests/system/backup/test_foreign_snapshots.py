@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.replica import JoinTicket, NodeState
+from conclave.cluster.replica import JoinTicket, NewMember, NodeState
 from conclave.core.seal import unsealing
 from conclave.core.seal.unsealing import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING
@@ -334,13 +334,5 @@ async def admit(fake: FakeVault) -> None:
     opened = unsealing.open_challenge(key, "n2", fake.lifecycle.create_challenge("n2", now_ns))
     assert opened is not None
     claims = unsealing.JoinClaims("127.0.0.1:8202", b"request", bytes(16), is_voter=True)
-    await fake.lifecycle.admit(
-        node_id="n2",
-        proof=unsealing.prove(opened, claims),
-        cluster_address=claims.cluster_address,
-        request_pem=claims.request_pem,
-        incarnation=claims.incarnation,
-        is_voter=True,
-        protocol=PROTOCOL,
-        now_ns=now_ns,
-    )
+    new = NewMember("n2", claims.cluster_address, claims.request_pem, claims.incarnation, PROTOCOL, is_voter=True)
+    await fake.lifecycle.admit(new, unsealing.prove(opened, claims), now_ns)

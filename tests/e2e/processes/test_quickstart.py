@@ -20,10 +20,10 @@ BLOCK = re.compile(r"(?P<before>[^\n]*)\n\n```sh\n(?P<commands>.*?)^```", re.DOT
 
 
 def script_of(blocks: Iterator[re.Match[str]]) -> str:
-    """Return the blocks as one script; a block that is announced as rejected has to fail."""
+    """Return the blocks as one script; a block that is announced as denied has to fail."""
     lines = ["set -eu"]
     for block in blocks:
-        if "rejected" in block["before"]:
+        if "permission denied" in block["before"]:
             lines.append(f"if ( {block['commands']} ); then exit 99; fi")
         else:
             lines.append(block["commands"])

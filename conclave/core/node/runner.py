@@ -73,8 +73,12 @@ class Runner:
         """Pass on an outcome after it is in the audit log."""
         if audit.subject is not None and isinstance(outcome, Response) and is_large_response(outcome):
             self._node.spawn(self._record_large(audit, outcome, done, stopped))
-        else:
-            done(audit.recorded(outcome))
+            return
+        try:
+            outcome = audit.recorded(outcome)
+        except Exception as error:  # noqa: BLE001  # as in run()
+            outcome = self.error_of(error)
+        done(outcome)
 
     def place_of(self, request: Request) -> Place:
         """Describe a request for the slow log."""

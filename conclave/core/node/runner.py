@@ -71,7 +71,8 @@ class Runner:
         self, audit: RequestAudit, done: Callable[[Outcome | T], None], outcome: Outcome, stopped: T | None = None
     ) -> None:
         """Pass on an outcome after it is in the audit log."""
-        if audit.subject is not None and isinstance(outcome, Response) and is_large_response(outcome):
+        may_wait = audit.subject is not None and not self._node.is_stopping  # A stop cancels a new task unstarted.
+        if may_wait and isinstance(outcome, Response) and is_large_response(outcome):
             self._node.spawn(self._record_large(audit, outcome, done, stopped))
             return
         try:

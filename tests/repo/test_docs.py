@@ -93,7 +93,7 @@ def test_every_file_that_a_page_names_exists(page: Path) -> None:
         page.read_text(),
     )
 
-    assert [name for name in named if not (ROOT / name).exists()] == []
+    assert [name for name in named if "NAME" not in name and not (ROOT / name).exists()] == []  # NAME is a placeholder
 
 
 def anchors(page: Path) -> set[str]:

@@ -109,6 +109,7 @@ def _values(plan: Plan, sizes: Sequence[int]) -> list[Point]:
         enable(cluster)
         for size in sizes:
             body = f'{{"data":{{"k":"{"x" * size}"}}}}'
+            fill(cluster, f"v{size}", 100, body=body)
             options = LoadOptions(CONNECTIONS, plan.seconds)
             address, token = cluster.leader.address, cluster.root_token
             write = load.run(address, [Target("POST", f"secret/data/v{size}/{{n}}", body, 100)], options, token=token)

@@ -37,8 +37,10 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     if complaints := [complaint for verdict in verdicts for complaint in verdict.complaints]:
         raise SystemExit("\n".join(complaints))
     measured = report("failover", arguments.seed, verdicts).measured
-    rows = [(FAULTS[each.fault], each.gap.count, round(each.gap.p50, 3), round(each.gap.p99, 3)) for each in measured]
-    return {"tables": [Table(("the leader is", "times", "p50, s", "p99, s"), rows)]}
+    rows = [
+        (FAULTS[each.fault], each.gap.count, round(each.gap.p50 * 1e3), round(each.gap.p99 * 1e3)) for each in measured
+    ]
+    return {"tables": [Table(("the leader is", "times", "p50, ms", "p99, ms"), rows)]}
 
 
 def main() -> None:

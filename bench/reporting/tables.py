@@ -5,7 +5,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-Row: TypeAlias = Sequence[str | float | None]
+Row: TypeAlias = Sequence[str | int | float | None]
 
 
 class Table(Struct, frozen=True):
@@ -34,7 +34,7 @@ def shown(cell: str | float | None) -> str:
     """Return a cell as a string."""
     if cell is None or isinstance(cell, str):
         return cell or ""
-    return f"{cell:,.0f}" if abs(cell) >= 100 else f"{cell:.3g}"
+    return f"{cell:,.0f}" if isinstance(cell, int) or abs(cell) >= 99.95 else f"{cell:#.3g}"
 
 
 def compared(ours: float, theirs: float) -> tuple[float, float, str]:

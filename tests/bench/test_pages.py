@@ -49,7 +49,7 @@ def test_growth_has_three_digits_and_a_plot() -> None:
 
     text = page_of("growth", {"growth": points})
 
-    assert "| 10 | 1 | 1,234 |\n| 1,000 | 1 | 30 |\n| 2,000 | 1 | 0.0123 |" in text
+    assert "| 10 | 1.00 | 1,234 |\n| 1,000 | 1.00 | 30.0 |\n| 2,000 | 1.00 | 0.0123 |" in text
     assert "(plots/secrets.svg)" in text
 
 

@@ -1,7 +1,7 @@
 """The commit of this program, if known.
 
 `git archive` writes it into `ARCHIVED` (`.gitattributes`), and so does a build, into the packaged copy
-(`scripts/build_hook.py`). In a checkout, git is asked. The build runs this file alone, so it imports only the standard
+(`scripts/build_hook.py`). In a checkout, git supplies it. The build runs this file alone, so it imports only the standard
 library.
 """
 
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 ARCHIVED: Final = "$Format:%H %ct$"
 """The commit's hash and its time in seconds since 1970, or their placeholder."""
 GIT_SECONDS_MAX: Final = 5.0
-"""Time limit for git, which normally answers within milliseconds."""
+"""Time limit for git, which normally returns within milliseconds."""
 
 
 class Revision(NamedTuple):
@@ -36,16 +36,16 @@ class Revision(NamedTuple):
 @functools.cache
 def find() -> Revision | None:
     """Return the commit of this program; None if it is unknown."""
-    return parse(ARCHIVED) or parse(_ask_git())
+    return parse(ARCHIVED) or parse(_from_git())
 
 
 def parse(text: str) -> Revision | None:
-    """Parse a text in the form of `ARCHIVED`; None if it contains no commit."""
+    """Parse a string in the form of `ARCHIVED`; None if it contains no commit."""
     commit, _, seconds = text.partition(" ")
     return Revision(commit, int(seconds)) if commit.isalnum() and seconds.isdecimal() else None
 
 
-def _ask_git() -> str:
+def _from_git() -> str:
     """Return git's response for the checkout with this file; "" if there is none."""
     root = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))  # noqa: PTH120  (pathlib takes as long as the command)
     if not os.path.exists(os.path.join(root, ".git")):  # noqa: PTH110, PTH118  (a repository further up is not ours)

@@ -47,7 +47,7 @@ READ_BYTES: Final = 4 << 20
 
 
 class Machine(Protocol):
-    """The state machine: `storage.overlay.Overlay`. Its owner makes the entries durable afterwards, all at once."""
+    """The state machine: `Overlay`. Its owner makes the entries durable afterwards, all at once."""
 
     @property
     def applied_index(self) -> int:

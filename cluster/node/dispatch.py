@@ -55,7 +55,7 @@ Handler = Callable[[bytes, str], Awaitable[bytes]]
 
 
 class Links(Receiver):
-    """The receiving side of one node's transport (`transport.Receiver`).
+    """The receiving side of one node's transport (`tls.Receiver`).
 
     Args:
         raft_id: this node.

@@ -214,7 +214,7 @@ def _conflicts(config: Config) -> Iterator[str]:
 
 def _verbatim(value: object) -> str:
     if not isinstance(value, str):
-        raise WrongValue("expected a text")
+        raise WrongValue("expected a string")
     return value
 
 

@@ -34,7 +34,7 @@ HTTP_FLAGS: Final = (
         variable="DISABLE_REDIRECTS",
     ),
     Flag("header", "Additional header for every request, as name=value. Can be repeated.", Kind.PAIRS),
-    Flag("mfa", "A one-time code for a login, as METHOD:CODE. Can be repeated.", Kind.TEXTS, variable="MFA"),
+    Flag("mfa", "A one-time code for a login, as METHOD:CODE. Can be repeated.", Kind.STRINGS, variable="MFA"),
     Flag("namespace", "The namespace of the request.", variable="NAMESPACE", aliases=("ns",)),
     Flag("non-interactive", "Never prompt for input.", Kind.BOOLEAN),
     Flag("output-curl-string", "Print the request as a curl command instead of sending it.", Kind.BOOLEAN),

@@ -25,7 +25,7 @@ class Kind(Enum):
     INTEGER = "int"
     COUNT = "uint"
     DURATION = "duration"
-    TEXTS = "strings"
+    STRINGS = "strings"
     PAIRS = "key=value"
 
 
@@ -78,7 +78,7 @@ class Values:
         value = self._values.get(name)
         return value if isinstance(value, int) else 0
 
-    def texts(self, name: str) -> list[str]:
+    def strings(self, name: str) -> list[str]:
         """Return all given strings, in order."""
         value = self._values.get(name)
         return list(value) if isinstance(value, list) else []
@@ -183,7 +183,7 @@ def _store(flag: Flag, name: str, text: str, values: dict[str, Value], given: se
     if not text and flag.kind in _NUMBERS:
         return
     before = values[flag.name] if flag.name in given else None
-    if flag.kind is Kind.TEXTS:
+    if flag.kind is Kind.STRINGS:
         values[flag.name] = [*(before if isinstance(before, list) else []), text]
     elif flag.kind is Kind.PAIRS:
         key, has_value, value = text.partition("=")

@@ -80,7 +80,7 @@ def version_numbers(call: Call) -> list[str]:
     Raises:
         UsageError: there are none, or one is not a number.
     """
-    numbers = [part.strip() for text in call.flags.texts("versions") for part in text.split(",") if part.strip()]
+    numbers = [part.strip() for text in call.flags.strings("versions") for part in text.split(",") if part.strip()]
     wrong = next((number for number in numbers if not (number.isascii() and number.isdigit())), None)
     if wrong is not None:
         raise UsageError(f'"{wrong}" in -versions is not a version number')

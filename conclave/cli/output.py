@@ -151,8 +151,8 @@ def _go_time(stamp: str) -> str:
 def show_warnings(call: Call, warnings: Sequence[str] | None) -> None:
     """Print the server's warnings to stderr."""
     if warnings:
-        texts = "\n".join(table.wrapped("* " + text, "  ") for text in warnings)
-        call.warn(f"WARNING! The following warnings were returned from Conclave:\n\n{texts}\n")
+        strings = "\n".join(table.wrapped("* " + text, "  ") for text in warnings)
+        call.warn(f"WARNING! The following warnings were returned from Conclave:\n\n{strings}\n")
 
 
 def show_names(call: Call, secret: Secret | None, path: str) -> int:

@@ -39,7 +39,7 @@ def client_settings(flags: Values, environment: Mapping[str, str]) -> Settings:
         token=read_token(environment),
         namespace=namespace + "/" if namespace else "",
         wrap_ttl=format_duration_ns(wrap_ns) if wrap_ns else "",
-        mfa=tuple(flags.texts("mfa")),
+        mfa=tuple(flags.strings("mfa")),
         unlock_key=flags.text("unlock-key"),
         headers=tuple(headers.items()),
         ca_cert=flags.text("ca-cert"),

@@ -61,4 +61,4 @@ def _flag_help(flag: Flag) -> str:
 
 
 def _value_name(kind: Kind) -> str:
-    return "string" if kind is Kind.TEXTS else kind.value
+    return "string" if kind is Kind.STRINGS else kind.value

@@ -112,14 +112,14 @@ def rejection(response: HttpReply, namespace: str) -> Rejected:
     is_envelope = "request_id" in content  # of a response without errors, such as that of a deleted version
     messages = content.get("errors", (content.get("warnings") or []) if is_envelope else None)
     is_listed = isinstance(messages, list) and bool(messages)
-    texts = [str(message) for message in messages] if isinstance(messages, list) else []
+    strings = [str(message) for message in messages] if isinstance(messages, list) else []
     where = f"Namespace: {namespace}\n" if namespace else ""
     head = f"Error making API request.\n\n{where}URL: {response.method} {response.url}\nCode: {response.status}. "
     raw = "" if isinstance(messages, list) else response.body.decode(errors="replace")
-    text = head + ("Errors:\n\n" + "\n".join(f"* {t}" for t in texts) if is_listed else "Raw Message:\n\n" + raw)
+    text = head + ("Errors:\n\n" + "\n".join(f"* {t}" for t in strings) if is_listed else "Raw Message:\n\n" + raw)
     if response.status == HTTPStatus.NOT_FOUND:
-        return Missing(text, body=response.body, messages=texts)
-    return Rejected(text, status=response.status, messages=texts)
+        return Missing(text, body=response.body, messages=strings)
+    return Rejected(text, status=response.status, messages=strings)
 
 
 def json_object(body: bytes) -> dict[str, Any]:

@@ -13,7 +13,7 @@ FLAGS = (
     Flag("limit", "", Kind.COUNT),
     Flag("force", "", Kind.BOOLEAN, aliases=("f",)),
     Flag("ttl", "", Kind.DURATION),
-    Flag("policy", "", Kind.TEXTS),
+    Flag("policy", "", Kind.STRINGS),
     Flag("metadata", "", Kind.PAIRS),
 )
 
@@ -71,7 +71,7 @@ def test_a_dash_alone_is_an_argument() -> None:
 def test_a_flag_that_collects_keeps_all_in_order() -> None:
     parsed = parse("-policy=a", "-policy", "b", "-metadata=x=1", "-metadata=y=2=3")
 
-    assert parsed.values.texts("policy") == ["a", "b"]
+    assert parsed.values.strings("policy") == ["a", "b"]
     assert parsed.values.pairs("metadata") == {"x": "1", "y": "2=3"}
 
 
@@ -151,7 +151,7 @@ def test_what_was_written_is_what_is_read(
     parsed = parse(*line, *arguments)
 
     assert parsed.arguments == arguments
-    assert parsed.values.texts("policy") == policies
+    assert parsed.values.strings("policy") == policies
     assert {name: parsed.values.integer(name) for name in numbers} == numbers
 
 

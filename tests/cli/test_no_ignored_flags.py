@@ -23,7 +23,7 @@ VALUES = {
     Kind.INTEGER: "1",
     Kind.COUNT: "1",
     Kind.DURATION: "1s",
-    Kind.TEXTS: "1",
+    Kind.STRINGS: "1",
     Kind.PAIRS: "a=b",
 }
 WORDS = {

@@ -1,6 +1,7 @@
 """Three packages are top-level directories, linked into conclave/ and imported through it only (ADR 0022)."""
 
 import os
+import re
 import subprocess
 import sys
 import tomllib
@@ -84,3 +85,12 @@ def test_every_package_says_what_it_holds() -> None:
     packages = [file for file in source_files() if file.name == "__init__.py"]
 
     assert [file for file in packages if not file.read_text().startswith('"""')] == []
+
+
+def test_every_module_that_the_source_mentions_exists() -> None:
+    def exists(name: str, directory: Path) -> bool:
+        return any((each / name).exists() for each in (directory, *directory.parents) if each.is_relative_to(ROOT))
+
+    mentions = [(file, name) for file in source_files() for name in re.findall(r"`([\w/]+\.py)`", file.read_text())]
+
+    assert [f"{file.relative_to(ROOT)}: {name}" for file, name in mentions if not exists(name, file.parent)] == []

@@ -23,9 +23,9 @@ def rendered_certificate(path: str) -> tuple[Document, float] | None:
     """
     try:
         content = read_file(Path(path))
-        texts = _CERTIFICATE.findall(pem.certificates(content, path))
-        chain = [text for text in texts if _is_authority(text)]
-        (leaf,) = set(texts) - set(chain)
+        strings = _CERTIFICATE.findall(pem.certificates(content, path))
+        chain = [text for text in strings if _is_authority(text)]
+        (leaf,) = set(strings) - set(chain)
         starts_at, expires_at = _validity(leaf)
     except (ValueError, ssl.SSLError):
         return None

@@ -8,7 +8,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import CommandError, UsageError
 
 _FLAGS: Final = (
-    Flag("config", "File or directory (.hcl, .json) of the configuration. Can be repeated.", Kind.TEXTS),
+    Flag("config", "File or directory (.hcl, .json) of the configuration. Can be repeated.", Kind.STRINGS),
     Flag("exit-after-auth", "Exit as soon as all sinks and templates are written.", Kind.BOOLEAN),
     Flag("log-level", "trace, debug, info, warn or error; overrides the configuration.", variable="LOG_LEVEL"),
     Flag("log-format", "standard or json; overrides the configuration.", variable="LOG_FORMAT"),
@@ -51,7 +51,7 @@ def _run(name: str, call: Call) -> int:
     from conclave.cli.settings import client_settings
 
     flags = call.flags
-    paths = [Path(path) for path in flags.texts("config") if path]
+    paths = [Path(path) for path in flags.strings("config") if path]
     if not paths:
         raise UsageError("Must specify at least one config path using -config")
     log_flags = [flag.name for flag in _FLAGS if flag.name.startswith("log-")]

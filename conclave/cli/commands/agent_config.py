@@ -50,7 +50,7 @@ exec {{
 @command(
     "agent generate-config [options] [FILE]",
     Flag("type", "The kind of configuration; only env-template exists."),
-    Flag("path", "A key/value secret, or all secrets below a directory: secret/app/*. Can be repeated.", Kind.TEXTS),
+    Flag("path", "A key/value secret, or all secrets below a directory: secret/app/*. Can be repeated.", Kind.STRINGS),
     Flag("exec", "The program and its arguments.", default="env"),
     arguments=(0, 1),
 )
@@ -63,7 +63,7 @@ def generate_config(call: Call) -> int:
     """
     from conclave.cli.settings import token_file
 
-    paths, program = call.flags.texts("path"), call.flags.text("exec")
+    paths, program = call.flags.strings("path"), call.flags.text("exec")
     if call.flags.text("type") != "env-template":
         raise UsageError('Please specify -type="env-template"; there is no other type')
     try:

@@ -45,14 +45,14 @@ _FILES: Final = {"server-status": "server_status"}
     Flag("metrics-interval", "Interval for metrics.", Kind.DURATION, default=parse_strict_duration_ns("10s")),
     LOG_FORMAT,
     Flag("output", "Output path; by default, a name with the time."),
-    Flag("target", f"What to collect: {', '.join(TARGETS)}. Can be repeated; by default, everything.", Kind.TEXTS),
+    Flag("target", f"What to collect: {', '.join(TARGETS)}. Can be repeated; by default, everything.", Kind.STRINGS),
 )
 def debug(call: Call) -> int:
     """Collect diagnostic data of a node, without secrets, into one file.
 
     $ conclave debug -duration=30s -output=node-1
     """
-    targets = call.flags.texts("target") or list(TARGETS)
+    targets = call.flags.strings("target") or list(TARGETS)
     unknown = sorted(set(targets) - set(TARGETS))
     if unknown:
         raise UsageError(f"Unknown targets: {', '.join(unknown)}; valid targets are {', '.join(TARGETS)}")

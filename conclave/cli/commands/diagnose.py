@@ -14,8 +14,8 @@ EXIT_USAGE: Final = 3
 @command(
     "operator diagnose [options]",
     FORMAT,
-    Flag("config", "File or directory of the configuration. Can be repeated.", Kind.TEXTS, variable="CONFIG_PATH"),
-    Flag("skip", "listener, storage, autounseal, or the name of a check. Can be repeated.", Kind.TEXTS),
+    Flag("config", "File or directory of the configuration. Can be repeated.", Kind.STRINGS, variable="CONFIG_PATH"),
+    Flag("skip", "listener, storage, autounseal, or the name of a check. Can be repeated.", Kind.STRINGS),
     Flag("debug", "Also print the effective configuration, without secrets, to standard error.", Kind.BOOLEAN),
     is_http=False,
     usage_exit_code=EXIT_USAGE,
@@ -33,8 +33,8 @@ def diagnose(call: Call) -> int:
 
     from conclave.server.diagnose import checks
 
-    paths = [Path(path) for path in call.flags.texts("config") if path]
-    names = [clean_value(name) for text in call.flags.texts("skip") for name in text.split(",")]
+    paths = [Path(path) for path in call.flags.strings("config") if path]
+    names = [clean_value(name) for text in call.flags.strings("skip") for name in text.split(",")]
     is_debugging = call.flags.boolean("debug")
     if not paths:
         raise UsageError("Must specify a configuration file using -config.")

@@ -21,7 +21,7 @@ from conclave.cli.values import parse_data
 from conclave.client.errors import EXIT_OK, Rejected, ServerError, UsageError
 from conclave.client.responses import Secret
 
-_VERSIONS: Final = Flag("versions", "The versions, separated by commas.", Kind.TEXTS)
+_VERSIONS: Final = Flag("versions", "The versions, separated by commas.", Kind.STRINGS)
 
 
 @command(
@@ -126,7 +126,7 @@ def _show_tables(call: Call, secret: Secret, place: KvPath) -> int:
     MOUNT,
     Flag("cas", "Write only if this is the newest version.", Kind.INTEGER),
     Flag("method", '"patch" merges on the server; "rw" reads and writes back.'),
-    Flag("remove-data", "A field to remove. Can be repeated.", Kind.TEXTS),
+    Flag("remove-data", "A field to remove. Can be repeated.", Kind.STRINGS),
     arguments=(1, ANY_NUMBER),
 )
 def patch(call: Call) -> int:
@@ -135,7 +135,7 @@ def patch(call: Call) -> int:
     $ conclave kv patch -mount=secret app password=new
     """
     data = parse_data(call.arguments[1:], call.stdin, call.warn)
-    for name in call.flags.texts("remove-data"):
+    for name in call.flags.strings("remove-data"):
         data[name] = None
     if not data:
         raise UsageError("Must supply data")

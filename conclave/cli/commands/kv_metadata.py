@@ -17,7 +17,7 @@ _SETTINGS: Final = (
     Flag("delete-version-after", "Time after which versions are deleted.", Kind.DURATION),
     Flag("max-versions", "Number of versions to keep; 0: the engine's setting.", Kind.INTEGER),
 )
-_REMOVE: Final = Flag("remove-custom-metadata", "A custom metadata entry to remove. Can be repeated.", Kind.TEXTS)
+_REMOVE: Final = Flag("remove-custom-metadata", "A custom metadata entry to remove. Can be repeated.", Kind.STRINGS)
 
 
 @command("kv metadata get [options] KEY", FORMAT, MOUNT, arguments=(1, 1))
@@ -77,7 +77,7 @@ def settings_body(flags: Values) -> dict[str, Any]:
         body["delete_version_after"] = format_duration_ns(flags.integer("delete-version-after"))
     if flags.is_given("max-versions"):
         body["max_versions"] = flags.integer("max-versions")
-    removed = dict.fromkeys(flags.texts("remove-custom-metadata"))
+    removed = dict.fromkeys(flags.strings("remove-custom-metadata"))
     if flags.pairs("custom-metadata") or removed:
         body["custom_metadata"] = {**flags.pairs("custom-metadata"), **removed}
     return body

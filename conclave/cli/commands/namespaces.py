@@ -15,7 +15,7 @@ from conclave.formats.documents import cell
 from conclave.formats.text import clean_value
 
 _METADATA: Final = Flag("custom-metadata", "A custom metadata entry, as name=value. Can be repeated.", Kind.PAIRS)
-_REMOVE: Final = Flag("remove-custom-metadata", "A custom metadata entry to remove. Can be repeated.", Kind.TEXTS)
+_REMOVE: Final = Flag("remove-custom-metadata", "A custom metadata entry to remove. Can be repeated.", Kind.STRINGS)
 
 _DETAILED: Final = Flag("detailed", "Show the details of each.", Kind.BOOLEAN)
 _SHARES_DEFAULT: Final = 5
@@ -74,7 +74,7 @@ def patch(call: Call) -> int:
     path = call.path_argument()
     metadata: dict[str, Any] = {
         **call.flags.pairs("custom-metadata"),
-        **dict.fromkeys(call.flags.texts("remove-custom-metadata")),
+        **dict.fromkeys(call.flags.strings("remove-custom-metadata")),
     }
     with doing("Error patching namespace"):
         secret = call.client.patch(f"sys/namespaces/{path}", {"custom_metadata": metadata})

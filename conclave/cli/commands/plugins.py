@@ -67,7 +67,7 @@ def info(call: Call) -> int:
 @command(
     "plugin reload [options]",
     Flag("plugin", "The name of the plugin whose mounts are reloaded."),
-    Flag("mounts", "The paths of mounts to reload instead, separated by commas. Can be repeated.", Kind.TEXTS),
+    Flag("mounts", "The paths of mounts to reload instead, separated by commas. Can be repeated.", Kind.STRINGS),
     Flag("type", "With -plugin: auth, database or secret; by default, all with that name."),
     Flag("scope", "global: on all nodes."),
 )
@@ -77,7 +77,7 @@ def reload(call: Call) -> int:
     $ conclave plugin reload -plugin=database
     """
     plugin, kind, scope = (call.flags.text(name) for name in ("plugin", "type", "scope"))
-    mounts = [path.strip() for text in call.flags.texts("mounts") for path in text.split(",") if path.strip()]
+    mounts = [path.strip() for text in call.flags.strings("mounts") for path in text.split(",") if path.strip()]
     if bool(plugin) == bool(mounts):
         raise UsageError("Give exactly one of -plugin and -mounts")
     if kind and mounts:

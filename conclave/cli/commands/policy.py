@@ -110,7 +110,9 @@ def fmt(call: Call) -> int:
 
 
 WHO = (
-    Flag("policy", "A policy, possibly several times. By default, the policies of the token in use count.", Kind.TEXTS),
+    Flag(
+        "policy", "A policy, possibly several times. By default, the policies of the token in use count.", Kind.STRINGS
+    ),
     Flag("of-token", "Explain the access of this token."),
     Flag("accessor", "Explain the access of the token with this accessor."),
     Flag("entity-id", "Explain the access of this entity."),
@@ -126,7 +128,7 @@ def explain(call: Call) -> int:
     request: dict[str, Any] = {"operation": call.argument(0), "path": call.argument(1)}
     for field, flag in {"token": "of-token", "accessor": "accessor", "entity_id": "entity-id"}.items():
         request |= {field: call.flags.text(flag)} if call.flags.text(flag) else {}
-    request |= {"policies": call.flags.texts("policy")} if call.flags.texts("policy") else {}
+    request |= {"policies": call.flags.strings("policy")} if call.flags.strings("policy") else {}
     with doing("Error explaining access"):
         found = _explained(call, request)
     if not show_document(call, found):

@@ -18,7 +18,7 @@ _NO_RECOVERY_MODE: Final = """\
     Flag(
         "config",
         "File or directory (.hcl, .json) of the configuration. Can be repeated.",
-        Kind.TEXTS,
+        Kind.STRINGS,
         variable="CONFIG_PATH",
     ),
     Flag("log-level", "trace, debug, info, warn or error; overrides the configuration."),
@@ -28,7 +28,7 @@ _NO_RECOVERY_MODE: Final = """\
     Flag("log-rotate-duration", "Begin a new log file after this time; overrides the configuration.", Kind.DURATION),
     Flag("log-rotate-max-files", "Number of older log files to keep; 0: all, -1: none.", Kind.INTEGER),
     Flag("recovery", "Rejected: there is no recovery mode.", Kind.BOOLEAN),
-    Flag("experiment", "Accepted for compatibility, with a warning: there are no experiments.", Kind.TEXTS),
+    Flag("experiment", "Accepted for compatibility, with a warning: there are no experiments.", Kind.STRINGS),
     Flag("pprof-dump-dir", "Accepted for compatibility, with a warning: no profiles are written."),
     Flag("dev", "One node in memory, initialized and unsealed: for experiments.", Kind.BOOLEAN),
     Flag("dev-root-token-id", "The root token of -dev; random by default.", variable="DEV_ROOT_TOKEN_ID"),
@@ -38,7 +38,7 @@ _NO_RECOVERY_MODE: Final = """\
     Flag("dev-no-kv", "Like -dev, without an engine at secret/.", Kind.BOOLEAN),
     Flag("dev-tls", "Like -dev, with HTTPS and generated certificates.", Kind.BOOLEAN),
     Flag("dev-tls-cert-dir", "Directory for the certificates of -dev-tls; temporary by default."),
-    Flag("dev-tls-san", "Additional name or address in the certificate of -dev-tls. Can be repeated.", Kind.TEXTS),
+    Flag("dev-tls-san", "Additional name or address in the certificate of -dev-tls. Can be repeated.", Kind.STRINGS),
     Flag("dev-cluster-json", "File for the address and root token of -dev."),
     Flag("exit-on-core-shutdown", "Accepted for compatibility: the process always exits with its node.", Kind.BOOLEAN),
     is_http=False,
@@ -74,12 +74,12 @@ def server(call: Call) -> int:
             kv_version=0 if flags.boolean("dev-no-kv") else 1 if flags.boolean("dev-kv-v1") else 2,
             has_tls=flags.boolean("dev-tls"),
             tls_directory=flags.text("dev-tls-cert-dir"),
-            tls_names=tuple(flags.texts("dev-tls-san")),
+            tls_names=tuple(flags.strings("dev-tls-san")),
             cluster_file=flags.text("dev-cluster-json"),
         )
     return main(
         Options(
-            config_paths=tuple(path for path in flags.texts("config") if path),
+            config_paths=tuple(path for path in flags.strings("config") if path),
             dev=dev,
             log_level=flags.text("log-level"),
             log_format=flags.text("log-format"),

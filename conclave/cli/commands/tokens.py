@@ -24,7 +24,7 @@ _CAPPED: Final = "Token renewal completed with capped duration, failing the comm
     Flag("no-default-policy", 'Leave out the policy "default".', Kind.BOOLEAN),
     Flag("orphan", "Create it without a parent.", Kind.BOOLEAN),
     Flag("period", "Make it periodic: every renewal restores this lifetime.", Kind.DURATION),
-    Flag("policy", "A policy of the token. Can be repeated.", Kind.TEXTS),
+    Flag("policy", "A policy of the token. Can be repeated.", Kind.STRINGS),
     Flag("renewable", "Whether it can be renewed.", Kind.BOOLEAN, default=True),
     Flag("role", "Create it with this role."),
     Flag("ttl", "Its lifetime.", Kind.DURATION),
@@ -38,7 +38,7 @@ def create(call: Call) -> int:
     """
     flags = call.flags
     body: dict[str, Any] = {
-        "policies": flags.texts("policy"),
+        "policies": flags.strings("policy"),
         "meta": flags.pairs("metadata"),
         "display_name": flags.text("display-name"),
         "num_uses": flags.integer("use-limit"),

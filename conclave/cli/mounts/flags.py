@@ -6,18 +6,18 @@ from conclave.cli.flags import Flag, Kind, Values
 from conclave.formats.durations import format_duration_ns
 
 TUNE_FLAGS: Final = (
-    Flag("allowed-managed-keys", "The name of a managed key; only stored. Can be repeated.", Kind.TEXTS),
-    Flag("allowed-response-headers", "A response header that the engine may set. Can be repeated.", Kind.TEXTS),
-    Flag("audit-non-hmac-request-keys", "A request field to audit without hashing. Can be repeated.", Kind.TEXTS),
-    Flag("audit-non-hmac-response-keys", "A response field to audit without hashing. Can be repeated.", Kind.TEXTS),
+    Flag("allowed-managed-keys", "The name of a managed key; only stored. Can be repeated.", Kind.STRINGS),
+    Flag("allowed-response-headers", "A response header that the engine may set. Can be repeated.", Kind.STRINGS),
+    Flag("audit-non-hmac-request-keys", "A request field to audit without hashing. Can be repeated.", Kind.STRINGS),
+    Flag("audit-non-hmac-response-keys", "A response field to audit without hashing. Can be repeated.", Kind.STRINGS),
     Flag("default-lease-ttl", "Default lifetime of leases and tokens.", Kind.DURATION),
-    Flag("delegated-auth-accessors", "The accessor of an auth method; only stored. Can be repeated.", Kind.TEXTS),
+    Flag("delegated-auth-accessors", "The accessor of an auth method; only stored. Can be repeated.", Kind.STRINGS),
     Flag("description", "A description."),
     Flag("identity-token-key", "The name of a key of identity/oidc; only stored."),
     Flag("listing-visibility", 'Visibility for clients without a token: "unauth" or "hidden".'),
     Flag("max-lease-ttl", "Maximum lifetime of leases and tokens.", Kind.DURATION),
     Flag("options", "An option of the engine, as name=value. Can be repeated.", Kind.PAIRS),
-    Flag("passthrough-request-headers", "A request header to pass to the engine. Can be repeated.", Kind.TEXTS),
+    Flag("passthrough-request-headers", "A request header to pass to the engine. Can be repeated.", Kind.STRINGS),
     Flag("plugin-version", "Version of the plugin."),
     Flag("trim-request-trailing-slashes", 'Let a write to "a/" go to "a".', Kind.BOOLEAN),
     Flag("version", "Version of the engine, such as 2 for a versioned key/value engine.", Kind.INTEGER),
@@ -40,7 +40,7 @@ _CONFIG_LISTS: Final = (
     "delegated-auth-accessors",
     "passthrough-request-headers",
 )
-_CONFIG_TEXTS: Final = ("identity-token-key", "listing-visibility", "token-type")
+_CONFIG_STRINGS: Final = ("identity-token-key", "listing-visibility", "token-type")
 _LENGTHS: Final = ("default-lease-ttl", "max-lease-ttl")
 
 
@@ -53,8 +53,8 @@ def configuration(flags: Values) -> dict[str, Any]:
             config[_key(name)] = "system" if nanoseconds < 0 else format_duration_ns(nanoseconds)
     for name in _CONFIG_LISTS:
         if flags.is_given(name):
-            config[_key(name)] = [part.strip() for text in flags.texts(name) for part in text.split(",")]
-    for name in _CONFIG_TEXTS:
+            config[_key(name)] = [part.strip() for text in flags.strings(name) for part in text.split(",")]
+    for name in _CONFIG_STRINGS:
         if flags.is_given(name):
             config[_key(name)] = flags.text(name)
     if flags.is_given("trim-request-trailing-slashes"):

@@ -87,7 +87,7 @@ def abandon(view: StateView) -> None:
 
 
 def deletion_step(view: StateView, limit: int) -> bool:
-    """Do the next step in a namespace that has no other chores; return False if it must wait."""
+    """Do the next step in a namespace that has no other cleanup; return False if it must wait."""
     if view.namespace.is_abandoned:
         for child in islice(view.namespaces.children(view.namespace), 1):
             if not child.is_abandoned:

@@ -247,7 +247,7 @@ class Vault(LocalNode):
         self.seal()
 
     def _node_state_changed(self, node_state: NodeState, term: int) -> None:
-        log.info("standing changed", extra={"standing": node_state.value, "raft_term": term})
+        log.info("state changed", extra={"state": node_state.value, "raft_term": term})
         self.leading_term = term if node_state is NodeState.LEADER else 0
         if node_state is NodeState.REMOVED:
             self.seal()

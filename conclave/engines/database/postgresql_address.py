@@ -212,10 +212,10 @@ def _with_defaults(written: dict[str, str]) -> dict[str, str]:
     defaults |= {name: os.environ[variable] for name, variable in _VARIABLES.items() if os.environ.get(variable)}
     given = defaults | written
     if "service" in given:
-        view = configparser.ConfigParser(interpolation=None)
+        services = configparser.ConfigParser(interpolation=None)
         with contextlib.suppress(KeyError, ValueError, configparser.Error):
-            view.read(given.get("servicefile", home / ".pg_service.conf"))
-            return defaults | dict(view[given["service"]]) | written | {"service": ""}
+            services.read(given.get("servicefile", home / ".pg_service.conf"))
+            return defaults | dict(services[given["service"]]) | written | {"service": ""}
     return given
 
 

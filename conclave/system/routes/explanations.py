@@ -62,7 +62,7 @@ class ExplainOperations(Engine):
         filled = dict(
             zip((path for each in acl_inputs.policies for path in each.templates), acl_inputs.filled, strict=True)
         )
-        question = Query(
+        query = Query(
             acl_inputs.policies,
             whole_path.removeprefix(owner.path),
             requested,
@@ -73,10 +73,10 @@ class ExplainOperations(Engine):
         )
         if not whole_path.startswith(owner.path):
             reason = f"the token belongs to the namespace {owner.path!r}, and works only there and below"
-            return _respond(question, path, Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[]))
+            return _respond(query, path, Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[]))
         if sum(len(policy.rules) for policy in acl_inputs.policies) > RULES_AT_ONCE_MAX:
-            return _respond_later(ctx, question, path)
-        return _respond(question, path, explain(question))
+            return _respond_later(ctx, query, path)
+        return _respond(query, path, explain(query))
 
     def _needs_sudo(self, ctx: RequestContext, path: str, requested: Operation) -> bool:
         usual = Operation.UPDATE if requested is Operation.CREATE else requested
@@ -85,20 +85,20 @@ class ExplainOperations(Engine):
         return plan.declaration is not None and plan.declaration.sudo
 
 
-async def _respond_later(ctx: RequestContext, question: Query, path: str) -> Response:
-    return _respond(question, path, await ctx.in_thread(partial(explain, question)))
+async def _respond_later(ctx: RequestContext, query: Query, path: str) -> Response:
+    return _respond(query, path, await ctx.in_thread(partial(explain, query)))
 
 
-def _respond(question: Query, path: str, found: Explanation) -> Response:
+def _respond(query: Query, path: str, found: Explanation) -> Response:
     return Response(
         {
             "allowed": found.is_allowed,
             "deciding_rules": msgspec.to_builtins(found.deciding),
             "grant": found.grant,
-            "operation": question.operation.value,
+            "operation": query.operation.value,
             "outranked_rules": msgspec.to_builtins(found.outranked),
             "path": path,
-            "policies": [policy.name for policy in question.policies],
+            "policies": [policy.name for policy in query.policies],
             "reason": found.reason,
         }
     )

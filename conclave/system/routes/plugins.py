@@ -171,7 +171,9 @@ class PluginOperations(Engine):
         vault, count = self.lifecycle.vault, 0
         async for mount in cooperatively(view.router.mounts, AT_ONCE):
             engine = vault.pipeline.engine_of(mount)
-            if kind in (ANY_KIND, "auth" if mount.is_auth else "secret") and _present(mount.type) == _present(name):
+            if kind in (ANY_KIND, "auth" if mount.is_auth else "secret") and _current_name(mount.type) == _current_name(
+                name
+            ):
                 vault.jobs.reopen(mount.uuid)
                 count += 1
             elif kind in (ANY_KIND, "database") and engine is not None and name in engine.plugins:
@@ -203,7 +205,7 @@ def _describe(name: str) -> dict[str, Any]:
     return {"builtin": True, "deprecation_status": "supported", "name": name, "version": RUNNING_VERSION}
 
 
-def _present(name: str) -> str:
+def _current_name(name: str) -> str:
     return OLDER_TYPES.get(name, name)
 
 

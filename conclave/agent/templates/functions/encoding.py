@@ -6,7 +6,7 @@ import hmac
 from collections.abc import Callable
 from typing import Final
 
-from conclave.agent.templates.functions.tables import Function, Table, of_text, of_texts
+from conclave.agent.templates.functions.tables import Function, Table, of_text, of_two_strings
 from conclave.formats.gotemplate.values import bytes_of, text_of
 
 
@@ -39,7 +39,7 @@ OWN: Final[Table] = {
     "base64Encode": _encoder(base64.b64encode),
     "base64URLDecode": _decoder(lambda data: base64.b64decode(data, b"-_", validate=True)),
     "base64URLEncode": _encoder(base64.urlsafe_b64encode),
-    "hmacSHA256Hex": of_texts(lambda key, message: hmac.digest(bytes_of(key), bytes_of(message), "sha256").hex()),
+    "hmacSHA256Hex": of_two_strings(lambda key, message: hmac.digest(bytes_of(key), bytes_of(message), "sha256").hex()),
     "md5sum": _hash("md5"),
     "sha256Hex": _hash("sha256"),
 }

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from typing_extensions import override
 
-from conclave.agent.templates.functions.tables import Function, Table, bounded, of_text, of_texts
+from conclave.agent.templates.functions.tables import Function, Table, bounded, of_text, of_two_strings
 from conclave.config import address_templates
 from conclave.formats.durations import parse_strict_duration_ns
 from conclave.formats.gotemplate.times import NANOSECONDS, formatted
@@ -108,7 +108,7 @@ def _plugin(name: str, *arguments: str) -> str:
 
 OWN: Final[Table] = {
     "env": _variable,
-    "envOrDefault": of_texts(lambda default, name: os.environ.get(name, default)),
+    "envOrDefault": of_two_strings(lambda default, name: os.environ.get(name, default)),
     "mustEnv": _required_variable,
     "plugin": _plugin,
     "sockaddr": _address,

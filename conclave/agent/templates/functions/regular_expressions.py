@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any, Final
 
-from conclave.agent.templates.functions.tables import Table, of_text, of_texts
+from conclave.agent.templates.functions.tables import Table, of_text, of_two_strings
 from conclave.formats.gotemplate.budget import reserve, spend
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{(\w+)\}|(\w+))", re.ASCII)
@@ -79,11 +79,11 @@ def _split(pattern: str, text: str, count: int) -> list[str]:
 
 
 OWN: Final[Table] = {
-    "regexMatch": of_texts(lambda text, pattern: bool(_find_all(pattern, text, 1))),
+    "regexMatch": of_two_strings(lambda text, pattern: bool(_find_all(pattern, text, 1))),
     "regexReplaceAll": _replace,
 }
 SPRIG: Final[Table] = {
-    "regexFind": of_texts(lambda text, pattern: "".join(_find_all(pattern, text, 1))),
+    "regexFind": of_two_strings(lambda text, pattern: "".join(_find_all(pattern, text, 1))),
     "regexFindAll": _find_all,
     "regexMatch": OWN["regexMatch"],
     "regexQuoteMeta": of_text(lambda text: re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", text)),

@@ -6,7 +6,7 @@ import textwrap
 from collections.abc import Callable
 from typing import Any, Final
 
-from conclave.agent.templates.functions.tables import Table, bounded, of_text, of_texts
+from conclave.agent.templates.functions.tables import Table, bounded, of_text, of_two_strings
 from conclave.formats.gotemplate.budget import reserve
 from conclave.formats.gotemplate.formatting import sprintf
 from conclave.formats.gotemplate.functions import replace
@@ -99,10 +99,10 @@ OWN: Final[Table] = {
         lambda text: re.sub(r"([^\W\d_])(\w*(?:['.:]\w+)*)", lambda word: word[1].title() + word[2], text)
     ),
     "toUpper": of_text(lambda text: _recased(text, str.upper)),
-    "trim": of_texts(str.strip),
-    "trimPrefix": of_texts(str.removeprefix),
+    "trim": of_two_strings(str.strip),
+    "trimPrefix": of_two_strings(str.removeprefix),
     "trimSpace": of_text(str.strip),
-    "trimSuffix": of_texts(str.removesuffix),
+    "trimSuffix": of_two_strings(str.removesuffix),
 }
 SPRIG: Final[Table] = {
     "abbrev": _abbreviate,
@@ -110,11 +110,11 @@ SPRIG: Final[Table] = {
     "camelcase": of_text(lambda text: re.sub(r"(?:^|[-_\s])([^\W_])", lambda first: first[1].upper(), text)),
     "cat": lambda *values: _join(" ", values),
     "clean": of_text(_clean_path),
-    "contains": of_texts(lambda text, part: part in text),
+    "contains": of_two_strings(lambda text, part: part in text),
     "dir": of_text(lambda path: _clean_path(posixpath.dirname(path))),
     "ext": of_text(lambda path: "".join(re.findall(r"\.[^./]*\Z", path))),
-    "hasPrefix": of_texts(str.startswith),
-    "hasSuffix": of_texts(str.endswith),
+    "hasPrefix": of_two_strings(str.startswith),
+    "hasSuffix": of_two_strings(str.endswith),
     "indent": _indent,
     "initials": of_text(lambda text: "".join(word[0] for word in text.split())),
     "isAbs": of_text(posixpath.isabs),
@@ -129,8 +129,8 @@ SPRIG: Final[Table] = {
     "replace": replace,
     "snakecase": of_text(lambda text: _words(text, "_")),
     "sortAlpha": lambda items: sorted(_strings(items)),
-    "split": of_texts(lambda text, separator: _split_numbered(separator, -1, text)),
-    "splitList": of_texts(_parts),
+    "split": of_two_strings(lambda text, separator: _split_numbered(separator, -1, text)),
+    "splitList": of_two_strings(_parts),
     "splitn": _split_numbered,
     "squote": lambda *values: " ".join(f"'{text}'" for text in _strings(values)),
     "substr": _substring,

@@ -29,7 +29,7 @@ def of_text(function: Callable[[str], object]) -> Function:
     return call
 
 
-def of_texts(function: Callable[[str, str], object]) -> Function:
+def of_two_strings(function: Callable[[str, str], object]) -> Function:
     """Declare a function of two strings. It gets the piped one first, like a method of `str`."""
 
     def call(argument: str, text: str) -> object:

@@ -27,7 +27,7 @@ from conclave.sdk.formats import NANOSECONDS, TextError, base64_text, clean_valu
 RESERVED: Final = ("iat", "aud", "exp", "iss", "sub", "namespace", "nonce", "auth_time", "at_hash", "c_hash")
 TEMPLATE_CHARACTERS_MAX: Final = 8192
 CLAIMS_BYTES_MAX: Final = 44 * 1024
-"""Limit of a token's filled templates, so that it stays below `signed_tokens.TOKEN_CHARACTERS_MAX`."""
+"""Limit of a token's filled templates, so that it stays below `jwt.TOKEN_CHARACTERS_MAX`."""
 
 Template: TypeAlias = Annotated[
     Annotated[str, Meta(max_length=TEMPLATE_CHARACTERS_MAX)] | None,

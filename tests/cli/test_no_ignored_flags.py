@@ -82,7 +82,7 @@ def test_a_flag_that_is_given_is_looked_at(
 
         return ask
 
-    for method in ("is_given", "text", "boolean", "integer", "texts", "pairs"):
+    for method in ("is_given", "text", "boolean", "integer", "strings", "pairs"):
         monkeypatch.setattr(Values, method, watched(method))
     server.responses = AnyResponse()
     declared = load(name)

@@ -125,7 +125,7 @@ class Identities:
         return self._storage.recall(f"entity/{entity_id}", Entity) if is_id(entity_id) else None
 
     def entity_named(self, name: str) -> Entity | None:
-        entity_id = self._storage.get(f"entity_name/{name_key(name)}")
+        entity_id = self._storage.get(f"entity_name/{name_key(name)}") if name else None
         return None if entity_id is None else self.entity(entity_id.decode())
 
     def entity_by_external_id(self, external_id: str) -> Entity | None:

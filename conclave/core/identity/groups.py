@@ -95,7 +95,7 @@ class Groups:
         return _after_moves(group, moved) if moved else group
 
     def named(self, name: str) -> Group | None:
-        group_id = self._storage.get(f"group_name/{name_key(name)}")
+        group_id = self._storage.get(f"group_name/{name_key(name)}") if name else None
         return None if group_id is None else self.find(group_id.decode())
 
     def all(self) -> Iterator[Group]:

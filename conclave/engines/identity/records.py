@@ -149,6 +149,8 @@ class Records(ABC, Generic[Record, Fields]):
 
     def write_named(self, name: str, body: Fields) -> Response | Later:
         """Create or change the record with this name; a name in the body is ignored."""
+        if not name:
+            raise InvalidRequest("missing name")
         body.name = name
         return self.save(self.find_named(name), body)
 

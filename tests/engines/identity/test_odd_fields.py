@@ -3,9 +3,12 @@
 import re
 from typing import Any
 
+import pytest
+
 from conclave.engines.identity import Identity
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InternalError
+from tests.clients import client, is_done, rejection
 from tests.engines.identity.company import Company
 
 VALUES: list[Any] = [
@@ -44,3 +47,11 @@ def test_odd_values_are_accepted_or_rejected(company: Company) -> None:
 
     assert len(requests) > 1000
     assert [request for request in requests if isinstance(company.vault.write(*request), InternalError)] == []
+
+
+@pytest.mark.parametrize("path", ["identity/entity/name/", "identity/group/name/"])
+def test_an_empty_name_is_not_found_and_cannot_be_written(path):
+    with client() as vault:
+        assert rejection(vault.read(path)) == "NotFound"
+        assert rejection(vault.write(path)) == "InvalidRequest: missing name"
+        assert is_done(vault.delete(path))

@@ -22,6 +22,8 @@ theme:
       toggle:
         icon: material/weather-sunny
         name: Switch to light mode
+extra_css:
+  - site.css
 plugins:
   - search
 validation:

@@ -112,9 +112,9 @@ async def test_a_node_that_is_just_joining_keeps_a_state_of_other_keys_away(monk
     async with started_vault() as old, started_vault() as fake:
         content, may_go_on, take_in = await saved(old), asyncio.Event(), fake.replica.admit
 
-        async def held(**claims: Any) -> JoinTicket:
+        async def held(*arguments: Any) -> JoinTicket:
             await may_go_on.wait()
-            return await take_in(**claims)
+            return await take_in(*arguments)
 
         monkeypatch.setattr(fake.replica, "admit", held)
         joining = asyncio.ensure_future(admit(fake))

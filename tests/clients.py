@@ -77,6 +77,14 @@ class Client:
         for _ in range(count):
             self._loop.run_until_complete(asyncio.sleep(0))
 
+    def pass_time(self, seconds: float) -> None:
+        """Advance the clock, and let the leader do what is then due: end expired leases, and run scheduled tasks."""
+        self.fake.clock.advance(seconds)
+        # Both loops sleep by the event loop's clock, which has not moved.
+        self.fake.vault.jobs._wake.set()
+        self.fake.vault.background._wake.set()
+        self.turn(200)
+
     def add_member(self, protocol: int) -> None:
         """Let the cluster have a member with this protocol version."""
         other = FakeReplica("older")

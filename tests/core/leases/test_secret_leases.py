@@ -30,14 +30,10 @@ class World:
 
     def pass_time(self, seconds: float) -> None:
         """Let time pass, and all that is due then be done as far as it can be."""
-        self.vault.fake.clock.advance(seconds)
-        self.settle()
+        self.vault.pass_time(seconds)
 
     def settle(self) -> None:
-        fake = self.vault.fake.vault
-        fake.jobs._wake.set()
-        fake.background._wake.set()
-        self.vault.turn(200)
+        self.vault.pass_time(0)
 
     def leases(self, role: str = "app") -> list[str]:
         listed = self.vault.list(f"sys/leases/lookup/outside/creds/{role}")

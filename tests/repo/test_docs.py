@@ -79,7 +79,9 @@ def test_every_engine_and_method_has_a_row_on_the_page_of_engines() -> None:
     pages = [DOCS / "guides/secrets/engines.md", DOCS / "guides/auth/methods.md"]
     rows = {row for page in pages for row in re.findall(r"^\| `(\w+)` \|", page.read_text("utf-8"), re.MULTILINE)}
 
-    assert rows == {name.partition("-v")[0] for name in (*ENGINES, *METHODS)}
+    assert rows == {name.partition("-v")[0] for name in (*ENGINES, *METHODS)}, (
+        "each registered type needs a row in docs/guides/secrets/engines.md or docs/guides/auth/methods.md"
+    )
 
 
 def test_every_metric_has_a_heading() -> None:
@@ -116,8 +118,10 @@ def test_every_link_leads_to_something(page: Path) -> None:
 
 def test_every_page_is_in_the_menu() -> None:
     listed = re.findall(r"[\w./-]+\.md$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
+    missing = [str(page.relative_to(DOCS)) for page in PAGES if str(page.relative_to(DOCS)) not in listed]
 
-    assert sorted(DOCS / name for name in listed) == PAGES
+    assert not missing, f"add to `nav` in mkdocs.yml: {missing}"
+    assert sorted(DOCS / name for name in listed) == PAGES, "mkdocs.yml lists a page twice, or one that does not exist"
 
 
 def test_every_page_is_linked_from_an_index() -> None:

@@ -112,8 +112,11 @@ def test_a_read_returns_what_a_patch_has_accepted(name: str, outside: str) -> No
 
 def test_every_write_that_can_be_read_is_tried_or_has_a_reason() -> None:
     untried = (WRITES.keys() & READS) - RECORDS.keys()
+    excused = [name for names in ACTIONS.values() for name in names]
+    missing = sorted(untried.difference(excused))
 
-    assert sorted(untried) == sorted(name for names in ACTIONS.values() for name in names)
+    assert not missing, f"add a `Record`, or a reason in `ACTIONS`, to tests/round_trip/records.py for {missing}"
+    assert sorted(untried) == sorted(excused), "`ACTIONS` has a name twice, or one that needs no reason"
 
 
 def test_the_exceptions_of_a_record_name_its_fields() -> None:

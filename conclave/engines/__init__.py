@@ -1,6 +1,7 @@
 """The secrets engines, each a module or a package that is built on `conclave.sdk`. `kv/v1.py` is a small one to start with.
 
 A new engine needs a line in `REGISTRY`. The key is `Mount.engine_key`: the mount's type, but "kv-v2" for a versioned kv.
+`docs/internals/writing-an-engine.md` is the guide, and lists the entries that tests and the manual need.
 """
 
 from typing import Final

@@ -66,6 +66,19 @@ def test_the_example_that_waits_responds_with_its_last_step() -> None:
     assert wrapped.wrap_info is not None
 
 
+@pytest.mark.usefixtures("examples")
+def test_the_example_of_a_record_with_a_lease_removes_it_when_the_lease_expires() -> None:
+    with client() as vault:
+        vault.write("sys/mounts/tickets", {"type": "tickets"})
+        number = data_of(vault.write("tickets/issue", {"ttl": "2m"}))["number"]
+
+        vault.pass_time(119)
+        assert vault.data(f"tickets/valid/{number}") == {"number": number}
+
+        vault.pass_time(2)
+        assert rejection(vault.read(f"tickets/valid/{number}")).startswith("NotFound")
+
+
 class Chat:
     """The chat server of the example, on a loopback port of its own."""
 
@@ -116,7 +129,7 @@ def test_the_example_of_an_auth_method_gives_tokens_that_can_be_renewed_while_th
 
 
 def test_every_example_of_python_is_a_file_that_is_tried() -> None:
-    assert PAGE.count("```python") == len(FILES) == 5
+    assert PAGE.count("```python") == len(FILES) == 6
 
 
 def test_the_table_names_exactly_the_modules_and_packages_of_the_sdk() -> None:

@@ -27,10 +27,11 @@ from conclave.core.local_node import Event
 from conclave.core.node.vault import REMOVED, Vault
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.routing.mounts import MountTable
-from conclave.core.seal import unsealing
+from conclave.core.seal import join_proofs
+from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.rotation import rotate
+from conclave.core.seal.shares import encode_share
 from conclave.core.seal.unseal_public_key import current_public_key
-from conclave.core.seal.unsealing import JOIN_KEY
 from conclave.core.state.autopilot_rules import read_rules
 from conclave.core.state.state_machine import RESTORING, ProposalResult, result_of
 from conclave.core.state.view import AREA_CLUSTER, AREA_MOUNTS, AREA_POLICIES, StateView, area_id
@@ -111,7 +112,7 @@ class Initialized(Struct, frozen=True):
 
     @property
     def shares_base64(self) -> list[str]:
-        return [unsealing.encode_share(share) for share in self.shares]
+        return [encode_share(share) for share in self.shares]
 
 
 class NodeInfo(Struct, frozen=True):
@@ -529,7 +530,7 @@ class Lifecycle:
 
     def create_challenge(self, node_id: str, now_ns: int) -> bytes:
         """Return a challenge that only a holder of the unseal key can open; on the leader."""
-        return unsealing.create_challenge(
+        return join_proofs.create_challenge(
             self._secret(JOIN_KEY), node_id, now_seconds=now_ns // 1_000_000_000, random=os.urandom
         )
 
@@ -539,9 +540,9 @@ class Lifecycle:
         Raises:
             InvalidRequest: the proof is wrong, or the node cannot be a member; the message says why.
         """
-        claims = unsealing.JoinClaims(new.cluster_address, new.request_pem, new.incarnation, new.is_voter)
+        claims = join_proofs.JoinClaims(new.cluster_address, new.request_pem, new.incarnation, new.is_voter)
         now_seconds = now_ns // 1_000_000_000
-        if not unsealing.is_proof(self._secret(JOIN_KEY), new.node_id, proof, claims, now_seconds=now_seconds):
+        if not join_proofs.is_proof(self._secret(JOIN_KEY), new.node_id, proof, claims, now_seconds=now_seconds):
             raise InvalidRequest("invalid answer given: this node does not hold the cluster's unseal key")
         if self._authorizing is not None:
             await asyncio.wait([self._authorizing], timeout=AUTHORITY_SECONDS_MAX)

@@ -10,7 +10,7 @@ import pytest
 
 from conclave.cluster.replica import JoinRequest, JoinTicket, NodeState
 from conclave.core.request.outcomes import Outcome
-from conclave.core.seal import unsealing
+from conclave.core.seal import join_proofs
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InternalError, InvalidRequest
 from conclave.storage.barrier.seal import SealConfig
@@ -348,8 +348,8 @@ class FakeLeader:
         if not self.is_reachable or self.is_down(target):
             raise JoinFailed("cannot reach it")
         assert target == TARGET
-        key = unsealing.join_key(self.unseal_key)
-        sealed = unsealing.create_challenge(key, node_id, now_seconds=0, random=bytes)
+        key = join_proofs.join_key(self.unseal_key)
+        sealed = join_proofs.create_challenge(key, node_id, now_seconds=0, random=bytes)
         return Challenge(sealed, SealConfig(1, 1))
 
     async def send_proof(self, target: JoinTarget, request: JoinRequest, proof: bytes, *, is_voter: bool) -> JoinTicket:
@@ -499,9 +499,9 @@ async def test_a_leader_admits_whoever_has_opened_its_challenge() -> None:
         assert fake.made is not None
         asked = data_of(await fake.write("sys/storage/raft/bootstrap/challenge", {"server_id": "n2"}, token=""))
         sealed = base64.b64decode(asked["challenge"])
-        response = unsealing.open_challenge(unsealing.join_key(fake.made.shares[0]), "n2", sealed)
+        response = join_proofs.open_challenge(join_proofs.join_key(fake.made.shares[0]), "n2", sealed)
         assert response is not None
-        proof = unsealing.prove(response, unsealing.JoinClaims("127.0.0.1:8211", b"", b"", is_voter=True))
+        proof = join_proofs.prove(response, join_proofs.JoinClaims("127.0.0.1:8211", b"", b"", is_voter=True))
         fields = {"server_id": "n2", "cluster_addr": "127.0.0.1:8211", "answer": base64.b64encode(proof).decode()}
 
         ticket = data_of(await fake.write("sys/storage/raft/bootstrap/answer", fields, token=""))
@@ -541,5 +541,7 @@ async def test_the_proof_after_new_shares_is_by_the_new_key() -> None:
         asked = data_of(await fake.write("sys/storage/raft/bootstrap/challenge", {"server_id": "n2"}, token=""))
         sealed = base64.b64decode(asked["challenge"])
 
-        assert unsealing.open_challenge(unsealing.join_key(fake.made.shares[0]), "n2", sealed) is None
-        assert unsealing.open_challenge(unsealing.join_key(bytes.fromhex(made["keys"][0])), "n2", sealed) is not None
+        assert join_proofs.open_challenge(join_proofs.join_key(fake.made.shares[0]), "n2", sealed) is None
+        assert (
+            join_proofs.open_challenge(join_proofs.join_key(bytes.fromhex(made["keys"][0])), "n2", sealed) is not None
+        )

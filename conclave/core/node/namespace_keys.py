@@ -21,7 +21,7 @@ import msgspec
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.local_node import Event, LocalNode
 from conclave.core.seal.keys import Keys
-from conclave.core.seal.unsealing import Progress
+from conclave.core.seal.shares import Progress
 from conclave.core.state.view import AREA_UNSEALED
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.records import Records

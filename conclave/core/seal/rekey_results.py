@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from conclave.core.seal.unsealing import JOIN_KEY
+from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.formats.durations import NANOSECONDS
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.seal.unsealing import JOIN_KEY, join_key
+from conclave.core.seal.join_proofs import JOIN_KEY, join_key
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.storage.barrier.seal import unseal_public_key_of
 

@@ -41,10 +41,10 @@ from typing import IO, TYPE_CHECKING, Final, TypeVar
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.features import Feature
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
+from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import REKEY_RESULT
 from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
-from conclave.core.seal.unsealing import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState
 from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.sdk.errors import InternalError, InvalidRequest, TooLarge, Unavailable

@@ -5,7 +5,7 @@ entered, it fetches a new challenge (the first may have expired) and opens it wi
 this node a member. With several nodes in `retry_join`, the first one that responds is used. With an automatic seal, the
 challenge comes with the encrypted unseal key, and the node's key service replaces the shares.
 
-`system/join/requests.py` has the HTTP requests; `core/seal/unsealing.py` verifies the proof.
+`system/join/requests.py` has the HTTP requests; `core/seal/join_proofs.py` verifies the proof.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.cluster.replica import JoinTicket, Membership
-from conclave.core.seal import unsealing
+from conclave.core.seal import join_proofs
 from conclave.sdk.errors import InternalError, InvalidRequest
 from conclave.storage.barrier.seal import SealConfig
 from conclave.system.join import requests
@@ -175,10 +175,10 @@ class Joiner:
         self, target: JoinTarget, unseal_key: bytes, *, is_voter: bool
     ) -> tuple[bytes, JoinTicket]:
         challenge = await requests.fetch_challenge(target, self._node_id)
-        response = unsealing.open_challenge(unsealing.join_key(unseal_key), self._node_id, challenge.challenge)
+        response = join_proofs.open_challenge(join_proofs.join_key(unseal_key), self._node_id, challenge.challenge)
         if response is None:
             raise InvalidRequest(WRONG_KEY)
         request = self._membership.join_request()
-        claims = unsealing.JoinClaims(request.cluster_address, request.request_pem, request.incarnation, is_voter)
-        proof = unsealing.prove(response, claims)
+        claims = join_proofs.JoinClaims(request.cluster_address, request.request_pem, request.incarnation, is_voter)
+        proof = join_proofs.prove(response, claims)
         return request.private_key_pem, await requests.send_proof(target, request, proof, is_voter=is_voter)

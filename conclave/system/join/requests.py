@@ -3,7 +3,7 @@
 `fetch_challenge` fetches a challenge that only a holder of the unseal key can decrypt. `send_proof` sends the proof and
 the node's certificate request, and returns its membership. `exchange_addresses` is for members that have both moved.
 Requests are plain HTTP/1.1 in a thread, with limits for every wait and size, and TLS as in `retry_join` and `operator
-raft join`. `core/seal/unsealing.py` verifies proofs; `cluster/node/discovery.py` defines the exchange of addresses.
+raft join`. `core/seal/join_proofs.py` verifies proofs; `cluster/node/discovery.py` defines the exchange of addresses.
 
 Source: Vault's pages "Integrated storage" and "sys/storage/raft".
 """

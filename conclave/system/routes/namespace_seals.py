@@ -12,7 +12,7 @@ from conclave.core.background import namespace_lifecycle
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
-from conclave.core.seal.unsealing import Progress, parse_share
+from conclave.core.seal.shares import Progress, parse_share
 from conclave.core.state.view import AREA_UNSEALED
 from conclave.crypto.primitives import Random
 from conclave.formats import hcl

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct, field, structs
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.seal.rekey_results import store_result, stored_result
-from conclave.core.seal.unsealing import encode_share, parse_share
+from conclave.core.seal.shares import encode_share, parse_share
 from conclave.formats.text import one_word
 from conclave.sdk.engine import Feature, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound

@@ -18,7 +18,7 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.core.leases.revocation import tokens_of
-from conclave.core.seal.unsealing import Progress, parse_share
+from conclave.core.seal.shares import Progress, parse_share
 from conclave.core.state.view import AREA_TOKENS, StateView
 from conclave.core.tokens.store import SERVICE_PREFIX, TEXT_CHARACTERS
 from conclave.crypto.pgp.encryption import Encrypted

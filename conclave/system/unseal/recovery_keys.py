@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.core.seal.unsealing import join_key
+from conclave.core.seal.join_proofs import join_key
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.keyring import unwrap, wrap
 from conclave.storage.barrier.seal import SealConfig, StoredKey

@@ -16,7 +16,8 @@ from typing import Final
 
 from conclave.cluster.replica import NodeState
 from conclave.core.node.vault import Vault
-from conclave.core.seal import unsealing
+from conclave.core.seal import join_proofs
+from conclave.core.seal.shares import Progress, parse_share
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.system.join.joiner import Joiner
@@ -50,7 +51,7 @@ class Unsealer:
     """
 
     def __init__(self, vault: Vault, seals: Seals, joiner: Joiner, opening: Opening, seal_manager: SealManager) -> None:
-        self.progress = unsealing.Progress()
+        self.progress = Progress()
         self.automatic = Retrying(self._attempt, "cannot unseal automatically; will retry")
         self._vault = vault
         self._seals = seals
@@ -99,7 +100,7 @@ class Unsealer:
             raise InvalidRequest(NO_MIGRATION)
         if not self._vault.is_sealed:
             return
-        share = unsealing.parse_share(text)
+        share = parse_share(text)
         if not await self._is_sealed_and_up_to_date():
             return
         config = self._known_config()
@@ -136,7 +137,7 @@ class Unsealer:
                 log.warning("cannot unseal with recovery keys", extra={"reason": str(error)})
                 raise
             if config == self.seal_config():  # the seal may change during the call
-                Recovery.read(config, unsealing.join_key(unseal_key)).verify(entered)
+                Recovery.read(config, join_proofs.join_key(unseal_key)).verify(entered)
                 return unseal_key
         return entered
 

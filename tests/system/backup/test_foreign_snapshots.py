@@ -9,8 +9,8 @@ import pytest
 
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import JoinTicket, NewMember, NodeState
-from conclave.core.seal import unsealing
-from conclave.core.seal.unsealing import JOIN_KEY
+from conclave.core.seal import join_proofs
+from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Sealed, Unavailable
@@ -331,8 +331,8 @@ async def admit(fake: FakeVault) -> None:
     assert fake.made is not None
     now_ns = fake.store.now_ns()
     key = fake.lifecycle._secret(JOIN_KEY)
-    opened = unsealing.open_challenge(key, "n2", fake.lifecycle.create_challenge("n2", now_ns))
+    opened = join_proofs.open_challenge(key, "n2", fake.lifecycle.create_challenge("n2", now_ns))
     assert opened is not None
-    claims = unsealing.JoinClaims("127.0.0.1:8202", b"request", bytes(16), is_voter=True)
+    claims = join_proofs.JoinClaims("127.0.0.1:8202", b"request", bytes(16), is_voter=True)
     new = NewMember("n2", claims.cluster_address, claims.request_pem, claims.incarnation, PROTOCOL, is_voter=True)
-    await fake.lifecycle.admit(new, unsealing.prove(opened, claims), now_ns)
+    await fake.lifecycle.admit(new, join_proofs.prove(opened, claims), now_ns)

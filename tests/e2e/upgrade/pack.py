@@ -16,7 +16,7 @@ from tests.e2e.processes.nodes import Cluster
 from tests.e2e.upgrade import contents, contents_6
 from tests.e2e.upgrade.released import HERE, PROGRAM, QUESTIONS, SNAPSHOT, Pack, ask, cluster_in, extract
 
-ROOMS: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage", "system")
+PACKAGES: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage", "system")
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -42,7 +42,7 @@ def main(arguments: Sequence[str]) -> int:
 
 def _export(commit: str, directory: Path) -> None:
     present = subprocess.run(
-        ("git", "ls-tree", "--name-only", commit, *ROOMS), capture_output=True, text=True, check=True
+        ("git", "ls-tree", "--name-only", commit, *PACKAGES), capture_output=True, text=True, check=True
     )
     done = subprocess.run(("git", "archive", commit, *present.stdout.split()), capture_output=True, check=True)
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:

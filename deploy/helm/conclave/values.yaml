@@ -153,7 +153,7 @@ server:
       requiredDuringSchedulingIgnoredDuringExecution:
         - topologyKey: kubernetes.io/hostname
           labelSelector:
-            matchLabels: {{- include "conclave.server.assemblySelector" . | nindent 10 }}
+            matchLabels: {{- include "conclave.serverSelector" . | nindent 10 }}
   topologySpreadConstraints: []
   tolerations: []
   nodeSelector: {}
@@ -317,7 +317,7 @@ injector: # the webhook that adds agents to annotated pods
           podAffinityTerm:
             topologyKey: kubernetes.io/hostname
             labelSelector:
-              matchLabels: {{- include "conclave.kubernetes.injectorSelector" . | nindent 12 }}
+              matchLabels: {{- include "conclave.injectorSelector" . | nindent 12 }}
   topologySpreadConstraints: []
   tolerations: []
   nodeSelector: {}

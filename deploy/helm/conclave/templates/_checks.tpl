@@ -15,7 +15,7 @@
 {{ include (printf "conclave.%sFaults" (get $rules $new.kind)) (list $root $new $live) }}
   {{- end }}
   {{- if and (eq $new.kind "StatefulSet") (eq $new.metadata.name (include "conclave.fullname" $root)) }}
-{{ include "conclave.server.assemblyFaults" (list $root $new $live) }}
+{{ include "conclave.serverFaults" (list $root $new $live) }}
   {{- end }}
 {{- end }}
 {{- end }}
@@ -120,7 +120,7 @@ the strategy cannot change to Recreate; delete the Deployment first
 {{- end }}
 
 {{/* Changes that Kubernetes accepts, but that would stop the server. The StatefulSet in the cluster may be missing. */}}
-{{- define "conclave.server.assemblyFaults" -}}
+{{- define "conclave.serverFaults" -}}
 {{- $root := first . }}
 {{- $new := (index . 1).spec }}
 {{- with (last .).spec }}

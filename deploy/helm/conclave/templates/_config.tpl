@@ -1,7 +1,7 @@
 {{/* The server's configuration: the text from the values, adapted to this release. */}}
 
 {{/* JSON with the mode's configuration from the values in the key `text`. */}}
-{{- define "conclave.config.schemaValue" -}}
+{{- define "conclave.configValue" -}}
 {{- $server := .Values.server }}
 {{- $text := $server.standalone.config }}
 {{- if include "conclave.isHa" . }}
@@ -11,20 +11,20 @@
 {{- end }}
 
 {{- define "conclave.hasDefaultConfig" -}}
-{{- $isGiven := or .Values.server.existingConfigSecret (include "conclave.config.schemaValue" . | fromJson).text }}
+{{- $isGiven := or .Values.server.existingConfigSecret (include "conclave.configValue" . | fromJson).text }}
 {{- if not $isGiven }}{{ include "conclave.hasStorage" . }}{{ end }}
 {{- end }}
 
 {{/* The text for the mode, rendered, without comment lines. */}}
 {{- define "conclave.givenConfig" -}}
-{{- $text := (include "conclave.config.schemaValue" . | fromJson).text | default (.Files.Get "files/server.hcl") }}
+{{- $text := (include "conclave.configValue" . | fromJson).text | default (.Files.Get "files/server.hcl") }}
 {{- if not (kindIs "string" $text) }}
   {{- fail "structured server config is not supported, value must be a string" }}
 {{- end }}
 {{- regexReplaceAll `(?m)^[ \t]*(#|//).*\n?` (tpl $text .) "" | trim }}
 {{- end }}
 
-{{- define "conclave.config.schema" -}}
+{{- define "conclave.config" -}}
 {{- $text := include "conclave.givenConfig" . }}
 {{- include (ternary "conclave.jsonConfig" "conclave.hclConfig" (hasPrefix "{" $text)) (list . $text) }}
 {{- end }}
@@ -102,6 +102,6 @@ disable_mlock = true
 {{- $rolls := eq (include "conclave.updateStrategy" .) "RollingUpdate" }}
 {{- $isWanted := or .Values.server.configAnnotation (include "conclave.switch" (list .Values.server.includeConfigAnnotation $rolls)) }}
 {{- if and $isWanted (include "conclave.hasStorage" .) -}}
-vault.hashicorp.com/config-checksum: {{ regexReplaceAll `\s*retry_join \{[^}]*\}` (include "conclave.config.schema" .) "" | sha256sum | quote }}
+vault.hashicorp.com/config-checksum: {{ regexReplaceAll `\s*retry_join \{[^}]*\}` (include "conclave.config" .) "" | sha256sum | quote }}
 {{- end }}
 {{- end }}

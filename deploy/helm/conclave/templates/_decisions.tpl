@@ -69,7 +69,7 @@
 
 {{- define "conclave.unsealsItself" -}}
 {{- if include "conclave.hasStorage" . }}
-  {{- if regexMatch `\bseal\W+(static|transit|pkcs11|awskms|gcpckms|azurekeyvault)\b` (include "conclave.config.schema" .) }}true{{ end }}
+  {{- if regexMatch `\bseal\W+(static|transit|pkcs11|awskms|gcpckms|azurekeyvault)\b` (include "conclave.config" .) }}true{{ end }}
 {{- end }}
 {{- end }}
 

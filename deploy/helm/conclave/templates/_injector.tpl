@@ -1,5 +1,5 @@
 {{/* The injector's settings: `conclave injector -h` explains them. */}}
-{{- define "conclave.kubernetes.injectorEnvironment" -}}
+{{- define "conclave.injectorEnvironment" -}}
 {{- $injector := .Values.injector }}
 {{- $name := print (include "conclave.fullname" .) "-agent-injector" }}
 {{- $host := print $name "-svc." (include "conclave.namespace" .) }}

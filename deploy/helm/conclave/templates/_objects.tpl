@@ -59,13 +59,13 @@ metadata:
 {{- end }}
 
 {{/* Selectors are immutable, so they hold no version. */}}
-{{- define "conclave.server.assemblySelector" -}}
+{{- define "conclave.serverSelector" -}}
 app.kubernetes.io/name: {{ include "conclave.name" . }}
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 component: server
 {{- end }}
 
-{{- define "conclave.kubernetes.injectorSelector" -}}
+{{- define "conclave.injectorSelector" -}}
 app.kubernetes.io/name: {{ include "conclave.name" . }}-agent-injector
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 component: webhook
@@ -105,7 +105,7 @@ subjects:
      publishesAll, the default of publishNotReadyAddresses. */}}
 {{- define "conclave.service" -}}
 {{- $service := .root.Values.server.service }}
-{{- $selector := include "conclave.server.assemblySelector" .root | fromYaml }}
+{{- $selector := include "conclave.serverSelector" .root | fromYaml }}
 {{- if not $service.instanceSelector.enabled }}{{ $_ := unset $selector "app.kubernetes.io/instance" }}{{ end }}
 {{- with .active }}{{ $_ := set $selector "vault-active" . }}{{ end -}}
 apiVersion: v1

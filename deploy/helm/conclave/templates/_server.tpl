@@ -1,7 +1,7 @@
 {{/* The longer parts of the server's pod. */}}
 
 {{/* Put brackets around an IPv6 address, fill in the configuration's placeholders, and become the server. */}}
-{{- define "conclave.server.assemblyScript" -}}
+{{- define "conclave.serverScript" -}}
 case "$POD_IP" in *:*) VAULT_API_ADDR=`echo "$VAULT_API_ADDR" | sed "s|//$POD_IP:|//[$POD_IP]:|"` ;; esac
 {{- if include "conclave.hasStorage" . }}
 cat /vault/config/extraconfig-from-values.hcl >/tmp/storageconfig.hcl
@@ -16,7 +16,7 @@ exec vault server -dev {{ .Values.server.extraArgs }}
 {{- end }}
 
 {{/* The chart's variables, then the user's, which replace those of the same name. */}}
-{{- define "conclave.server.assemblyEnvironment" -}}
+{{- define "conclave.serverEnvironment" -}}
 {{- $server := .Values.server }}
 {{- $scheme := include "conclave.scheme" . }}
 {{- $fields := dict "HOST_IP" "status.hostIP" "POD_IP" "status.podIP" "HOSTNAME" "metadata.name" "VAULT_K8S_POD_NAME" "metadata.name" "VAULT_K8S_NAMESPACE" "metadata.namespace" }}
@@ -83,7 +83,7 @@ exec vault server -dev {{ .Values.server.extraArgs }}
 {{- end }}
 
 {{/* JSON with volumes, volumeMounts and volumeClaimTemplates. A user's mount replaces the chart's at the same path. */}}
-{{- define "conclave.server.assemblyVolumes" -}}
+{{- define "conclave.serverVolumes" -}}
 {{- $all := set (include "conclave.userVolumes" . | fromJson) "volumeClaimTemplates" list }}
 {{- $paths := list }}
 {{- range $all.volumeMounts }}{{ $paths = append $paths (clean .mountPath) }}{{ end }}

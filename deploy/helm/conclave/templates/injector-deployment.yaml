@@ -1,7 +1,7 @@
 {{- if include "conclave.hasInjector" . }}
 {{- $injector := .Values.injector }}
 {{- $name := print (include "conclave.fullname" .) "-agent-injector" }}
-{{- $selector := include "conclave.kubernetes.injectorSelector" . }}
+{{- $selector := include "conclave.injectorSelector" . }}
 apiVersion: apps/v1
 kind: Deployment
 {{ include "conclave.metadata" (dict "root" . "part" "-agent-injector" "labels" (list $selector)) }}
@@ -27,7 +27,7 @@ spec:
           {{- include "conclave.fields" (list . (pick $injector "resources")) | nindent 10 }}
           env:
             {{- $extra := include "conclave.extraEnvironment" $injector }}
-            {{- range include "conclave.kubernetes.injectorEnvironment" . | fromYamlArray }}
+            {{- range include "conclave.injectorEnvironment" . | fromYamlArray }}
             {{- if not (contains (print "{name: " (quote .name)) $extra) }}
             - {{ toJson . }}
             {{- end }}

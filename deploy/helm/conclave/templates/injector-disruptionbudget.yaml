@@ -5,5 +5,5 @@ kind: PodDisruptionBudget
 spec:
   {{- toYaml .Values.injector.podDisruptionBudget | nindent 2 }}
   selector:
-    matchLabels: {{- include "conclave.kubernetes.injectorSelector" . | nindent 6 }}
+    matchLabels: {{- include "conclave.injectorSelector" . | nindent 6 }}
 {{- end }}

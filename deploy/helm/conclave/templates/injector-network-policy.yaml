@@ -4,7 +4,7 @@ kind: NetworkPolicy
 {{ include "conclave.metadata" (dict "root" . "part" "-agent-injector") }}
 spec:
   podSelector:
-    matchLabels: {{- include "conclave.kubernetes.injectorSelector" . | nindent 6 }}
+    matchLabels: {{- include "conclave.injectorSelector" . | nindent 6 }}
   {{- /* The API server calls from outside the pod network, so the rule names no source. */}}
   ingress:
     - ports: [{port: {{ .Values.injector.port }}, protocol: TCP}]

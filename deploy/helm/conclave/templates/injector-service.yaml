@@ -4,7 +4,7 @@ apiVersion: v1
 kind: Service
 {{ include "conclave.metadata" (dict "root" . "part" "-agent-injector" "suffix" "-svc" "labels" (list $service.extraLabels) "annotations" (list $service.annotations)) }}
 spec:
-  selector: {{- include "conclave.kubernetes.injectorSelector" . | nindent 4 }}
+  selector: {{- include "conclave.injectorSelector" . | nindent 4 }}
   ports:
     - {name: https, port: 443, targetPort: {{ .Values.injector.port }}}
 {{- end }}

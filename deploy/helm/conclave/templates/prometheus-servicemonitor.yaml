@@ -1,6 +1,6 @@
 {{- if and (include "conclave.mode" .) (include "conclave.hasMonitor" .) }}
 {{- $monitor := .Values.serverTelemetry.serviceMonitor }}
-{{- $release := omit (include "conclave.server.assemblySelector" . | fromYaml) "component" }}
+{{- $release := omit (include "conclave.serverSelector" . | fromYaml) "component" }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 {{ include "conclave.metadata" (dict "root" . "labels" (list ($monitor.selectors | default (dict "release" "prometheus")))) }}

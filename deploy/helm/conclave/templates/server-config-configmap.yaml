@@ -3,5 +3,5 @@ apiVersion: v1
 kind: {{ .Values.server.configKind }}
 {{ include "conclave.metadata" (dict "root" . "suffix" "-config" "annotations" (list (include "conclave.checksum" .))) }}
 {{ ternary "stringData" "data" (eq .Values.server.configKind "Secret") }}:
-  extraconfig-from-values.hcl: |- {{- include "conclave.config.schema" . | nindent 4 }}
+  extraconfig-from-values.hcl: |- {{- include "conclave.config" . | nindent 4 }}
 {{- end }}

@@ -7,5 +7,5 @@ kind: PodDisruptionBudget
 spec:
   maxUnavailable: {{ ternary $minority $budget.maxUnavailable (kindIs "invalid" $budget.maxUnavailable) }}
   selector:
-    matchLabels: {{- include "conclave.server.assemblySelector" . | nindent 6 }}
+    matchLabels: {{- include "conclave.serverSelector" . | nindent 6 }}
 {{- end }}

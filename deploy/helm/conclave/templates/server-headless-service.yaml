@@ -8,7 +8,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   {{- include "conclave.exposure" (list . (pick $service "ipFamilyPolicy" "ipFamilies")) }}
-  selector: {{- include "conclave.server.assemblySelector" . | nindent 4 }}
+  selector: {{- include "conclave.serverSelector" . | nindent 4 }}
   ports:
     - {name: {{ include "conclave.scheme" . }}, port: {{ $service.port }}, targetPort: {{ $service.targetPort }}}
     - {name: https-internal, port: 8201, targetPort: 8201}

@@ -1,6 +1,6 @@
 {{- $policy := .Values.server.networkPolicy }}
 {{- if and (include "conclave.mode" .) $policy.enabled }}
-{{- $members := dict "matchLabels" (include "conclave.server.assemblySelector" . | fromYaml) }}
+{{- $members := dict "matchLabels" (include "conclave.serverSelector" . | fromYaml) }}
 {{- $job := dict "matchLabels" (dict "app.kubernetes.io/instance" .Release.Name "component" "init") }}
 {{- $ports := list (dict "port" 8200 "protocol" "TCP") (dict "port" 8201 "protocol" "TCP") }}
 apiVersion: networking.k8s.io/v1

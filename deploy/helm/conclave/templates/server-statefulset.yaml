@@ -1,8 +1,8 @@
 {{- if include "conclave.mode" . }}
 {{- $server := .Values.server }}
 {{- $scheme := include "conclave.scheme" . }}
-{{- $storage := include "conclave.server.assemblyVolumes" . | fromJson }}
-{{- $selector := include "conclave.server.assemblySelector" . }}
+{{- $storage := include "conclave.serverVolumes" . | fromJson }}
+{{- $selector := include "conclave.serverSelector" . }}
 {{- if ($server.ha.raft.redundancyZones).enabled }}
   {{- fail "Conclave has no redundancy zones: remove server.ha.raft.redundancyZones, and use server.topologySpreadConstraints" }}
 {{- end }}
@@ -47,8 +47,8 @@ spec:
           imagePullPolicy: {{ $server.image.pullPolicy }}
           command: [/bin/sh, -ec]
           args:
-            - | {{- include "conclave.server.assemblyScript" . | trim | nindent 14 }}
-          env: {{- include "conclave.server.assemblyEnvironment" . | trim | nindent 12 }}
+            - | {{- include "conclave.serverScript" . | trim | nindent 14 }}
+          env: {{- include "conclave.serverEnvironment" . | trim | nindent 12 }}
           {{- include "conclave.containerSecurity" (list . $server.statefulSet.securityContext) | nindent 10 }}
           {{- include "conclave.fields" (list . (dict "volumeMounts" $storage.volumeMounts "resources" $server.resources)) | nindent 10 }}
           ports:

@@ -7,7 +7,7 @@ spec:
   {{- include "conclave.exposure" (list . (merge (dict "type" $ui.serviceType "ipFamilyPolicy" $ui.serviceIPFamilyPolicy "ipFamilies" $ui.serviceIPFamilies) $ui)) }}
   publishNotReadyAddresses: {{ $ui.publishNotReadyAddresses }}
   selector:
-    {{- include "conclave.server.assemblySelector" . | nindent 4 }}
+    {{- include "conclave.serverSelector" . | nindent 4 }}
     {{- if and (include "conclave.isHa" .) (or $ui.activeVaultPodOnly $ui.activeOpenbaoPodOnly) }}
     vault-active: "true"
     {{- end }}

@@ -81,7 +81,7 @@ def upgrade(cluster: Cluster, node: Node, applications: Applications) -> None:
     cluster.wait_whole()
     applications.use(cluster.nodes)
     applications.wait_served()
-    let_lead(cluster, node)
+    let_lead(cluster, node, applications.wait_served)  # A repeated request must not meet the next handover.
     applications.wait_served()
     for kind in ("pki", "database"):
         assert ask(node, "POST", f"sys/mounts/{kind}-{node.name}", {"type": kind}, cluster.token)[0] == 204

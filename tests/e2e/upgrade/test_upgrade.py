@@ -4,6 +4,7 @@ import http.client
 import random
 import signal
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -27,12 +28,13 @@ def differing(pack: Pack, node: Node, *, last: bool = False) -> list[str]:
     return found
 
 
-def let_lead(cluster: Cluster, node: Node) -> None:
-    """Let leadership move until this node has it."""
+def let_lead(cluster: Cluster, node: Node, before_each: Callable[[], None] = lambda: None) -> None:
+    """Let leadership move until this node has it. That may take several handovers."""
 
     def leads() -> bool:
         leader = cluster.leader()
         if leader is not node:
+            before_each()
             leader.request("PUT", "sys/step-down", token=cluster.token)
         return cluster.leader() is node
 

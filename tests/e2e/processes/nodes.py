@@ -155,9 +155,9 @@ class Node:
                 umask=umask,
                 start_new_session=True,
             )
-        wait_until(self._responses, f"{self.name} answers:\n{self.log.read_text()}")
+        wait_until(self._responds, f"{self.name} responds:\n{self.log.read_text()}")
 
-    def _responses(self) -> bool:
+    def _responds(self) -> bool:
         assert self.process is not None
         assert self.process.poll() is None, self.log.read_text()
         return self.request("GET", "sys/seal-status")[0] == 200

@@ -40,13 +40,13 @@ def respond_to_to(port: int, sent: bytes) -> bytes:
 def starts_with_response(node: Node, sent: bytes, wanted: bytes) -> None:
     """Start a node that answers as it should once it answers these bytes like that."""
 
-    def responses() -> bool:
+    def responds() -> bool:
         try:
             return wanted in respond_to_to(node.api_port, sent)
         except ConnectionRefusedError:
             return False
 
-    node._responses = responses  # type: ignore[method-assign]  # it rejects what others are asked
+    node._responds = responds  # type: ignore[method-assign]  # it rejects what others are asked
     node.start()
 
 

@@ -160,7 +160,7 @@ def test_a_client_without_the_wanted_certificate_is_rejected(tmp_path: Path) -> 
     listener = {"tls_client_ca_file": str(authority.file), "tls_require_and_verify_client_cert": "true"}
     node = TlsNode(tmp_path, "a", authority, **listener)
     client = authority.issue("client")
-    node._responses = lambda: node.request("GET", "sys/seal-status", client=client)[0] == 200  # type: ignore[method-assign]  # nobody else gets a response
+    node._responds = lambda: node.request("GET", "sys/seal-status", client=client)[0] == 200  # type: ignore[method-assign]  # nobody else gets a response
     try:
         node.start()
 

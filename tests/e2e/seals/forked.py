@@ -41,9 +41,9 @@ class ForkedNode(Node):
         del umask
         self._child = _FORKS.Process(target=_serve, args=(self.config, self.log, self.more_environment), daemon=True)
         self._child.start()
-        wait_until(self._responses, f"{self.name} answers")
+        wait_until(self._responds, f"{self.name} responds")
 
-    def _responses(self) -> bool:
+    def _responds(self) -> bool:
         assert self._child is not None
         assert self._child.is_alive(), self.log.read_text()
         return bool(self.status())

@@ -46,7 +46,7 @@ class Runner:
         stopped: T | None = None,
     ) -> None:
         """Run a step that begins or resumes a request. If it raises, `done` gets the error."""
-        if self.broker.has_devices and self.broker.has_to_hash(request):
+        if self.broker.has_to_hash(request):
             self._node.spawn(self._hash_first(partial(self.run, step, request), request, done, stopped))
             return
         began = self.slow_log.now()

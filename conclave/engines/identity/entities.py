@@ -138,7 +138,7 @@ class EntityOperations(Engine):
     @operation("entity/id", list=True)
     @operation("entity/id/", list=True)
     def list_entities(self, ctx: RequestContext) -> Later:
-        """List the ids of all entities, with what is known of each."""
+        """List the ids of all entities, with their details."""
         return Entities(ctx).list_ids()
 
     @operation("entity/name", list=True)

@@ -40,7 +40,7 @@ class Period(Struct):
 
     start_time: Annotated[str, Meta(description="A time in the first month; by default, the oldest one.")] = ""
     end_time: Annotated[str, Meta(description="A time in the last month; by default, the current one.")] = ""
-    limit_namespaces: Annotated[int, Meta(description="Show only so many of the largest namespaces; 0: all.")] = 0
+    limit_namespaces: Annotated[int, Meta(description="The number of the largest namespaces to show; 0: all.")] = 0
 
 
 class _Place(NamedTuple):

@@ -217,6 +217,7 @@ def _notes(declared: Declaration) -> str:
         note
         for note, holds in (
             ("no token", not declared.authenticated),
+            ("any token", declared.is_granted),
             ("sudo", declared.sudo),
             ("while sealed, too", declared.while_sealed),
             ("this node", declared.is_local),

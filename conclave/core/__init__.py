@@ -3,7 +3,7 @@
 Each package imports only those below it:
 
 * `node`: accepts requests; serves reads, and executes or forwards writes
-* `background`: the leader's work outside requests
+* `background`, `search`: the leader's work outside requests; the index of secrets, and who may see them
 * `request`: the steps of one request, from authorization to wrapping
 * `login`, `context`: from a login to a token; the `ctx` of handlers
 * `leases`, `audit`, `tokens`, `policy`, `identity`, `quotas`, `seal`: the records of these topics, and their rules

@@ -9,6 +9,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 * `fields`: the bodies of requests, and kinds of values such as address ranges and schedules
 * `auth`: the `token_…` fields, roles and checks of auth methods
 * `connectors`: clients of external systems
+* `search`: the declaration of secrets that `sys/search` finds
 * `names`: the names that Vault's API fixes
 
 Start reading with `engine.py`.

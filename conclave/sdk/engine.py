@@ -50,6 +50,7 @@ from conclave.sdk.messages import Lease as Lease  # noqa: PLC0414  (part of the 
 from conclave.sdk.messages import Operation as Operation  # noqa: PLC0414  (part of the contract)
 from conclave.sdk.messages import Request as Request  # noqa: PLC0414  (part of the contract)
 from conclave.sdk.messages import WrapInfo as WrapInfo  # noqa: PLC0414  (part of the contract)
+from conclave.sdk.search import Searchable, Summary
 
 CALL_SECONDS_MAX: Final = 10
 """Time limit for an engine that calls external systems: slightly less than a standby waits for the leader."""
@@ -386,6 +387,7 @@ class Declaration(Struct, frozen=True):
     writes: bool = False  # runs on the leader, may change state
     only_creates: bool = False  # changes nothing if `Engine.exists` returns True
     authenticated: bool = True
+    is_granted: bool = False  # every valid token may use it, unless a rule denies that
     sudo: bool = False
     while_sealed: bool = False  # also available on a sealed or detached node; the addressed node always handles it
     is_local: bool = False  # about the addressed node: never forwarded
@@ -412,6 +414,7 @@ def operation(
     writes: bool | None = None,
     only_creates: bool = False,
     authenticated: bool = True,
+    is_granted: bool = False,
     sudo: bool = False,
     while_sealed: bool = False,
     is_local: bool = False,
@@ -436,6 +439,7 @@ def operation(
         only_creates: it changes state only to create the named record; if `Engine.exists` returns True, any node serves it
             like a read.
         authenticated: False for the few paths that need no token.
+        is_granted: whether a token needs no rule for it. `deny` and the conditions of a matching rule still apply.
         sudo: whether the policy must also grant `sudo`.
         while_sealed: whether a sealed node serves it, too.
         is_local: whether it concerns the addressed node (seal, health), so that it is never forwarded.
@@ -471,6 +475,7 @@ def operation(
                 writes=writes if writes is not None else kind is not Operation.READ and not kind.is_listing,
                 only_creates=only_creates,
                 authenticated=authenticated,
+                is_granted=is_granted,
                 sudo=sudo,
                 while_sealed=while_sealed,
                 is_local=is_local,
@@ -519,6 +524,8 @@ class Engine:
     type: ClassVar[str]
     swept: ClassVar[str] = ""
     """A directory of its storage ("secret/") with records that expire; empty for none."""
+    searchable: ClassVar[Searchable | None] = None
+    """How `sys/search` finds its secrets; None if it does not. It then implements `summarize`."""
     costly: ClassVar[frozenset[str]] = frozenset()
     """The names of writing handlers that compute for much longer than a read takes; see `core/request/pacing.py`."""
     preparable: ClassVar[frozenset[str]] = frozenset()
@@ -635,6 +642,14 @@ class Engine:
     def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
         """Remove a record below `swept` if it has expired. Called for each record, about once a minute."""
         raise NotImplementedError(f"{type(self).__name__} has no records to sweep at {storage}, {path}, {now_ns}")
+
+    def summarize(self, storage: Storage, directory: str, path: str, record: bytes) -> Summary:
+        """Return the searchable parts of the secret at a path, from its record in one of `searchable.directories`.
+
+        It is called again whenever that record changes, on any node, so the result must change only with the record.
+        """
+        del storage, record
+        raise NotImplementedError(f"{type(self).__name__} is not searchable, but has a record at {directory}{path}")
 
     def reload_plugin(self, ctx: MountContext, plugin: str) -> int:
         """Reopen the connections that use one of `plugins`, and return their number."""

@@ -231,6 +231,27 @@ class Directory:
         """Return the name of this directory's record with a storage key, as the feed tells it; None if there is none."""
         return None if self._view.get(key) is None else self._names((key,))[0]
 
+    def key_of(self, path: str) -> bytes:
+        """Return the storage key of the record at `path`, as the feed tells it."""
+        return self._locate(path)[0]
+
+    def keys_in(self, directory_id: bytes, start: bytes = b"", *, limit: int) -> Sequence[bytes]:
+        """Return storage keys of this directory or one below it, in order, from `start` on."""
+        return self._view.keys(directory_id, start, limit)
+
+    def record_under(self, key: bytes) -> tuple[str, bytes] | None:
+        """Return name and value of a record in or below this directory, by its storage key; None if there is none.
+
+        Raises:
+            Corrupt: the record does not decrypt.
+        """
+        record = self._view.get(key)
+        if record is None:
+            return None
+        plaintext = self._barrier.decrypt_record(key, record)
+        end = _LENGTH_BYTES + int.from_bytes(plaintext[:_LENGTH_BYTES], "big")
+        return plaintext[_LENGTH_BYTES:end].decode(), plaintext[end:]
+
     def _names(self, keys: Iterable[bytes]) -> _Names:
         name_at = self._barrier.name_at
         return [name_at(key) or self._read_name(key) for key in keys]

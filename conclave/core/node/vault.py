@@ -33,6 +33,7 @@ from conclave.core.quotas.rate_limits import RateLimiter, RateLimitTable
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.seal.keys import Keys
+from conclave.core.search.indexes import Indexes
 from conclave.core.state.cluster_settings import Settings
 from conclave.core.state.http_settings import OWN_HEADERS, HttpRules
 from conclave.core.state.state_machine import ReplicatedState
@@ -111,6 +112,7 @@ class Vault(LocalNode):
         self.background = Background(self)
         self.jobs = JobRunner(self)
         self.scrubber = Scrubber(self)
+        self.search_indexes = Indexes(self)
         self.runner = Runner(self, self.audit_broker, self.threads)
         self.execution = Execution(self, self.runner, self.jobs, self.threads)
         self.pipeline = Pipeline(engines, methods, self.execution, limits)
@@ -177,6 +179,7 @@ class Vault(LocalNode):
         self.keys = None
         self.publish(Event.STANDBY)
         self.execution.forget()
+        self.search_indexes.clear()
         self.pipeline.caches.detach(self.store.overlay)
         for unsubscribe in self._unsubscribe:
             unsubscribe()
@@ -255,6 +258,7 @@ class Vault(LocalNode):
 
     def _state_replaced(self) -> None:
         self.pipeline.caches.clear()
+        self.search_indexes.clear()
         if self.keys is not None and not self.keys.refresh(self.store):
             # Nothing of the old state is left, and this node cannot open the new one. This is called while the last entry of
             # a restore is applied, so nothing else has been proposed in between.

@@ -27,6 +27,7 @@ from typing_extensions import override
 
 from conclave.core.policy.parameter_rules import parameters_fit
 from conclave.core.policy.policies import Policy, Rule, Scalar
+from conclave.core.policy.rule_tree import Branch, descend, rule_tree
 from conclave.core.state.doorkeeper import RepeatCache
 from conclave.sdk.engine import Operation
 from conclave.sdk.names import ROOT
@@ -81,6 +82,7 @@ class Acl:
         "_prefixes",
         "_reach",
         "_segmented",
+        "_tree",
         "expires_ns",
         "is_root",
     )
@@ -101,7 +103,8 @@ class Acl:
         self._depth = max((pattern.count for _, pattern, _ in self._segmented), default=0)
         self._lengths = sorted({len(prefix) for prefix in self._prefixes}, reverse=True)
         self._cache: RepeatCache[str, Permissions | None] = RepeatCache(CACHED_PATHS_MAX)
-        self._reach: _Reach | None = None  # created on demand
+        self._reach: _Reach | None = None  # created on demand, as the next one
+        self._tree: Branch | None = None
         self.is_root = is_root
         self.expires_ns = expires_ns
 
@@ -142,6 +145,7 @@ class Acl:
         sudo_needed: bool = False,
         exists: Callable[[], bool | None] | None = None,
         wrap_ttl_seconds: int | None = None,
+        is_granted: bool = False,
     ) -> bool:
         """Whether a request is permitted.
 
@@ -153,6 +157,7 @@ class Acl:
             exists: tells whether a write would update, None if there is no difference; called only if the matching rule
                 distinguishes the two.
             wrap_ttl_seconds: the requested lifetime of the wrapping token; None without wrapping.
+            is_granted: whether the operation needs no capability; `deny` and conditions still apply.
 
         Raises:
             InvalidRequest: the parameters need too many comparisons.
@@ -163,11 +168,12 @@ class Acl:
             path += "/"
         found = self._find(path)
         if found is None:
-            return False
+            return is_granted
         granted = found.capabilities
         if operation is Operation.UPDATE and exists is not None and ("create" in granted) != ("update" in granted):
             operation = Operation.CREATE if exists() is False else operation
-        if _CAPABILITY[operation] not in granted or "deny" in granted or (sudo_needed and "sudo" not in granted):
+        is_capable = is_granted or _CAPABILITY[operation] in granted
+        if not is_capable or "deny" in granted or (sudo_needed and "sudo" not in granted):
             return False
         if found.is_plain:
             return True
@@ -205,6 +211,13 @@ class Acl:
         if self._reach is None:
             self._reach = _Reach([*self._exact.items(), *self._patterns.items()])
         return self.is_root or self._reach.includes(prefix)
+
+    def branches(self, folder: str) -> Sequence[Branch]:
+        """Return the rules that distinguish paths below a folder ("secret/data/")."""
+        if self._tree is None:
+            rules = () if self.is_root else (*self._exact.items(), *self._patterns.items())
+            self._tree = rule_tree((path, bool(each.capabilities) and not each.is_denied) for path, each in rules)
+        return descend([self._tree], folder)
 
     def _find(self, path: str) -> Permissions | None:
         cached = self._cache.get(path, _MISSING)
@@ -258,6 +271,10 @@ class AclBelow(Acl):
     @override
     def reaches(self, prefix: str) -> bool:
         return self._outer.reaches(self._prefix + prefix)
+
+    @override
+    def branches(self, folder: str) -> Sequence[Branch]:
+        return self._outer.branches(self._prefix + folder)
 
     def _find(self, path: str) -> Permissions | None:
         return self._outer._find(self._prefix + path)  # noqa: SLF001  (of the base class)

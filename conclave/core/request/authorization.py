@@ -139,6 +139,7 @@ class Authorizer:
             sudo_needed=plan.declaration is not None and plan.declaration.sudo,
             exists=partial(self._exists, plan, request, view, record),
             wrap_ttl_seconds=request.wrap_ttl_seconds or None,
+            is_granted=plan.declaration is not None and plan.declaration.is_granted,
         )
         if not is_allowed:
             raise permission_denied()

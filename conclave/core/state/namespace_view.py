@@ -89,6 +89,11 @@ class SealableDirectory(Directory):
         self._cipher.require_key()
         return super().derived(path, derive)
 
+    def record_under(self, key: bytes) -> tuple[str, bytes] | None:
+        """Return a record with its value decrypted by the namespace's key, too."""
+        found = super().record_under(key)
+        return None if found is None else (found[0], self._cipher.decrypt(key, found[1]))
+
     def _encrypt(self, key: bytes, name: bytes, value: bytes) -> bytes:
         return super()._encrypt(key, name, self._cipher.encrypt(key, value))
 

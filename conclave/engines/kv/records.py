@@ -20,7 +20,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.engines.kv.authors import UPGRADE, Author, author_of, with_author
-from conclave.sdk import Context
+from conclave.sdk import Context, Storage
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.formats import NANOSECONDS
 
@@ -123,12 +123,12 @@ def load_config(ctx: Context) -> Config:
     return ctx.storage.recall("config", Config) or Config()
 
 
-def data_of(ctx: Context, path: str, secret: Secret, number: int) -> bytes:
+def data_of(storage: Storage, path: str, secret: Secret, number: int) -> bytes:
     """Return the data of a readable version, as JSON text."""
     beside = secret.newest_data if number == secret.current_version else secret.older_data.get(number)
     if beside:
         return beside
-    data = ctx.storage.get(_version_name(path, number))
+    data = storage.get(_version_name(path, number))
     assert data is not None, "a readable version has its data"
     return data
 

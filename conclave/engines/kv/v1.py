@@ -7,6 +7,7 @@ readers how long to use it; nothing expires here. Source: Vault's API page "KV s
 import msgspec
 from typing_extensions import override
 
+from conclave.engines.kv import search
 from conclave.sdk import (
     Context,
     Engine,
@@ -16,12 +17,14 @@ from conclave.sdk import (
     NotFound,
     Page,
     Response,
+    Storage,
     list_names,
     operation,
     scan_names,
 )
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_object
 from conclave.sdk.formats import parse_seconds
+from conclave.sdk.search import Summary
 
 
 class KvV1(Engine):
@@ -29,10 +32,15 @@ class KvV1(Engine):
 
     type = "kv"
     preparable = frozenset({"write"})
+    searchable = search.UNVERSIONED_ONLY
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
         return bool(path) and not path.endswith("/") and ctx.storage.exists(f"data/{path}")
+
+    @override
+    def summarize(self, storage: Storage, directory: str, path: str, record: bytes) -> Summary:
+        return search.summarize(storage, directory, path, record)
 
     @operation("{path...}", read=True)
     def read(self, ctx: Context, path: str) -> Response:

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct
 from typing_extensions import override
 
-from conclave.engines.kv import upgrade
+from conclave.engines.kv import search, upgrade
 from conclave.engines.kv.authors import describe_author
 from conclave.engines.kv.records import (
     REMOVED_MAX,
@@ -50,6 +50,7 @@ from conclave.sdk import (
     Page,
     Response,
     Step,
+    Storage,
     list_merged,
     operation,
     unsupported_operation,
@@ -57,6 +58,7 @@ from conclave.sdk import (
 from conclave.sdk.fields.bodies import bounded, merge_patch
 from conclave.sdk.fields.values import SENT_BYTES_MAX, stored_json
 from conclave.sdk.formats import Seconds, SignedSeconds, format_duration, rfc3339
+from conclave.sdk.search import Summary
 
 DETAILED_MAX: Final = 256
 """Secrets with details in one listing; each needs the decryption of a record."""
@@ -158,6 +160,7 @@ class Kv(Engine):
 
     type = "kv"
     preparable = frozenset({"write", "patch"})
+    searchable = search.VERSIONED
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
@@ -165,6 +168,10 @@ class Kv(Engine):
         if area not in ("data", "metadata") or not name or name.endswith("/"):
             return None
         return exists(ctx, name)
+
+    @override
+    def summarize(self, storage: Storage, directory: str, path: str, record: bytes) -> Summary:
+        return search.summarize(storage, directory, path, record)
 
     @override
     def take_over(self, ctx: MountContext) -> None:
@@ -192,7 +199,7 @@ class Kv(Engine):
         about = _encode_sorted(_describe_version(secret, number))
         if not version.is_readable(ctx.now_ns):
             return Response(Raw(b'{"data":null,"metadata":' + about + b"}"), status=404)
-        data = data_of(ctx, path, secret, number)
+        data = data_of(ctx.storage, path, secret, number)
         return Response(Raw(b'{"data":' + data + b',"metadata":' + about + b"}"))
 
     @operation("data/{path...}", update=Write, body_bytes_max=SENT_BYTES_MAX)
@@ -221,7 +228,7 @@ class Kv(Engine):
             return Response(status=404, raw=b"", content_type="application/json")  # no body at all, as measured
         if not newest.is_readable(ctx.now_ns):
             return Response(_describe_version(secret, secret.current_version), status=404)
-        before = data_of(ctx, path, secret, secret.current_version)
+        before = data_of(ctx.storage, path, secret, secret.current_version)
         secret = add_version(ctx, path, secret, config, bounded(merge_patch(before, change)), "patch")
         return Response(_describe_version(secret, secret.current_version))
 
@@ -266,7 +273,7 @@ class Kv(Engine):
         about = _describe_version(secret, number)
         if not secret.versions[number].is_readable(ctx.now_ns):
             return Response({"metadata": about, "subkeys": None}, status=404)
-        data = data_of(ctx, path, secret, number)
+        data = data_of(ctx.storage, path, secret, number)
 
         def shown() -> Response:
             keys = msgspec.json.decode(data)

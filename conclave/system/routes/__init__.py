@@ -36,6 +36,7 @@ from conclave.system.routes.quotas import QuotaOperations
 from conclave.system.routes.raft import RaftOperations
 from conclave.system.routes.rekeying import RekeyOperations
 from conclave.system.routes.seal import SealOperations
+from conclave.system.routes.search import SearchOperations
 from conclave.system.routes.snapshots import SnapshotOperations
 from conclave.system.routes.specs import SpecOperations
 from conclave.system.routes.telemetry import TelemetryOperations
@@ -73,6 +74,7 @@ class System(
     NamespaceOperations,
     NamespaceSealOperations,
     NamespaceLockOperations,
+    SearchOperations,
 ):
     """The engine of `sys/`.
 

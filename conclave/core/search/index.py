@@ -1,0 +1,135 @@
+"""The index of one mount: an entry for each of its committed secrets, only in memory.
+
+The feed only notes the storage keys that have changed, so a write costs next to nothing. `catch_up` reads their records, in
+steps. The first read of the mount is the same work: a folder is watched first, and then all its keys count as changed. So
+no change is missed, however the steps and the writes interleave.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from conclave.core.routing.mounts import Mount
+from conclave.core.search.entries import Entry, SortedEntries
+from conclave.sdk.engine import Engine
+from conclave.sdk.records import Records
+from conclave.storage.barrier.cipher import ID_BYTES
+
+PIECE_KEYS: Final = 128
+"""Storage keys that one step lists."""
+FOLDER_OVERHEAD_BYTES: Final = 500
+"""The memory for a watched folder, besides its path."""
+
+
+class MountIndex:
+    """The index of one mount.
+
+    Args:
+        mount: its engine must be searchable.
+        engine: summarizes the records.
+        storage: the mount's committed records.
+        watchers: the node's indexes by the ids of the directories that they watch; this one adds and removes its own.
+
+    Attributes:
+        entries: complete and current after `catch_up`.
+        is_dropped: whether it no longer follows the feed.
+    """
+
+    def __init__(self, mount: Mount, engine: Engine, storage: Records, watchers: dict[bytes, "MountIndex"]) -> None:
+        assert engine.searchable is not None, "other engines have no index"
+        self.mount = mount
+        self.entries = SortedEntries()
+        self.is_dropped = False
+        self._engine = engine
+        self._directories = engine.searchable.directories
+        self._storage = storage
+        self._watchers = watchers
+        self._folders: dict[bytes, tuple[str, str]] = {}  # by id: the engine's directory, and the path in it
+        self._folders_bytes = 0
+        self._paths: dict[bytes, str] = {}  # of the secrets, by storage key
+        self._markers: dict[bytes, bytes] = {}  # the ids of the folders, by the storage keys of their markers
+        self._changed: set[bytes] = set()  # since the last `catch_up` began
+        self._due: list[bytes] = []
+        self._unlisted: list[tuple[bytes, bytes]] = []  # the id of a folder, and the key from which to go on
+        for directory in reversed(self._directories):  # The first is read first, so a moving secret is not missed.
+            self._watch(directory, "")
+
+    @property
+    def size_bytes(self) -> int:
+        """Its approximate memory use."""
+        return self.entries.size_bytes + self._folders_bytes
+
+    def note(self, key: bytes) -> int:
+        """Note that a record in a watched folder has changed; return the number of waiting changes."""
+        self._changed.add(key)
+        return len(self._changed)
+
+    def drop(self) -> None:
+        """Stop following the feed."""
+        self.is_dropped = True
+        for folder_id in self._folders:
+            del self._watchers[folder_id]
+
+    def catch_up(self) -> Iterator[int]:
+        """Take in all changes up to now, in steps; each yields by how many bytes the index has grown.
+
+        Several callers share the work. It ends early if the index is dropped.
+
+        Raises:
+            StorageError: a record is corrupt; the index must be dropped.
+        """
+        self._due += self._changed
+        self._changed.clear()
+        while (self._due or self._unlisted) and not self.is_dropped:
+            before = self.size_bytes
+            if self._due:
+                self._read(self._due.pop())
+            else:
+                self._list_piece(*self._unlisted.pop())
+            yield self.size_bytes - before
+
+    def _list_piece(self, folder_id: bytes, start: bytes) -> None:
+        keys = self._storage.directory.keys_in(folder_id, start, limit=PIECE_KEYS)
+        if len(keys) == PIECE_KEYS:
+            self._unlisted.append((folder_id, keys[-1] + b"\0"))
+        self._due += keys
+
+    def _read(self, key: bytes) -> None:
+        folder, record = self._folders.get(key[:ID_BYTES]), self._storage.directory.record_under(key)
+        if record is None and key in self._markers:
+            self._unwatch(self._markers.pop(key))
+        if record is None or folder is None:  # The latter: its folder was empty in between, and will be listed again.
+            self._forget(key)
+            return
+        (directory, parent), (name, value) = folder, record
+        path = parent + name
+        if name.endswith("/"):
+            self._markers[key] = self._watch(directory, path)
+        else:
+            self._paths[key] = path
+            summary = self._engine.summarize(self._storage, directory, path, value)
+            self.entries.put(Entry.of(self.mount.path, path, summary))
+
+    def _forget(self, key: bytes) -> None:
+        path = self._paths.pop(key, None)
+        if path is None:
+            return
+        moved_to = next((each for each in self._directories if self._storage.exists(each + path)), None)
+        if moved_to is None:
+            self.entries.remove(path)
+        else:  # Its entry stays, so that no search misses it meanwhile.
+            self._watch(moved_to, path[: path.rfind("/") + 1])
+            self._read(self._storage.directory.key_of(moved_to + path))
+
+    def _watch(self, directory: str, path: str) -> bytes:
+        folder_id = self._storage.directory.directory(directory + path).id
+        if folder_id not in self._folders:
+            self._folders[folder_id] = directory, path
+            self._folders_bytes += FOLDER_OVERHEAD_BYTES + len(path)
+            self._watchers[folder_id] = self
+            self._unlisted.append((folder_id, b""))
+        return folder_id
+
+    def _unwatch(self, folder_id: bytes) -> None:
+        _, path = self._folders.pop(folder_id)
+        self._folders_bytes -= FOLDER_OVERHEAD_BYTES + len(path)
+        del self._watchers[folder_id]

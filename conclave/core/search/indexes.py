@@ -1,0 +1,167 @@
+"""The indexes of one node: created by the first search of a mount, fed by committed writes, and bounded in memory.
+
+An index holds names in clear. So it is dropped when the node or its namespace is sealed, when its mount is disabled, moved or
+upgraded, and when a snapshot replaces the state. A node on which nobody searches has no index, and does not follow the feed.
+"""
+
+import logging
+from collections.abc import Callable, Iterator
+from itertools import chain
+from typing import Final
+
+from conclave.core.local_node import LocalNode
+from conclave.core.routing.mounts import Mount, MountTable, record_name
+from conclave.core.routing.namespaces import Namespace
+from conclave.core.search.index import MountIndex
+from conclave.core.search.slices import Slices
+from conclave.core.state.namespace_view import NAMESPACE_SEALED
+from conclave.core.state.view import AREA_MOUNTS, AREA_UNSEALED, StateView
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.engine import Engine
+from conclave.sdk.errors import Sealed
+from conclave.storage.barrier.cipher import ID_BYTES
+from conclave.storage.errors import StorageError
+from conclave.storage.state.writeset import WriteSet
+
+log = logging.getLogger(__name__)
+
+INDEX_BYTES_MAX: Final = 512 << 20
+"""The memory of all indexes: about 900,000 typical secrets. Beyond it, the largest index is dropped."""
+RETRY_SECONDS: Final = 600
+"""How long a mount whose index was too large is left out of searches."""
+CHANGES_MAX: Final = 128
+"""So many changes are left to the next search, which takes about 3 ms for them; more are taken in the background."""
+
+
+class Indexes:
+    """The indexes of one node.
+
+    Attributes:
+        slices: runs the work of searches and indexes.
+        epoch: changes when all indexes are dropped.
+        size_bytes: the approximate memory use.
+    """
+
+    def __init__(self, node: LocalNode) -> None:
+        self.slices = Slices()
+        self.epoch = 0
+        self.size_bytes = 0
+        self._node = node
+        self._indexes: dict[str, MountIndex] = {}  # by the mount's id, as the next two
+        self._too_large_until_ns: dict[str, int] = {}
+        self._updating: set[str] = set()
+        self._watchers: dict[bytes, MountIndex] = {}
+        self._guards: dict[bytes, dict[MountIndex, Callable[[], bool]]] = {}
+        """By the storage key of a mount or a seal: the indexes that depend on it, each with a test of whether it may stay."""
+        self._unsubscribe: Callable[[], None] | None = None
+
+    def clear(self) -> None:
+        """Drop all indexes, because the node is sealed or has another state."""
+        self.epoch += 1
+        self._too_large_until_ns.clear()
+        self._guards.clear()
+        for index in list(self._indexes.values()):
+            self._drop(index)
+
+    def is_too_large(self, mount: Mount) -> bool:
+        """Whether a mount is left out because its index has recently exceeded the memory."""
+        return self._too_large_until_ns.get(mount.uuid, 0) > self._node.store.now_ns()
+
+    def index_of(self, namespace: Namespace, mount: Mount, engine: Engine) -> MountIndex | None:
+        """Return the index of a mount, which may be new and empty; None if the committed state has no such mount.
+
+        Raises:
+            Sealed: the node or the namespace is sealed.
+        """
+        view = self._committed(namespace)
+        if view.is_sealed:
+            raise Sealed(NAMESPACE_SEALED)
+        if not _is_mounted(view, mount):
+            return None
+        index = self._indexes.get(mount.uuid)
+        if index is None:
+            index = MountIndex(mount, engine, view.mount_storage(mount.uuid), self._watchers)
+            self._indexes[mount.uuid] = index
+            self.size_bytes += index.size_bytes
+            self._guard(index, view)
+            self._unsubscribe = self._unsubscribe or self._node.store.overlay.subscribe(None, self._applied)
+        return index
+
+    def catch_up(self, index: MountIndex) -> Iterator[None]:
+        """Bring an index up to date, in steps. It, or another one, may be dropped on the way.
+
+        Raises:
+            StorageError: a record is corrupt.
+        """
+        try:
+            for grown_bytes in index.catch_up():
+                self.size_bytes += grown_bytes
+                if self.size_bytes > INDEX_BYTES_MAX:
+                    self._drop_largest()
+                yield
+        except Exception:  # The failed step has lost its change.
+            self._drop(index)
+            raise
+
+    def _committed(self, namespace: Namespace) -> StateView:
+        node = self._node
+        return node.view(node.serving_keys(), node.store.reading()).within(namespace)
+
+    # -- the feed --
+
+    def _guard(self, index: MountIndex, view: StateView) -> None:
+        def is_still_mounted() -> bool:
+            try:
+                return _is_mounted(view, index.mount)
+            except StorageError:  # The feed must not be blocked; the next request reports it.
+                return False
+
+        mount_key = view.area(AREA_MOUNTS).directory.key_of(record_name(index.mount.path))
+        self._guards.setdefault(mount_key, {})[index] = is_still_mounted
+        for seal_id in view.namespace.seal_ids:
+            self._guards.setdefault(view.root.area(AREA_UNSEALED).directory.key_of(seal_id), {})[index] = lambda: False
+
+    def _applied(self, _index: int, write_set: WriteSet) -> None:
+        for key in chain((key for key, _ in write_set.puts), write_set.deletes):
+            index = self._watchers.get(key[:ID_BYTES])
+            if index is not None:
+                if index.note(key) > CHANGES_MAX and index.mount.uuid not in self._updating:
+                    self._updating.add(index.mount.uuid)
+                    self._node.spawn(self._update(index))
+            elif key in self._guards:
+                for ended in [each for each, may_stay in self._guards[key].items() if not may_stay()]:
+                    self._drop(ended)
+
+    async def _update(self, index: MountIndex) -> None:
+        try:
+            await self.slices.run(self.catch_up(index))
+        except StorageError as error:
+            self._node.failure(error)
+        finally:
+            self._updating.remove(index.mount.uuid)
+
+    # -- dropping --
+
+    def _drop_largest(self) -> None:
+        largest = max(self._indexes.values(), key=lambda index: index.size_bytes)
+        log.warning("a mount is too large to be searched", extra={"accessor": largest.mount.accessor})
+        self._too_large_until_ns[largest.mount.uuid] = self._node.store.now_ns() + RETRY_SECONDS * NANOSECONDS
+        self._drop(largest)
+
+    def _drop(self, index: MountIndex) -> None:
+        if index.is_dropped:
+            return
+        index.drop()
+        del self._indexes[index.mount.uuid]
+        self.size_bytes -= index.size_bytes
+        for key in [key for key, guarded in self._guards.items() if guarded.pop(index, None) and not guarded]:
+            del self._guards[key]
+        if not self._indexes and self._unsubscribe is not None:
+            self._unsubscribe()
+            self._unsubscribe = None
+
+
+def _is_mounted(view: StateView, mount: Mount) -> bool:
+    """Whether a mount is still at its path, with the same engine."""
+    found = MountTable(view.area(AREA_MOUNTS)).at(mount.path)
+    return found is not None and (found.uuid, found.engine_key) == (mount.uuid, mount.engine_key)

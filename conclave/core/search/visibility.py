@@ -1,0 +1,187 @@
+"""How much of each secret in a mount a token could find by listing and reading. Pure.
+
+A token can only ask for a path whose names it knows. It knows the mount, and in each folder that it knows:
+
+* all names, if it may list the folder, or scan it or a known folder above;
+* the names that one of its rules spells out there, unless that rule grants nothing;
+* the name in the path from which the search starts.
+
+Of a secret whose path it knows, it sees the most that any permitted `Disclosure` shows.
+
+Every decision is the `Acl`'s. But one decision stands for many paths: the rules divide the sorted names of a folder into a
+few zones, and all names in a zone match the same rules. So the work depends on the rules, hardly on the number of secrets.
+"""
+
+import sys
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from conclave.core.policy.acl import Acl
+from conclave.core.policy.rule_tree import Branch, descend, rule_tree
+from conclave.core.search.entries import Entry, path_of
+from conclave.sdk.engine import Operation
+from conclave.sdk.search import Detail, Disclosure
+
+_ANY_NAME: Final = "x"
+"""Stands for all names in a folder that the rules do not divide."""
+
+
+class Access(NamedTuple):
+    """How much a token sees of a secret with data, and of one that has only metadata."""
+
+    with_data: Detail
+    without_data: Detail
+
+
+_NO_ACCESS: Final = Access(Detail.NOTHING, Detail.NOTHING)
+
+
+class _Folder:
+    """A known folder. It stands for all folders in its zone.
+
+    Attributes:
+        path: of one of them, relative to the mount.
+        branches: the rules that go on below it.
+        scanned: what scans show of everything below it.
+        listed: what listings and scans show of the secrets in it.
+        bounds: the sorted starts of its zones, relative to it.
+        secrets: the access to the secrets in each zone, as far as it was needed.
+        folders: likewise, the folders in each zone; or the access to all secrets below them, if that is the same.
+    """
+
+    __slots__ = ("bounds", "branches", "folders", "listed", "path", "scanned", "secrets")
+
+    def __init__(self, path: str, branches: Sequence[Branch], scanned: Detail, listed: Detail) -> None:
+        self.path = path
+        self.branches = branches
+        self.scanned = scanned
+        self.listed = listed
+        self.bounds = sorted({bound for branch in branches for bound in _bounds(branch)})
+        self.secrets: dict[int, Access] = {}
+        self.folders: dict[int, _Folder | Access] = {}
+
+    def reveals(self, name: str) -> bool:
+        """Whether the token knows a name in it."""
+        return self.listed > Detail.NOTHING or any(name in branch.granted for branch in self.branches)
+
+
+class Visibility:
+    """What one token sees in one mount.
+
+    Args:
+        acl: the token's permissions.
+        mount_path: "secret/".
+        disclosures: those of the mount's engine.
+        start: a path in the mount that the client has named; may be empty.
+        wrap_ttl_seconds: that of the search, for rules that demand response wrapping.
+    """
+
+    def __init__(
+        self,
+        acl: Acl,
+        mount_path: str,
+        disclosures: Sequence[Disclosure],
+        start: str = "",
+        wrap_ttl_seconds: int | None = None,
+    ) -> None:
+        self._acl = acl
+        self._mount_path = mount_path
+        self._disclosures = disclosures
+        self._wrap_ttl_seconds = wrap_ttl_seconds
+        areas = dict.fromkeys(each.area for each in disclosures)
+        branches = [branch for area in areas for branch in acl.branches(mount_path + area)]
+        if start:
+            branches.append(rule_tree([(start, True)], has_wildcards=False))
+        self._top = self._known_folder("", branches, Detail.NOTHING)
+
+    @property
+    def is_blind(self) -> bool:
+        """Whether the token can know no name at all."""
+        return self._top.listed is Detail.NOTHING and not any(branch.granted for branch in self._top.branches)
+
+    def runs(self, entries: list[Entry]) -> Iterator[tuple[Access, list[Entry]]]:
+        """Divide sorted entries into runs with the same access."""
+        start = 0
+        while start < len(entries):
+            access, stop = self._run(entries, start)
+            yield access, entries[start:stop]
+            start = stop
+
+    def _run(self, entries: list[Entry], start: int) -> tuple[Access, int]:
+        """Return the access to an entry, and the end of a run of entries with the same."""
+        path = entries[start].path
+        folder, offset = self._top, 0
+        while True:
+            zone = bisect_right(folder.bounds, path[offset:])
+            slash = path.find("/", offset)
+            name = path[offset:] if slash < 0 else path[offset:slash]
+            below = self._folder_in(folder, zone, name)
+            if slash < 0 or not isinstance(below, _Folder):
+                break
+            folder, offset = below, slash + 1
+        secret = self._secret_in(folder, zone, name)
+        end = path[:offset] + folder.bounds[zone] if zone < len(folder.bounds) else _successor(path[:offset])
+        stop = bisect_left(entries, end, start, key=path_of) if end else len(entries)
+        if below == secret:
+            return secret, stop
+        if slash < 0:
+            return secret, next((each for each in range(start, stop) if "/" in entries[each].path[offset:]), stop)
+        assert isinstance(below, Access), "the loop descends into other folders"
+        return below, next((each for each in range(start, stop) if "/" not in entries[each].path[offset:]), stop)
+
+    def _secret_in(self, folder: _Folder, zone: int, name: str) -> Access:
+        found = folder.secrets.get(zone)
+        if found is None:
+            found = folder.secrets[zone] = self._access(folder, name) if folder.reveals(name) else _NO_ACCESS
+        return found
+
+    def _folder_in(self, folder: _Folder, zone: int, name: str) -> _Folder | Access:
+        found = folder.folders.get(zone)
+        if found is None:
+            found = folder.folders[zone] = self._enter(folder, name) if folder.reveals(name) else _NO_ACCESS
+        return found
+
+    def _enter(self, parent: _Folder, name: str) -> _Folder | Access:
+        folder = self._known_folder(f"{parent.path}{name}/", descend(parent.branches, f"{name}/"), parent.scanned)
+        if folder.branches:
+            return folder
+        if folder.listed is Detail.NOTHING:
+            return _NO_ACCESS
+        # No rule goes on, so all deeper folders are alike. This one may still have a rule of its own.
+        deeper = self._known_folder(f"{folder.path}{_ANY_NAME}/", (), folder.scanned)
+        is_alike = (deeper.scanned, deeper.listed) == (folder.scanned, folder.listed)
+        return self._access(folder, _ANY_NAME) if is_alike else folder
+
+    def _known_folder(self, path: str, branches: Sequence[Branch], scanned: Detail) -> _Folder:
+        scanned = max([scanned, *(each.detail for each in self._permitted(Operation.SCAN, path))])
+        listed = max([scanned, *(each.detail for each in self._permitted(Operation.LIST, path))])
+        return _Folder(path, branches, scanned, listed)
+
+    def _access(self, folder: _Folder, name: str) -> Access:
+        reads = self._permitted(Operation.READ, folder.path + name)
+        return Access(
+            max([folder.listed, *(each.detail for each in reads)]),
+            max([folder.listed, *(each.detail for each in reads if not each.needs_data)]),
+        )
+
+    def _permitted(self, operation: Operation, path: str) -> list[Disclosure]:
+        return [
+            each
+            for each in self._disclosures
+            if each.operation is operation
+            and self._acl.check(self._mount_path + each.area + path, operation, wrap_ttl_seconds=self._wrap_ttl_seconds)
+        ]
+
+
+def _bounds(branch: Branch) -> Iterator[str]:
+    """Yield where a rule begins and ends to apply: to a secret, to a folder, or to all names with a stem."""
+    for name in (*branch.names, *branch.stems):
+        yield from (name, name + "\0", name + "/", _successor(name + "/"))
+    yield from filter(None, map(_successor, branch.stems))
+
+
+def _successor(prefix: str) -> str:
+    """Return the lowest text after all that start with a prefix; empty if there is none."""
+    prefix = prefix.rstrip(chr(sys.maxunicode))
+    return prefix and prefix[:-1] + chr(ord(prefix[-1]) + 1)

@@ -1,0 +1,46 @@
+"""What `sys/search` knows of both versions of the engine: where the secrets are, and which operations show what."""
+
+from typing import Final
+
+import msgspec
+
+from conclave.engines.kv.records import UNVERSIONED, Secret, data_of
+from conclave.sdk import Operation, Storage
+from conclave.sdk.search import Detail, Disclosure, Searchable, Summary, keys_of
+
+UNVERSIONED_ONLY: Final = Searchable(
+    directories=(UNVERSIONED,),
+    disclosures=(
+        Disclosure(Operation.LIST, "", Detail.NAME),
+        Disclosure(Operation.SCAN, "", Detail.NAME),
+        Disclosure(Operation.READ, "", Detail.KEYS),
+    ),
+    version=1,
+)
+VERSIONED: Final = Searchable(
+    directories=(UNVERSIONED, "meta/"),  # The first has secrets during an upgrade.
+    disclosures=(
+        Disclosure(Operation.LIST, "metadata/", Detail.NAME),
+        Disclosure(Operation.SCAN, "metadata/", Detail.NAME),
+        Disclosure(Operation.LIST, "detailed-metadata/", Detail.METADATA),
+        Disclosure(Operation.SCAN, "detailed-metadata/", Detail.METADATA),
+        Disclosure(Operation.READ, "metadata/", Detail.METADATA),
+        Disclosure(Operation.READ, "data/", Detail.KEYS, needs_data=True),
+        Disclosure(Operation.READ, "subkeys/", Detail.KEYS, needs_data=True),
+    ),
+    version=2,
+)
+
+_decode_secret = msgspec.msgpack.Decoder(Secret).decode
+
+
+def summarize(storage: Storage, directory: str, path: str, record: bytes) -> Summary:
+    """Return the custom metadata of a secret, and the keys of its current version."""
+    if directory == UNVERSIONED:
+        return Summary(keys_of(record))
+    secret = _decode_secret(record)
+    metadata = secret.custom_metadata or {}
+    current = secret.versions.get(secret.current_version)
+    if current is None or current.is_destroyed:
+        return Summary((), metadata, has_data=current is not None)
+    return Summary(keys_of(data_of(storage, path, secret, secret.current_version)), metadata, current.deletion_ns)

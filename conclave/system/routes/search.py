@@ -1,0 +1,66 @@
+"""sys/search: finds secrets by path, key name and custom metadata. Vault and OpenBao do not have it.
+
+Every valid token may search, because it only learns what it could list and read. `core/search` does the work.
+"""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, to_builtins
+
+from conclave.core.context.request_context import RequestContext
+from conclave.core.search.entries import fold
+from conclave.core.search.searching import Query, Search
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Engine, Later, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.lifecycle import Lifecycle
+
+QUERY_CHARACTERS_MAX: Final = 1024
+WORDS_MAX: Final = 16
+RESULTS_DEFAULT: Final = 100
+RESULTS_MAX: Final = 1000
+
+
+class SearchFields(Struct):
+    """A search, and a page of its results."""
+
+    query: Annotated[
+        str, Meta(description="Words that must all occur in a secret's path, key names or custom metadata.")
+    ] = ""
+    path: Annotated[str, Meta(description="Only secrets whose mount and path start with this: `secret/shop/`.")] = ""
+    limit: Annotated[int, Meta(description="Maximum number of results; 100 by default, at most 1000.")] = 0
+    after: Annotated[str, Meta(description="The `next` of the previous page.")] = ""
+
+
+class SearchOperations(Engine):
+    """The search's part of `sys/`; mixed into `System`."""
+
+    type = "system-search"
+    lifecycle: Lifecycle
+
+    @operation("search", read=SearchFields, is_granted=True)
+    def search(self, ctx: RequestContext, body: SearchFields) -> Later:
+        """Find the kv secrets that the client's token could find by listing and reading; values are not searched."""
+        if not 0 <= body.limit <= RESULTS_MAX:
+            raise InvalidRequest(f"limit must be between 1 and {RESULTS_MAX}")
+        query = Query(_words(body.query), clean_value(body.path).lstrip("/"), body.after, body.limit or RESULTS_DEFAULT)
+        indexes = self.lifecycle.vault.search_indexes
+        search = Search(indexes, ctx, query)
+
+        async def respond() -> Response:
+            await indexes.slices.run(search.steps())
+            return Response({"next": search.next, "results": to_builtins(search.results)})
+
+        return respond()
+
+
+def _words(query: str) -> list[str]:
+    """Return the folded words of a query. The longest comes first, because it tends to exclude the most."""
+    if len(query) > QUERY_CHARACTERS_MAX:
+        raise InvalidRequest(f"a query has at most {QUERY_CHARACTERS_MAX} characters")
+    words = dict.fromkeys(filter(None, map(clean_value, fold(query).split())))
+    if not words:
+        raise InvalidRequest("missing query")
+    if len(words) > WORDS_MAX:
+        raise InvalidRequest(f"a query has at most {WORDS_MAX} words")
+    return sorted(words, key=len, reverse=True)

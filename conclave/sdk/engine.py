@@ -558,8 +558,8 @@ class Engine:
             for member in vars(base).values():
                 for declared in getattr(member, _DECLARATIONS, ()):
                     routes.setdefault(declared.pattern, {})[declared.operation] = declared
-        patterns = sorted(routes, key=_generality) if cls.prefers_specific_patterns else routes
-        cls._routes = [(_compile(pattern), routes[pattern]) for pattern in patterns]
+        patterns = sorted(routes, key=generality) if cls.prefers_specific_patterns else routes
+        cls._routes = [(compile_pattern(pattern), routes[pattern]) for pattern in patterns]
 
     @classmethod
     def declarations(cls) -> Iterator[Declaration]:
@@ -685,11 +685,13 @@ class Engine:
         return True
 
 
-def _generality(pattern: str) -> tuple[int, int, str]:
+def generality(pattern: str) -> tuple[int, int, str]:
+    """Return a sort key that puts the patterns with the most literal characters first."""
     return -len(_PLACEHOLDER.sub("", pattern)), pattern.count("...}"), pattern
 
 
-def _compile(pattern: str) -> re.Pattern[str]:
+def compile_pattern(pattern: str) -> re.Pattern[str]:
+    """Return the regular expression of a pattern, with a named group for each placeholder."""
     parts = _PLACEHOLDER.split(pattern)
     expression = re.escape(parts[0])
     for name, rest, literal in zip(parts[1::3], parts[2::3], parts[3::3], strict=True):

@@ -119,9 +119,7 @@ class Mount(Struct, array_like=True, frozen=True):
     @property
     def engine_key(self) -> str:
         """The key of its engine in the registry: its type, but "kv-v2" for a versioned kv."""
-        if self.is_versioned or (self.type == "kv" and (self.options or {}).get("version") == "2"):
-            return "kv-v2"
-        return OLDER_TYPES.get(self.type) or self.type.removeprefix(NAMESPACE_TYPE_PREFIX)
+        return "kv-v2" if self.is_versioned else engine_key_of(self.type, self.options)
 
     def info(self, default_lease_ttl_seconds: int, max_lease_ttl_seconds: int) -> MountInfo:
         """Return the data for its engine, with the system's lifetimes if it has none of its own."""
@@ -198,6 +196,13 @@ class Mount(Struct, array_like=True, frozen=True):
             "delegated_auth_accessors": self.delegated_auth_accessors,
         }
         return {name: value for name, value in settings.items() if value}
+
+
+def engine_key_of(mount_type: str, options: Mapping[str, str] | None) -> str:
+    """Return the key in the registry for a mount's type and options, as the API shows them."""
+    if mount_type == "kv" and (options or {}).get("version") == "2":
+        return "kv-v2"
+    return OLDER_TYPES.get(mount_type) or mount_type.removeprefix(NAMESPACE_TYPE_PREFIX)
 
 
 class MountTable:

@@ -6,16 +6,16 @@ Source: the OpenAPI Specification 3.0.2; Vault's page "/sys/internal/specs/opena
 
 import re
 import textwrap
-from collections.abc import Iterable, Iterator
-from typing import Annotated, Any, Final, get_args, get_origin
+from collections.abc import Iterable
+from typing import Any, Final
 
 import msgspec
-from msgspec import Meta, Raw, Struct, structs
+from msgspec import Raw
 
 from conclave.core.routing.mounts import FIXED_PATHS, is_auth_path
-from conclave.formats.duration_fields import SECONDS_KIND
 from conclave.sdk.engine import Declaration, Engine, Operation
 from conclave.sdk.fields.bodies import escape_html
+from conclave.sdk.fields.descriptions import Field, fields_of
 from conclave.sdk.names import AUTH_PREFIX, table_path_of
 
 OPENAPI_VERSION: Final = "3.0.2"
@@ -164,68 +164,6 @@ def _add_fields(operation: dict[str, Any], declared: Declaration) -> None:
         {"name": name, "in": "query", "description": schema.pop("description", ""), "schema": schema}
         for name, schema in properties.items()
     )
-
-
-class Field(Struct, frozen=True):
-    """One field of an operation.
-
-    Attributes:
-        kind: its type in JSON Schema: "string", "integer", "boolean", "number", "array", "object".
-        item_kind: the type of an array's items.
-    """
-
-    name: str
-    kind: str
-    item_kind: str
-    description: str
-    is_required: bool
-    is_seconds: bool
-    default: Any
-
-
-def fields_of(described: type[Struct]) -> Iterator[Field]:
-    """Yield the fields of a declared Struct."""
-    for field in structs.fields(described):
-        metadata = list(_metadata(field.type))
-        kind, item_kind = _kinds(msgspec.inspect.type_info(field.type))
-        yield Field(
-            name=field.encode_name,
-            kind=kind,
-            item_kind=item_kind,
-            description=next((each.description for each in metadata if each.description), ""),
-            is_required=field.required,
-            is_seconds=any((each.extra or {}).get("kind") == SECONDS_KIND for each in metadata),
-            default=None if field.default is msgspec.NODEFAULT else field.default,
-        )
-
-
-def _metadata(annotation: Any) -> Iterator[Meta]:
-    if get_origin(annotation) is Annotated:
-        yield from (each for each in get_args(annotation)[1:] if isinstance(each, Meta))
-    for argument in get_args(annotation):
-        yield from _metadata(argument)
-
-
-_KINDS: Final[dict[type[msgspec.inspect.Type], str]] = {
-    msgspec.inspect.StrType: "string",
-    msgspec.inspect.IntType: "integer",
-    msgspec.inspect.FloatType: "number",
-    msgspec.inspect.BoolType: "boolean",
-    msgspec.inspect.ListType: "array",
-    msgspec.inspect.DictType: "object",
-    msgspec.inspect.RawType: "object",
-}
-
-
-def _kinds(info: msgspec.inspect.Type) -> tuple[str, str]:
-    while isinstance(info, msgspec.inspect.Metadata):
-        info = info.type
-    if isinstance(info, msgspec.inspect.UnionType):
-        rest = [each for each in info.types if not isinstance(each, msgspec.inspect.NoneType)]
-        return _kinds(rest[0])
-    if isinstance(info, msgspec.inspect.ListType):
-        return "array", _kinds(info.item_type)[0]
-    return _KINDS.get(type(info), "object"), ""
 
 
 def _schema(field: Field) -> dict[str, Any]:

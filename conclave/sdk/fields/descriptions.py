@@ -1,0 +1,79 @@
+"""The declared fields of an operation in plain terms, for OpenAPI, path help and the forms of the web interface. Pure."""
+
+from collections.abc import Iterator
+from functools import cache
+from typing import Annotated, Any, Final, get_args, get_origin
+
+import msgspec
+from msgspec import Meta, Struct, inspect, structs
+
+from conclave.formats.duration_fields import SECONDS_KIND
+from conclave.sdk.fields.marks import IGNORED
+
+_KINDS: Final[dict[type[inspect.Type], str]] = {
+    inspect.StrType: "string",
+    inspect.LiteralType: "string",
+    inspect.IntType: "integer",
+    inspect.FloatType: "number",
+    inspect.BoolType: "boolean",
+    inspect.ListType: "array",
+}
+
+
+class Field(Struct, frozen=True):
+    """One field of an operation.
+
+    Attributes:
+        kind: its type in JSON Schema: "string", "integer", "boolean", "number", "array", "object".
+        item_kind: the type of an array's items.
+        choices: all valid values; empty if the declaration does not list them.
+    """
+
+    name: str
+    kind: str = "string"
+    item_kind: str = ""
+    description: str = ""
+    is_required: bool = False
+    is_seconds: bool = False
+    is_ignored: bool = False
+    default: Any = None
+    choices: tuple[str, ...] = ()
+
+
+@cache
+def fields_of(described: type[Struct]) -> tuple[Field, ...]:
+    """Return the fields of a declared Struct, in the order of the source."""
+    return tuple(map(_describe, structs.fields(described)))
+
+
+def _describe(field: structs.FieldInfo) -> Field:
+    metadata = list(_metadata(field.type))
+    marks = {name: value for each in metadata for name, value in (each.extra or {}).items()}
+    info = _bare(inspect.type_info(field.type))
+    return Field(
+        name=field.encode_name,
+        kind=_KINDS.get(type(info), "object"),
+        item_kind=_KINDS.get(type(_bare(info.item_type)), "object") if isinstance(info, inspect.ListType) else "",
+        description=next((each.description for each in metadata if each.description), ""),
+        is_required=field.required,
+        is_seconds=marks.get("kind") == SECONDS_KIND,
+        is_ignored=IGNORED in marks,
+        default=None if field.default is msgspec.NODEFAULT else field.default,
+        choices=tuple(map(str, info.values)) if isinstance(info, inspect.LiteralType) else (),
+    )
+
+
+def _metadata(annotation: Any) -> Iterator[Meta]:
+    if get_origin(annotation) is Annotated:
+        yield from (each for each in get_args(annotation)[1:] if isinstance(each, Meta))
+    for argument in get_args(annotation):
+        yield from _metadata(argument)
+
+
+def _bare(info: inspect.Type) -> inspect.Type:
+    """Return a type without its metadata; of a union, the first member besides None."""
+    if isinstance(info, inspect.Metadata):
+        return _bare(info.type)
+    if isinstance(info, inspect.UnionType):
+        return _bare(next(each for each in info.types if not isinstance(each, inspect.NoneType)))
+    return info

@@ -46,7 +46,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-18s%s\n", $$1, $$2 }' Makefile
 
 ##@ Check and test
-.PHONY: test test-long check docs
+.PHONY: test test-long test-ui check docs
 
 test: tools ## run the checks and the tests
 	scripts/test
@@ -54,6 +54,10 @@ test: tools ## run the checks and the tests
 test-long: tools ## run the slow tests that `make test` leaves out
 	scripts/servers
 	$(BIN)/pytest -q -n 2 -m long
+
+test-ui: tools ## run all tests of the web interface in Chromium
+	scripts/servers
+	$(BIN)/pytest -q -n 2 --dist loadfile tests/e2e/ui
 
 check: tools ## run scripts/check, the gate for a commit
 	scripts/check

@@ -8,9 +8,11 @@ limit, but a client that reads nothing for `SEND_SECONDS_MAX` is disconnected.
 """
 
 import asyncio
+import importlib
 import logging
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
+from types import ModuleType
 from typing import Final
 
 from msgspec import structs
@@ -18,13 +20,13 @@ from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect
 from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
-from starlette.types import Receive, Scope, Send
+from starlette.types import Message, Receive, Scope, Send
 
 from conclave.api.handler import new_request_id, outcome_of
 from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.envelope import HttpResponse
-from conclave.api.protocol.translate import METRICS_PATH, PREFIX, request_headers_of, request_of
+from conclave.api.protocol.translate import METRICS_PATH, PREFIX, UI_PREFIX, request_headers_of, request_of
 from conclave.sdk.engine import Download, Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.telemetry import prometheus
@@ -34,10 +36,8 @@ log = logging.getLogger(__name__)
 SEND_SECONDS_MAX: Final = 60.0
 """Time limit for one piece of a download, because the state must not stay open for a slow client."""
 
-UI_PREFIX: Final = b"/ui/"
-"""Below this path, an operator can add headers with `sys/config/ui/headers`."""
-
 _REMOTE_UNKNOWN: Final = ("", 0)
+_UI_PATHS: Final = re.compile(rb"/ui/|/(?:ui|favicon\.ico)?\Z")
 _PROMETHEUS_TYPES: Final = re.compile(r"application/openmetrics-text|text/plain\s*;\s*version=|prometheus/telemetry")
 """Only scrapers accept these types; they need no `format` in the query."""
 
@@ -47,11 +47,15 @@ class Endpoint:
 
     def __init__(self, context: ListenerContext) -> None:
         self._context = context
+        self._ui: ModuleType | None = None
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one HTTP request."""
         http_request = HttpRequest(scope, receive)
         try:
+            if self._context.has_ui and _UI_PATHS.match(scope["raw_path"]):
+                await self._serve_page(http_request, send)
+                return
             response = await self._respond(http_request)
         except ClientDisconnect:
             return
@@ -62,6 +66,20 @@ class Endpoint:
         else:
             assert response.download is not None, "see `_respond`"
             await self._send_download(response.download, response.content_type, http_request, send)
+
+    async def _serve_page(self, http_request: HttpRequest, send: Send) -> None:
+        """Pass a request to the web interface, which is imported when it is first used."""
+
+        async def send_with_headers(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                configured = self._configured(message["status"], UI_PREFIX)
+                message["headers"] = [*_without(message["headers"], configured), *configured]
+            await send(message)
+
+        if self._ui is None:
+            self._ui = await asyncio.to_thread(importlib.import_module, "conclave.api.ui.dispatch")
+        response = await self._ui.respond(self._context, http_request)
+        await response(http_request.scope, http_request.receive, send_with_headers)
 
     async def _respond(self, http_request: HttpRequest) -> HttpResponse | Response:
         """Return the response; a response with a download is returned as it is."""
@@ -137,17 +155,21 @@ class Endpoint:
             download.close()
 
     def _configured(self, status: int, raw_path: bytes) -> envelope.HeaderList:
-        """Return the operator's headers; those of the listener override those of the interface."""
+        """Return the operator's headers; those of the listener override those of `sys/config/ui/headers`."""
         of_listener = self._context.response_headers(status)
         if not raw_path.startswith(UI_PREFIX):
             return of_listener
-        taken = {name for name, _ in of_listener}
         of_interface = (
             (name.lower().encode("latin-1"), value.encode("latin-1"))
             for name, values in self._context.rules.ui_headers.items()
             for value in values
         )
-        return (*(header for header in of_interface if header[0] not in taken), *of_listener)
+        return (*_without(of_interface, of_listener), *of_listener)
+
+
+def _without(headers: Iterable[tuple[bytes, bytes]], overriding: envelope.HeaderList) -> list[tuple[bytes, bytes]]:
+    taken = {name for name, _ in overriding}
+    return [header for header in headers if header[0] not in taken]
 
 
 async def _chunks(http_request: HttpRequest) -> AsyncIterator[bytes]:

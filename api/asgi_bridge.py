@@ -17,7 +17,7 @@ from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from conclave.api.listener_context import Address, ListenerContext
+from conclave.api.listener_context import Address, Caller, ListenerContext
 from conclave.api.protocol.body import Body
 from conclave.api.protocol.head import CHUNKED, Head
 
@@ -82,19 +82,21 @@ class AsgiBridge(HttpToolsProtocol):
 
     Args:
         application: uvicorn's settings with the application.
+        caller: the application finds it in the request's `state`.
         done: called once its response has been sent.
     """
 
-    def __init__(self, context: ListenerContext, application: Config, done: Callable[[], None]) -> None:
+    def __init__(self, context: ListenerContext, application: Config, caller: Caller, done: Callable[[], None]) -> None:
         state = ServerState()
         state.tasks = context.tasks
         state.default_headers = [(b"date", context.date)]
-        super().__init__(application, state, {})
+        super().__init__(application, state, {"caller": caller})
+        self._client = caller.address
         self._done = done
 
-    def begin(self, head: Head, stream: ClientStream, client: Address, *, is_last: bool) -> None:
+    def begin(self, head: Head, stream: ClientStream, *, is_last: bool) -> None:
         """Start with the head of a request; its body follows through `feed`."""
-        self.connection_made(_Transport(stream, client))
+        self.connection_made(_Transport(stream, self._client))
         self.data_received(canonical(head, is_last=is_last))
 
     @property

@@ -29,8 +29,8 @@ from typing_extensions import override
 
 from conclave.api.app import new_app
 from conclave.api.asgi_bridge import AsgiBridge, ClientStream, new_config
-from conclave.api.handler import new_request_id
-from conclave.api.listener_context import Address, ListenerContext, OpenConnection
+from conclave.api.handler import new_request_id, too_late
+from conclave.api.listener_context import Address, Caller, ListenerContext, OpenConnection
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.body import Body, Malformed
 from conclave.api.protocol.envelope import HeaderList, HttpResponse
@@ -38,7 +38,9 @@ from conclave.api.protocol.head import Fault, Head, Headers, read_head
 from conclave.api.protocol.translate import (
     FORM_BYTES_MAX,
     PREFIX,
+    UI_PREFIX,
     RequestHeaders,
+    audited_headers_of,
     check_length,
     form_too_large,
     is_form,
@@ -50,7 +52,7 @@ from conclave.api.protocol.translate import (
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
 from conclave.sdk.body_check import ValueCount
-from conclave.sdk.engine import AuditedHeader, Request
+from conclave.sdk.engine import Request
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 
 BODY_BYTES_PER_SECOND_MIN: Final = 1024
@@ -73,11 +75,6 @@ _CLOSE: Final = b"connection: close\r\n"
 _KEEP: Final = b"connection: keep-alive\r\n"
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 _PAGE_METHODS: Final = frozenset({b"GET", b"HEAD"})
-
-
-def too_late(seconds: int) -> Unavailable:
-    """Return the rejection of a request that took too long; its effects, if any, remain."""
-    return Unavailable(f"no response within {seconds} seconds; read before you repeat a write")
 
 
 class State(Enum):
@@ -323,7 +320,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     def _translate(self, head: Head) -> Request | HttpResponse | None:
         """Return the request without its body, or the response if the head is sufficient; None for the ASGI bridge."""
-        if head.method == b"OPTIONS" or (head.method in _PAGE_METHODS and not head.path.startswith(PREFIX)):
+        if head.method == b"OPTIONS" or (not head.path.startswith(PREFIX) and self._is_page(head)):
             return None
         rules = self._context.rules
         self._added = ()
@@ -348,14 +345,14 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             return envelope.rejection(error)
         request.client_certificates = self._certificates
         if rules.audited_headers:
-            request.headers = {
-                name: AuditedHeader(values, rules.audited_headers[name])
-                for name, values in head.headers.decoded(rules.audited_headers).items()
-            }
+            request.headers = audited_headers_of(head.headers, rules.audited_headers)
         if rules.passed_headers is not self._passed_names:
             self._passed, self._passed_names = head.headers.decoded(rules.passed_headers), rules.passed_headers
         request.passed_headers = self._passed
         return request
+
+    def _is_page(self, head: Head) -> bool:
+        return head.method in _PAGE_METHODS or (self._context.has_ui and head.path.startswith(UI_PREFIX))
 
     # -- bodies in several pieces --
 
@@ -553,9 +550,11 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._fail(400, str(error))
             return
         self._is_last = self._is_last or not body.is_complete
-        self._bridge = AsgiBridge(context, context.application, self._bridge_done)
+        has_tls = self.transport.get_extra_info("sslcontext") is not None
+        caller = Caller(self._client, self._certificates, head.headers, self._request_headers.rejection, has_tls)
+        self._bridge = AsgiBridge(context, context.application, caller, self._bridge_done)
         context.outgoing.flush()
-        self._bridge.begin(head, self, self._client, is_last=self._is_last)
+        self._bridge.begin(head, self, is_last=self._is_last)
         self._feed_bridge(piece, body)
 
     def _feed_bridge(self, piece: bytes, body: Body) -> None:

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Request, Response
+from conclave.sdk.errors import Unavailable
 
 
 class Handler(Protocol):
@@ -28,6 +29,11 @@ async def outcome_of(handler: Handler, request: Request) -> Outcome:
 
     handler.handle(request, done)
     return await future
+
+
+def too_late(seconds: int) -> Unavailable:
+    """Return the rejection of a request that took too long; its effects, if any, remain."""
+    return Unavailable(f"no response within {seconds} seconds; read before you repeat a write")
 
 
 def new_request_id() -> str:

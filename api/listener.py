@@ -67,6 +67,7 @@ class ListenerSettings(Struct, frozen=True):
     idle_seconds_max: float = IDLE_SECONDS_MAX
     has_open_metrics: bool = False  # telemetry { unauthenticated_metrics_access }
     has_prometheus: bool = True  # telemetry { prometheus_retention_time } above 0
+    has_ui: bool = False
 
 
 class ListenerState(NamedTuple):
@@ -219,6 +220,7 @@ class _Listener:
             idle_seconds_max=ceil(settings.idle_seconds_max),
             client_of=settings.forwarded_for.client_of if settings.forwarded_for else None,
             has_prometheus=settings.has_prometheus,
+            has_ui=settings.has_ui,
         )
         self._use_rules(settings)
         self._sockets: list[socket.socket] = []

@@ -4,16 +4,17 @@ import asyncio
 import datetime as dt
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from uvicorn.config import Config
 
 from conclave.api.handler import Handler
 from conclave.api.outgoing import Outgoing
 from conclave.api.protocol.custom_headers import headers_by_status
+from conclave.api.protocol.head import Headers
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
 from conclave.core.state.http_settings import HttpRules, InFlight
-from conclave.sdk.errors import Unavailable
+from conclave.sdk.errors import RequestError, Unavailable
 from conclave.telemetry import prometheus
 from conclave.telemetry.metrics import Metrics
 
@@ -29,6 +30,16 @@ UNFINISHED_BYTES_MAX: Final = 128 << 20
 """Limit of all incomplete bodies together: four of the largest, or thousands of usual ones."""
 
 Address = tuple[str, int]
+
+
+class Caller(NamedTuple):
+    """What a connection knows about the client of a request on the ASGI bridge."""
+
+    address: Address  # the connection's, or the one that a trusted proxy reports
+    certificates: tuple[bytes, ...]
+    headers: Headers
+    rejection: RequestError | None  # of an invalid header
+    has_tls: bool
 
 
 class OpenConnection(Protocol):
@@ -105,6 +116,7 @@ class ListenerContext:
         client_of: returns the client's address for the connection's and the values of all `X-Forwarded-For` lines, or raises
             InvalidRequest; called once per distinct header block of a connection.
         has_prometheus: sys/metrics is also served in Prometheus' format.
+        has_ui: the web interface is served.
     """
 
     def __init__(
@@ -122,6 +134,7 @@ class ListenerContext:
         idle_seconds_max: int = IDLE_SECONDS_MAX,
         client_of: Callable[[Address, Sequence[bytes]], Address] | None = None,
         has_prometheus: bool = True,
+        has_ui: bool = False,
     ) -> None:
         self.handler = handler
         self.metrics = metrics
@@ -137,6 +150,7 @@ class ListenerContext:
         self.response_headers = headers_by_status({})  # the listener replaces it at each reload
         self.has_open_metrics = False  # sys/metrics needs no token
         self.has_prometheus = has_prometheus
+        self.has_ui = has_ui
         self.can_request_certificates = False  # set with the TLS context
         self.metrics_page: MetricsPage = partial(render_metrics, metrics)
         self.hand_over: Callable[[int], bool] | None = None  # offers the descriptor of a new connection to the workers

@@ -24,10 +24,11 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 import msgspec
 from msgspec import Struct
 
+from conclave.api.protocol.head import Headers
 from conclave.core.request import namespace_routing
 from conclave.formats.durations import NANOSECONDS, parse_duration_ns
 from conclave.sdk.body_check import check_body
-from conclave.sdk.engine import Operation, Request
+from conclave.sdk.engine import AuditedHeader, Operation, Request
 from conclave.sdk.errors import (
     InvalidRequest,
     NotFound,
@@ -41,6 +42,7 @@ from conclave.sdk.errors import (
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 
 PREFIX: Final = b"/v1/"
+UI_PREFIX: Final = b"/ui/"
 REQUEST_BYTES_MAX: Final = 32 << 20
 """The default limit of a body, as in Vault: 32 MiB."""
 QUERY_FIELDS_MAX: Final = 100
@@ -328,6 +330,11 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
         is_from_proxy=b"Vault Proxy" in headers.get(b"user-agent", b""),
         rejection=rejection,
     )
+
+
+def audited_headers_of(headers: Headers, is_hashed: Mapping[str, bool]) -> dict[str, AuditedHeader]:
+    """Return the headers for audit records; `is_hashed` has the names that the operator has chosen."""
+    return {name: AuditedHeader(values, is_hashed[name]) for name, values in headers.decoded(is_hashed).items()}
 
 
 def _token(headers: Mapping[bytes, bytes]) -> str:

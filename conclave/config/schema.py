@@ -339,6 +339,7 @@ class ServerConfig(Struct, frozen=True):
         ),
     ] = ""
     cluster_name: Annotated[str, Meta(description="A display name of the cluster; generated if not given.")] = ""
+    ui: Annotated[bool, Meta(description="Serve the web interface at /ui/.")] = False
     log_level: Annotated[LogLevel, Meta(description="The least important messages to log.")] = "info"
     log_format: Annotated[LogFormat, Meta(description="One readable line for each message, or one JSON object.")] = (
         "standard"
@@ -412,6 +413,7 @@ ENVIRONMENT: Final[Mapping[str, str]] = {
     "CLUSTER_ADDR": "cluster_addr",
     "DISABLE_USER_LOCKOUT": "disable_user_lockout",
     "LOG_FORMAT": "log_format",
+    "UI": "ui",
     "LOG_LEVEL": "log_level",
     "RAFT_NODE_ID": "storage.node_id",
     "RAFT_PATH": "storage.path",

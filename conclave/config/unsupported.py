@@ -46,7 +46,6 @@ _GAUGES: Final = "there is no metric that it would change"
 
 UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     # The top level
-    "ui": UnsupportedKey("there is no web interface; use the API or the command line", NO),
     "ha_storage": UnsupportedKey("consensus and data share one storage"),
     "service_registration.*": UnsupportedKey("nodes register only in Kubernetes, by namespace and pod_name"),
     "plugin": UnsupportedKey(_PLUGINS),

@@ -72,7 +72,7 @@ def dev_config(options: DevOptions) -> ServerConfig:
         tls_cert_file=str(directory / CERTIFICATE_FILE) if options.has_tls else "",
         tls_key_file=str(directory / KEY_FILE) if options.has_tls else "",
     )
-    return ServerConfig(storage=InmemStorage(), listener=(listener,), unsafe_allow_api_audit_creation=True)
+    return ServerConfig(storage=InmemStorage(), listener=(listener,), ui=True, unsafe_allow_api_audit_creation=True)
 
 
 async def prepare(vault: Handler, options: DevOptions) -> DevVault:

@@ -59,6 +59,7 @@ def _settings(listener: Listener | UnixListener, config: ServerConfig, node_id: 
         idle_seconds_max=listener.http_idle_timeout_seconds,
         has_open_metrics=listener.telemetry.unauthenticated_metrics_access,
         has_prometheus=config.telemetry.prometheus_retention_time_seconds > 0,
+        has_ui=config.ui and not listener.telemetry.metrics_only,
     )
     if isinstance(listener, UnixListener):
         file = UnixSocket(listener.socket_path, listener.socket_mode, listener.socket_user, listener.socket_group)

@@ -43,6 +43,7 @@ DERIVED_BYTES_CACHED_MAX: Final = 32 * 1024 * 1024
 """The most bytes of encrypted records whose decoded form is cached. Decoded, they take several times that much memory."""
 NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
 _PERSON_CHILD: Final = b"conclave.child"
+_PERSON_COOKIE: Final = b"conclave.cookie"
 _PERSON_DIRECTORY: Final = b"conclave.dir"
 _PERSON_ROW: Final = b"conclave.row"
 
@@ -120,6 +121,10 @@ class Barrier:
             return cipher.decrypt(record[5:HEADER_BYTES], record[HEADER_BYTES:], location)
         except InvalidTag as error:
             raise Corrupt("a record was changed or moved") from error
+
+    def cookie_key(self) -> bytes:
+        """Return a 32-byte key for cookies. It is derived from the name key, so sessions outlast a rotation."""
+        return blake2b(digest_size=32, key=self._name_key, person=_PERSON_COOKIE).digest()
 
     def child_key(self, directory_id: bytes, name: bytes) -> bytes:
         """Return the storage key of a directory's child: the directory's id and a keyed hash of the name; 32 bytes."""

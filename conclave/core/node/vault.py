@@ -151,6 +151,7 @@ class Vault(LocalNode):
     def unseal_with(self, keys: Keys) -> None:
         """Start to serve with these keys."""
         self.keys = keys
+        self.http_rules.cookie_key = keys.barrier.cookie_key()
         self.pipeline.caches.attach(self.store.overlay, keys.barrier)
         self._follow(keys, AREA_AUDIT, self._use_audit_devices)
         self._follow(keys, AREA_QUOTAS, self._use_rate_limits)
@@ -177,6 +178,7 @@ class Vault(LocalNode):
         self.namespace_keys.forget()
         self.active_since_ns = None
         self.keys = None
+        self.http_rules.cookie_key = b""
         self.publish(Event.STANDBY)
         self.execution.forget()
         self.search_indexes.clear()

@@ -42,6 +42,7 @@ class HttpSettings(NamedTuple):
     passed_headers: Collection[str]
     ui_headers: Mapping[str, Sequence[str]]
     wants_certificates: bool
+    cookie_key: bytes
 
 
 class HttpRules:
@@ -53,6 +54,7 @@ class HttpRules:
         passed_headers: names in lower case of those that some mount passes to its engine.
         ui_headers: of responses below `/ui/`, with their values.
         wants_certificates: whether a mounted auth method reads client certificates.
+        cookie_key: encrypts the cookies of the web interface; the same on all nodes, and empty while this one is sealed.
         listeners: each returns its requests in flight; listeners add themselves.
         senders: each sends the responses that its listener has collected in this event loop iteration.
         poll_workers: updates the requests of worker processes among these; None without workers.
@@ -60,6 +62,7 @@ class HttpRules:
 
     __slots__ = (
         "audited_headers",
+        "cookie_key",
         "cors",
         "listeners",
         "passed_headers",
@@ -75,6 +78,7 @@ class HttpRules:
         self.passed_headers: Collection[str] = ()
         self.ui_headers: Mapping[str, Sequence[str]] = {}
         self.wants_certificates = False
+        self.cookie_key = b""
         self.listeners: list[Callable[[], Iterable[InFlight]]] = []
         self.senders: list[Callable[[], None]] = []
         self.poll_workers: Callable[[], Awaitable[None]] | None = None
@@ -85,7 +89,8 @@ class HttpRules:
 
     @settings.setter
     def settings(self, settings: HttpSettings) -> None:
-        self.cors, self.audited_headers, self.passed_headers, self.ui_headers, self.wants_certificates = settings
+        for name, value in settings._asdict().items():
+            setattr(self, name, value)
 
     def in_flight(self) -> Iterator[InFlight]:
         """Yield the requests that wait for their responses."""

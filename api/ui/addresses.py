@@ -1,0 +1,27 @@
+"""The addresses of pages. Pure.
+
+The page of the API path `/v1/PATH` is `/ui/PATH`; the query names the namespace, and a view other than the first. Pages
+without an API path are below `sys/`, where nothing can be mounted.
+"""
+
+import re
+from typing import Final
+from urllib.parse import quote, urlencode
+
+ROOT: Final = "/ui/"
+LOGIN_PATH: Final = "sys/login"
+UNSEAL_PATH: Final = "sys/unseal"
+
+_OWN_ADDRESS: Final = re.compile(r"/ui/[!-\[\]-~]*")  # browsers treat a backslash as a slash
+
+
+def address_of(path: str, namespace: str = "", /, **query: str | int | None) -> str:
+    """Return the address of a page; empty parameters are left out."""
+    parameters = {name: value for name, value in {"namespace": namespace, **query}.items() if value}
+    return ROOT + quote(path, safe="/:@") + (f"?{urlencode(parameters, safe='/')}" if parameters else "")
+
+
+def own_address(given: str, default: str = ROOT) -> str:
+    """Return an address from a client if it leads to a page of this interface, else the default."""
+    is_own = _OWN_ADDRESS.fullmatch(given) and not re.search(r"/(?:\.|%2e){2}(?:[/?#]|\Z)", given, re.IGNORECASE)
+    return given if is_own else default

@@ -1,0 +1,189 @@
+"""The API as pages use it: the request path of every client, without the socket.
+
+A call is translated and rendered by the functions of `api/protocol/`, and passes the listener's restrictions. So policies,
+audit, quotas, namespaces and forwarding apply, and a page sees the JSON that any client would see.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, urlencode
+
+import msgspec
+from msgspec import Struct
+
+from conclave.api.handler import new_request_id, outcome_of, too_late
+from conclave.api.listener_context import Caller, ListenerContext
+from conclave.api.protocol import envelope, translate
+from conclave.sdk.engine import Download, Request, Response
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Redirected, RequestError
+
+PAGE_NAMES: Final = 100
+"""Names on one page of a list."""
+
+encode_json: Final = msgspec.json.Encoder(decimal_format="number").encode
+decode_json: Final = msgspec.json.Decoder(float_hook=Decimal).decode
+"""Fractions become decimals, so that a number in a secret is saved with the digits that it had."""
+
+_ENVELOPE_FIELDS: Final = ("data", "auth", "wrap_info", "lease_id", "lease_duration", "renewable", "warnings")
+
+
+class Reply(Struct):
+    """A successful response, with the fields of Vault's envelope."""
+
+    data: dict[str, Any] = {}
+    auth: dict[str, Any] | None = None
+    wrap_info: dict[str, Any] | None = None
+    lease_id: str = ""
+    lease_duration: int = 0
+    renewable: bool = False
+    warnings: list[str] = []
+    status: int = 200  # a deleted version of a secret has data and the status 404
+    raw: bytes | None = None  # a body that is not JSON
+    download: Download | None = None
+
+
+class Listing(NamedTuple):
+    """One page of a list."""
+
+    names: list[str]
+    info: dict[str, Any]  # `key_info`, where the API has it
+    next_after: str  # empty on the last page
+
+
+class Permissions:
+    """The capabilities of the token at some paths."""
+
+    def __init__(self, capabilities: Mapping[str, list[str]] | None) -> None:
+        self._capabilities = capabilities
+
+    def allows(self, path: str, *wanted: str) -> bool:
+        """Whether the token has one of these capabilities. A token that may not query them is offered everything."""
+        if self._capabilities is None:
+            return True
+        return not {"root", *wanted}.isdisjoint(self._capabilities[path])
+
+
+class ApiClient:
+    """The calls of one page, with one token and in one namespace.
+
+    Attributes:
+        denied: the operation and path of the last call that was denied.
+    """
+
+    def __init__(self, listener: ListenerContext, caller: Caller, token: str = "", namespace: str = "") -> None:
+        self._listener = listener
+        self._caller = caller
+        self.token = token
+        self.namespace = namespace
+        self.denied: tuple[str, str] | None = None
+
+    def using(self, *, token: str | None = None, namespace: str | None = None) -> "ApiClient":
+        """Return a client with another token or namespace. Paths about nodes need the root namespace, which is ""."""
+        token = self.token if token is None else token
+        return ApiClient(self._listener, self._caller, token, self.namespace if namespace is None else namespace)
+
+    async def read(self, path: str, **query: str | int) -> dict[str, Any]:
+        """Return the data of a GET."""
+        return (await self.call("GET", path, query=query)).data
+
+    async def try_read(self, path: str, **query: str | int) -> dict[str, Any] | None:
+        """Return the data of a GET; None if there is no such record, or the token may not read it."""
+        try:
+            return await self.read(path, **query)
+        except (NotFound, PermissionDenied):
+            return None
+
+    async def write(self, path: str, body: Mapping[str, Any] | None = None, *, wrap_ttl_seconds: int = 0) -> Reply:
+        return await self.call("POST", path, body or {}, wrap_ttl_seconds=wrap_ttl_seconds)
+
+    async def delete(self, path: str) -> Reply:
+        return await self.call("DELETE", path)
+
+    async def listing(self, path: str, after: str = "", limit: int = PAGE_NAMES) -> Listing:
+        """Return one page of a LIST, also of a path that does not page by itself."""
+        try:
+            data = (await self.call("LIST", path, query={"after": after, "limit": limit + 1})).data
+        except NotFound as error:
+            if error.messages:  # an empty list has no message
+                raise
+            data = {}
+        names = sorted(name for name in data.get("keys") or () if name > after)
+        return Listing(names[:limit], data.get("key_info") or {}, names[limit - 1] if len(names) > limit else "")
+
+    async def permissions(self, paths: Iterable[str]) -> Permissions:
+        """Return the token's capabilities, in one call. A path to list needs its trailing slash."""
+        wanted = list(dict.fromkeys(paths))
+        try:
+            return Permissions((await self.write("sys/capabilities-self", {"paths": wanted})).data if wanted else {})
+        except PermissionDenied:
+            return Permissions(None)
+
+    async def call(
+        self,
+        method: str,
+        path: str,
+        body: Mapping[str, Any] | None = None,
+        *,
+        query: Mapping[str, str | int] | None = None,
+        wrap_ttl_seconds: int = 0,
+    ) -> Reply:
+        """Send a request, and return its response.
+
+        Raises:
+            RequestError: the API rejects it.
+        """
+        request = self._request(method, path, query or {}, wrap_ttl_seconds)
+        if body is not None:
+            text = encode_json(body)
+            translate.check_length(request, len(text), self._listener.request_bytes_max)
+            translate.take_body(request, text)
+        began_seconds = time.perf_counter()
+        try:
+            async with asyncio.timeout(self._listener.request_seconds_max):
+                outcome = await outcome_of(self._listener.handler, request)
+        except TimeoutError:
+            raise too_late(self._listener.request_seconds_max) from None
+        self._listener.metrics.handle_request.observe((time.perf_counter() - began_seconds) * 1e3)
+        if isinstance(outcome, PermissionDenied):
+            self.denied = request.operation.value, path
+        if isinstance(outcome, RequestError):
+            raise outcome
+        return _reply(request, outcome)
+
+    def _request(self, method: str, path: str, query: Mapping[str, str | int], wrap_ttl_seconds: int) -> Request:
+        headers = translate.RequestHeaders(
+            token=self.token,
+            namespace=self.namespace.encode(),
+            wrap_ttl_seconds=wrap_ttl_seconds,
+            content_type=translate.MERGE_PATCH if method == "PATCH" else "application/json",
+            rejection=self._caller.rejection,
+        )
+        try:
+            request = translate.request_of(
+                method.encode(),
+                translate.PREFIX + quote(path).encode(),
+                urlencode({name: value for name, value in query.items() if value != ""}).encode(),
+                headers,
+                request_id=new_request_id(),
+                remote=self._caller.address,
+            )
+        except Redirected:  # a name that somebody has typed must not lead to another record
+            raise InvalidRequest('a path cannot have an empty segment, "." or ".."') from None
+        request.client_certificates = self._caller.certificates
+        request.headers = translate.audited_headers_of(self._caller.headers, self._listener.rules.audited_headers)
+        request.headers.pop("cookie", None)  # it is worth as much as the token
+        return request
+
+
+def _reply(request: Request, response: Response) -> Reply:
+    if response.raw is not None or response.download is not None:
+        return Reply(raw=response.raw, download=response.download, status=response.status or 200)
+    sent = envelope.respond(request, response)
+    fields = decode_json(sent.body) if sent.body else {}
+    if response.is_bare:
+        return Reply(fields or {}, status=sent.status)
+    shown = {name: fields[name] for name in _ENVELOPE_FIELDS if fields.get(name) is not None}
+    return Reply(**shown, status=sent.status)

@@ -1,0 +1,123 @@
+"""Everything that a page or an action uses: the request, the session, the API, and the ways to respond."""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from msgspec import Struct
+from starlette.requests import Request as HttpRequest
+from starlette.responses import HTMLResponse, RedirectResponse, Response
+
+from conclave.api.listener_context import Caller, ListenerContext
+from conclave.api.ui import csrf, navigation, rendering, session
+from conclave.api.ui.addresses import address_of
+from conclave.api.ui.client import ApiClient
+from conclave.api.ui.cookies import Cookies
+from conclave.api.ui.mounts import Mount, mount_at, mounts_of
+from conclave.api.ui.submission import Fields
+from conclave.formats.text import clean_value
+
+NOTICE_SECONDS_MAX: Final = 60
+NOTICE_CHARACTERS_MAX: Final = 150
+NOTICE_WARNINGS_MAX: Final = 3
+"""A notice with its warnings must fit into a cookie."""
+
+
+class Notice(Struct, array_like=True):
+    """The result of an action, for the page that it redirects to."""
+
+    text: str
+    warnings: list[str] = []
+
+
+class PageContext:
+    """One request to the web interface.
+
+    Attributes:
+        path: the API path that the address mirrors.
+        namespace: from the address, without slashes around it; empty for the root namespace.
+        form: the fields of a POST.
+        session: None before a login.
+        api: calls with the session's token, in the namespace.
+        mounts: those that the token sees; empty on pages that need no session.
+    """
+
+    def __init__(self, listener: ListenerContext, request: HttpRequest) -> None:
+        caller: Caller = request.state.caller
+        self.listener = listener
+        self.request = request
+        self.query = request.query_params
+        self.form = Fields()
+        self.path = ""
+        self.namespace = clean_value(self.query.get("namespace", "")).strip("/")
+        is_proxied_tls = request.headers.get("x-forwarded-proto", request.headers.get("origin", "")).startswith("https")
+        self.is_secure = caller.has_tls or is_proxied_tls
+        self.is_sealed = not listener.rules.cookie_key
+        self.cookies = Cookies(request.cookies, listener.rules.cookie_key, is_secure=self.is_secure)
+        self.session = self.cookies.get(session.COOKIE, session.Session)
+        self.api = ApiClient(listener, caller, self.session.token if self.session else "", self.namespace)
+        self.mounts: list[Mount] = []
+        self.sidebar: dict[str, list[navigation.Entry]] = {}
+
+    async def load_mounts(self) -> None:
+        """Fetch the mounts and the entries of the sidebar, which also checks the session's token.
+
+        Raises:
+            RequestError: the token is invalid or belongs to another namespace, or the cluster is unavailable.
+        """
+        self.mounts = mounts_of(await self.api.read("sys/internal/ui/mounts"))
+        permissions = await self.api.permissions(navigation.NEEDED_PATHS)
+        self.sidebar = navigation.sidebar(self.mounts, permissions, is_in_root=not self.namespace)
+
+    @property
+    def mount(self) -> Mount:
+        """The mount of a page that is declared for an engine."""
+        found = mount_at(self.mounts, self.path)
+        assert found is not None, "the page was found by its mount"
+        return found
+
+    @property
+    def is_post(self) -> bool:
+        return self.request.method == "POST"
+
+    @property
+    def origin(self) -> str:
+        """This server as the browser addresses it: "https://vault.example.com"."""
+        host = self.request.headers.get("x-forwarded-host") or self.request.headers.get("host", "")
+        return f"{'https' if self.is_secure else 'http'}://{host}"
+
+    @property
+    def address(self) -> str:
+        """The address of this request, with its query."""
+        query = self.request.scope["query_string"].decode()
+        return address_of(self.path) + (f"?{query}" if query else "")
+
+    @property
+    def csrf_token(self) -> str:
+        token = csrf.token_for(self.cookies.get_text(csrf.COOKIE))
+        if token != self.cookies.get_text(csrf.COOKIE):
+            self.cookies.set_text(csrf.COOKIE, token)
+        return token
+
+    def url(self, path: str, /, **query: str | int | None) -> str:
+        """Return the address of a page in this namespace; `view` selects another view."""
+        return address_of(path, self.namespace, **query)
+
+    def render(self, template: str, /, *, status: int = 200, **values: Any) -> Response:
+        """Return a page; its template gets these values, and this context as `ctx`."""
+        notice = self.cookies.get("notice", Notice)
+        self.cookies.delete("notice")
+        common = {"ctx": self, "notice": notice, "current_entry": navigation.current(self.sidebar, self.path)}
+        return HTMLResponse(rendering.render(template, common | values), status)
+
+    def redirect(self, address: str, notice: str = "", warnings: Iterable[str] = ()) -> Response:
+        """Send the browser to another address, where it shows the result of an action."""
+        if notice:
+            shown = [_shortened(each) for each in warnings][:NOTICE_WARNINGS_MAX]
+            self.cookies.set("notice", Notice(_shortened(notice), shown), NOTICE_SECONDS_MAX)
+        if self.request.headers.get("x-requested-with") == "fetch":  # `fetch` would follow, and use up the notice
+            return Response(status_code=204, headers={"x-location": address})
+        return RedirectResponse(address, 303)
+
+
+def _shortened(text: str) -> str:
+    return text if len(text) <= NOTICE_CHARACTERS_MAX else text[: NOTICE_CHARACTERS_MAX - 1] + "…"

@@ -1,0 +1,104 @@
+"""The way of a request to the web interface: checks, the session, its page, and the headers of every response."""
+
+import logging
+from typing import Final
+
+from starlette.requests import ClientDisconnect
+from starlette.requests import Request as HttpRequest
+from starlette.responses import RedirectResponse, Response
+
+from conclave.api.listener_context import ListenerContext
+from conclave.api.protocol import envelope, translate
+from conclave.api.ui import assets, csrf, pages, routing, session, submission
+from conclave.api.ui.addresses import ROOT
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.failures import SignedOut, failure_page
+from conclave.api.ui.mounts import mount_at
+from conclave.sdk.errors import InternalError, NotFound, Redirected, RequestError, Sealed, UnsupportedOperation
+
+log = logging.getLogger(__name__)
+
+CONTENT_SECURITY_POLICY: Final = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
+    "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+HEADERS: Final = {
+    **{name.decode(): value.decode() for name, value in envelope.CONSTANT_HEADERS},
+    "content-security-policy": CONTENT_SECURITY_POLICY,
+    "cross-origin-opener-policy": "same-origin",
+    "cross-origin-resource-policy": "same-origin",
+    "referrer-policy": "same-origin",  # addresses contain the names of secrets
+    "x-content-type-options": "nosniff",
+}
+
+pages.load()
+
+
+async def respond(listener: ListenerContext, request: HttpRequest) -> Response:
+    """Return the response to a request for /, /ui, /favicon.ico or a path below /ui/."""
+    path = request.scope["path"]
+    name = path.removeprefix(ROOT + assets.PATH)
+    if name in assets.ASSETS:
+        response = assets.asset_response(name, request.query_params.get("v", ""))
+    elif not path.startswith(ROOT):
+        response = RedirectResponse(assets.asset_address("logo.svg") if path == "/favicon.ico" else ROOT)
+    else:
+        ctx = PageContext(listener, request)
+        response = await _page_or_failure(ctx)
+        ctx.cookies.add_to(response)
+    for header, value in HEADERS.items():
+        response.headers.setdefault(header, value)
+    return response
+
+
+async def _page_or_failure(ctx: PageContext) -> Response:
+    try:
+        return await _page(ctx)
+    except Redirected as unclean:
+        return ctx.redirect(ROOT + unclean.location.removeprefix("/v1").lstrip("/"))
+    except RequestError as error:
+        return await failure_page(ctx, error)
+    except ClientDisconnect:
+        raise
+    except Exception:  # our own fault: the traceback belongs in the log, not on the page
+        log.exception("a page failed")
+        return await failure_page(ctx, InternalError("this page has a fault; the server's log has the details"))
+
+
+async def _page(ctx: PageContext) -> Response:
+    scope = ctx.request.scope
+    if raw_path := scope["raw_path"].removeprefix(translate.UI_PREFIX):
+        ctx.path = translate.path_of(translate.PREFIX + raw_path, scope["query_string"])
+    if ctx.is_post:
+        await _take_form(ctx)
+    elif ctx.request.method not in ("GET", "HEAD"):
+        raise UnsupportedOperation("pages take GET and POST; the API is below /v1/")
+    method, name = ("POST", ctx.form.get("action", "")) if ctx.is_post else ("GET", ctx.query.get("view", ""))
+    found = routing.find(routing.WHOLE_PATH, method, name, ctx.path)
+    if ctx.is_sealed and not (found and found[0].while_sealed):
+        raise Sealed
+    if found is None or found[0].authenticated:
+        await _resume_session(ctx)
+    if found is None and (mount := mount_at(ctx.mounts, ctx.path)):
+        below = ctx.path[len(mount.path) :]
+        found = routing.find(mount.kind, method, name, below) or routing.find(routing.ANY_ENGINE, method, name, below)
+    if found is None:
+        raise NotFound("there is no such page, or your token has no access to its mount")
+    route, arguments = found
+    return await route.handler(ctx, **arguments)
+
+
+async def _take_form(ctx: PageContext) -> None:
+    """Read the form of a POST, unless it may be forged."""
+    csrf.check_origin(ctx.request.headers)
+    bytes_max = submission.FORM_BYTES_MAX if ctx.session else submission.ANONYMOUS_FORM_BYTES_MAX
+    form = await submission.read_form(ctx.request, bytes_max, ctx.listener.unfinished)
+    csrf.check_token(ctx.cookies.get_text(csrf.COOKIE), form.get(csrf.FIELD, ""))
+    ctx.form = form
+
+
+async def _resume_session(ctx: PageContext) -> None:
+    if ctx.session is None:
+        raise SignedOut
+    await ctx.load_mounts()
+    ctx.session = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)

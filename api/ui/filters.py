@@ -1,0 +1,92 @@
+"""The filters of templates: the API's values as people read them."""
+
+import datetime as dt
+import re
+import shlex
+import time
+from typing import Any, Final
+
+import msgspec
+from markupsafe import Markup
+
+from conclave.api.ui.client import encode_json
+from conclave.sdk.errors import RequestError
+
+_UNITS: Final = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
+_ABBREVIATIONS: Final = """ACL ACME API AWS CA CIDR CIDRs CN CORS CRL CRLs CSR DER DN DNS EAB HMAC ID IDs IP JSON JWKS
+JWT LDAP MFA OCSP OIDC OTP OU PEM PGP QR SAN SANs SSH TLS TOTP TTL UI URI URIs URL URLs UUID"""
+_CAPITALS: Final = {word.lower(): word for word in _ABBREVIATIONS.split()}
+_ERROR_LIST: Final = re.compile(r"\A\d+ errors? occurred:\s*\* ")
+
+
+def label(name: str) -> str:
+    """Return the label of a field or a path segment: "Token max TTL" for "token_max_ttl"."""
+    text = " ".join(_CAPITALS.get(word, word) for word in re.split(r"[-_/ ]+", name.strip("/")))
+    return text[:1].upper() + text[1:]
+
+
+def duration(seconds: float) -> str:
+    """Return a duration in its two largest units: "2 days 3 hours"."""
+    parts: list[str] = []
+    rest = int(abs(seconds))
+    for unit, size in _UNITS:
+        count, rest = divmod(rest, size)
+        if count or parts:
+            parts.append(f"{count:,} {unit}{'s' * (count != 1)}" if count else "")
+    return " ".join(filter(None, parts[:2])) or "0 seconds"
+
+
+def moment(value: str | float | None) -> Markup:
+    """Return a time (RFC 3339, or seconds since 1970) as its distance from now; the exact time is its tooltip."""
+    try:
+        when = (
+            dt.datetime.fromisoformat(value)
+            if isinstance(value, str)
+            else dt.datetime.fromtimestamp(value or 0, dt.UTC)
+        )
+        ahead_seconds = when.timestamp() - time.time()
+    except (ValueError, OverflowError):
+        return Markup.escape(value or "never")
+    if when.year <= 1970:
+        return Markup("never")
+    rounded = " ".join(duration(abs(ahead_seconds) * 1.001 + 1).split()[:2])  # 59 min 59 s after the start of "1h"
+    distance = "just now" if -10 < ahead_seconds < 1 else f"in {rounded}" if ahead_seconds > 0 else f"{rounded} ago"
+    exact = when.astimezone(dt.UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
+    return Markup('<time datetime="{0}" title="{0}">{1}</time>').format(exact, distance)
+
+
+def help_text(description: str) -> Markup:
+    """Return a declaration's description, with its `names` as code."""
+    parts = description.split("`")
+    return Markup().join(
+        Markup("<code>{}</code>").format(part) if place % 2 else part for place, part in enumerate(parts)
+    )
+
+
+def pretty_json(value: Any) -> str:
+    return msgspec.json.format(encode_json(value), indent=2).decode()
+
+
+def message(error: RequestError) -> str:
+    """Return the text of an error, without the numbered list around Vault's messages."""
+    text = "; ".join(_ERROR_LIST.sub("", each).strip().replace("\n\t* ", "; ") for each in error.messages)
+    return text.removeprefix("Field validation failed: ")
+
+
+def sentence(text: str) -> str:
+    """Return one of the API's messages with a capital and a full stop; a leading name such as `max_ttl` stays as it is."""
+    if re.match(r"[a-z]+\b(?![-/=])", text):
+        text = text[0].upper() + text[1:]
+    return text if not text or text.endswith((".", "?", "!")) else f"{text}."
+
+
+FILTERS: Final[dict[str, Any]] = {
+    "duration": duration,
+    "help_text": help_text,
+    "label": label,
+    "message": message,
+    "moment": moment,
+    "pretty_json": pretty_json,
+    "sentence": sentence,
+    "shell": shlex.quote,
+}

@@ -1,0 +1,86 @@
+"""The sidebar: the mounts that a token sees, and the areas that it may use. Pure."""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from conclave.api.ui.client import Permissions
+from conclave.api.ui.mounts import Mount
+
+MOUNTS_SHOWN_MAX: Final = 10
+"""The start page lists all."""
+
+
+class Entry(NamedTuple):
+    """A link, shown if the token has a capability at one of some API paths, or always if there are none."""
+
+    label: str
+    icon: str
+    path: str
+    needs: tuple[tuple[str, str], ...] = ()
+    covers: tuple[str, ...] = ()  # other paths below which it is the current entry
+    is_only_in_root: bool = False  # namespaces do not have it
+
+
+SECTIONS: Final = {
+    "Access": (
+        Entry("Policies", "shield", "sys/policies/acl/", (("sys/policies/acl/", "list"),), ("sys/policies/",)),
+        Entry("Auth methods", "door", "sys/auth", (("sys/auth", "read"),), ("auth/",)),
+        Entry("Entities", "person", "identity/entity/id/", (("identity/entity/id/", "list"),), ("identity/entity",)),
+        Entry("Groups", "people", "identity/group/id/", (("identity/group/id/", "list"),), ("identity/group",)),
+        Entry("Tokens", "ticket", "auth/token/accessors/", (("auth/token/accessors/", "list"),), ("auth/token/",)),
+        Entry("Leases", "clock", "sys/leases/lookup/", (("sys/leases/lookup/", "list"),), ("sys/leases/",)),
+    ),
+    "System": (
+        Entry("Cluster", "cluster", "sys/cluster", is_only_in_root=True),
+        Entry("Namespaces", "layers", "sys/namespaces/", (("sys/namespaces/", "list"),)),
+        Entry("Tools", "tool", "sys/tools", covers=("sys/wrapping/",)),
+        Entry("Settings", "sliders", "sys/", (("sys/mounts", "read"),)),
+    ),
+}
+NEEDED_PATHS: Final = [path for entries in SECTIONS.values() for entry in entries for path, _ in entry.needs]
+
+_ICONS: Final = {
+    "cubbyhole": "box",
+    "database": "database",
+    "kv": "key",
+    "kv-v2": "key",
+    "pki": "certificate",
+    "ssh": "terminal",
+    "totp": "clock",
+    "transit": "lock",
+}
+
+
+def secrets_engines(mounts: Sequence[Mount]) -> list[Mount]:
+    """Return the mounts that people keep or get secrets in."""
+    return [mount for mount in mounts if not mount.is_auth and mount.kind not in ("system", "identity")]
+
+
+def icon_of(mount: Mount) -> str:
+    return "door" if mount.is_auth else _ICONS.get(mount.kind, "box")
+
+
+def sidebar(mounts: Sequence[Mount], permissions: Permissions, *, is_in_root: bool) -> dict[str, list[Entry]]:
+    """Return the entries of each section that has any."""
+    shown = secrets_engines(mounts)[:MOUNTS_SHOWN_MAX]
+    sections = {"Secrets": [Entry("All engines", "grid", ""), *(Entry(m.path, icon_of(m), m.path) for m in shown)]}
+    for title, entries in SECTIONS.items():
+        sections[title] = [
+            entry
+            for entry in entries
+            if (is_in_root or not entry.is_only_in_root)
+            and (not entry.needs or any(permissions.allows(*need) for need in entry.needs))
+        ]
+    return {title: entries for title, entries in sections.items() if entries}
+
+
+def current(sections: dict[str, list[Entry]], path: str) -> Entry | None:
+    """Return the entry that a page belongs to: the one with the longest matching prefix."""
+    matches = (
+        (len(prefix), entry)
+        for entries in sections.values()
+        for entry in entries
+        for prefix in (entry.path, *entry.covers)
+        if (f"{path}/".startswith(prefix) if prefix else not path)
+    )
+    return max(matches, default=(0, None))[1]

@@ -1,0 +1,1 @@
+"""Signing in and out. Start with `methods.py`."""

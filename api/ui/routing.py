@@ -1,0 +1,79 @@
+"""Declares pages and actions, and finds the one for a request.
+
+    @page("sys/policies/acl/{name...}", view="edit")
+    async def edit_policy(ctx: PageContext, name: str) -> Response: ...
+
+    @action("keys/{name}", "rotate", engine="transit")
+    async def rotate_key(ctx: PageContext, name: str) -> Response: ...
+
+A page responds to a GET, and changes nothing. An action responds to a POST whose field `action` has its name. Patterns are
+those of `@operation`. Of several that match, the one with the most literal characters applies. Whole paths come first, then
+the patterns of the mount's engine, then those of any engine.
+"""
+
+import re
+from collections.abc import Awaitable, Callable
+from typing import Final, NamedTuple, TypeAlias, TypeVar
+
+from starlette.responses import Response
+
+from conclave.sdk.engine import compile_pattern, generality
+
+WHOLE_PATH: Final = ""
+ANY_ENGINE: Final = "*"
+
+Handler: TypeAlias = Callable[..., Awaitable[Response]]
+H = TypeVar("H", bound=Handler)
+
+
+class Route(NamedTuple):
+    pattern: str
+    expression: re.Pattern[str]
+    handler: Handler
+    authenticated: bool
+    while_sealed: bool
+
+
+_routes: Final[dict[tuple[str, str, str], list[Route]]] = {}
+"""By engine, method, and the name of the view or action."""
+
+
+def page(
+    pattern: str, *, view: str = "", engine: str = WHOLE_PATH, authenticated: bool = True, while_sealed: bool = False
+) -> Callable[[H], H]:
+    """Declare a function as a page; it gets a `PageContext` and the pattern's placeholders.
+
+    Args:
+        pattern: a whole path, or with `engine` a path below the mount. A trailing slash is optional, except in `{rest...}`.
+        view: the value of the query's `view`.
+        engine: a `Mount.kind`, or ANY_ENGINE.
+        authenticated: False for a whole path that needs no session.
+        while_sealed: whether a sealed node serves it, too.
+    """
+    return _declare((engine, "GET", view), pattern, authenticated, while_sealed)
+
+
+def action(
+    pattern: str, name: str, *, engine: str = WHOLE_PATH, authenticated: bool = True, while_sealed: bool = False
+) -> Callable[[H], H]:
+    """Declare a function as the action of a form; arguments as for `page`."""
+    return _declare((engine, "POST", name), pattern, authenticated, while_sealed)
+
+
+def _declare(key: tuple[str, str, str], pattern: str, authenticated: bool, while_sealed: bool) -> Callable[[H], H]:
+    def declare(handler: H) -> H:
+        routes = _routes.setdefault(key, [])
+        assert all(each.pattern != pattern for each in routes), f"{pattern} is declared twice for {key}"
+        routes.append(Route(pattern, compile_pattern(pattern), handler, authenticated, while_sealed))
+        routes.sort(key=lambda each: generality(each.pattern))
+        return handler
+
+    return declare
+
+
+def find(engine: str, method: str, name: str, path: str) -> tuple[Route, dict[str, str]] | None:
+    """Return the route of a request, and the values of its placeholders."""
+    for route in _routes.get((engine, method, name), ()):
+        if match := route.expression.fullmatch(path) or route.expression.fullmatch(path.removesuffix("/")):
+            return route, match.groupdict()
+    return None

@@ -1,0 +1,52 @@
+"""Reads a submitted form, within limits. Forms are URL-encoded; scripts put the text of a chosen file into a field."""
+
+import asyncio
+from typing import Final
+from urllib.parse import parse_qsl
+
+from starlette.datastructures import ImmutableMultiDict
+from starlette.requests import Request as HttpRequest
+
+from conclave.api.listener_context import Unfinished
+from conclave.api.protocol.translate import FORM
+from conclave.sdk.errors import InvalidRequest, TooLarge, UnsupportedContent
+
+FORM_BYTES_MAX: Final = 4 << 20
+"""Escapes can triple the size of a secret, which has at most 1 MiB."""
+ANONYMOUS_FORM_BYTES_MAX: Final = 128 << 10
+"""Without a session: enough for the OpenPGP keys of an initialisation."""
+FORM_FIELDS_MAX: Final = 5000
+
+Fields = ImmutableMultiDict[str, str]
+
+
+async def read_form(request: HttpRequest, bytes_max: int, unfinished: Unfinished) -> Fields:
+    """Return the fields of a POST. Browsers send each line break as CRLF; here it is LF.
+
+    Raises:
+        RequestError: the body is not a form, or exceeds a limit.
+    """
+    if request.headers.get("content-type", "").partition(";")[0].strip().lower() != FORM:
+        raise UnsupportedContent(f"a form must be sent as {FORM}")
+    body = bytearray()
+    try:
+        async for piece in request.stream():
+            body += piece
+            unfinished.bytes += len(piece)
+            if len(body) > bytes_max:
+                raise TooLarge(f"this form is larger than its limit of {bytes_max >> 10} KiB")
+            if unfinished.bytes > unfinished.bytes_max:
+                raise unfinished.rejection()
+        return _parse(body) if len(body) < 16 << 10 else await asyncio.to_thread(_parse, body)
+    finally:
+        unfinished.bytes -= len(body)
+
+
+def _parse(body: bytearray) -> Fields:
+    try:
+        pairs = parse_qsl(body.decode(), keep_blank_values=True, errors="strict", max_num_fields=FORM_FIELDS_MAX)
+    except UnicodeDecodeError:
+        raise InvalidRequest("the form is not UTF-8") from None
+    except ValueError:
+        raise InvalidRequest(f"a form has at most {FORM_FIELDS_MAX} fields") from None
+    return Fields([(name, value.replace("\r\n", "\n")) for name, value in pairs])

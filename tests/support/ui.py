@@ -36,7 +36,7 @@ class Site:
     def read(self, path):
         return self.api("GET", path)["data"]
 
-    def write(self, path, **fields):
+    def write(self, path, /, **fields):
         return self.api("POST", path, fields)
 
     def mount(self, kind, **fields):

@@ -1,0 +1,106 @@
+"""The way of a request: addresses, headers, limits, and what happens without a session."""
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+from conclave.api.ui.submission import ANONYMOUS_FORM_BYTES_MAX, FORM_FIELDS_MAX
+from tests.support.ui import Person, running_site, text_of
+
+
+@pytest.mark.parametrize("path", ["/", "/ui", "/ui/", "/ui//"])
+def test_the_root_leads_to_the_login(site, person, path):
+    assert person().get(site.address + path).url.path == "/ui/sys/login"
+
+
+def test_a_bookmark_opens_after_the_login(site, person):
+    visitor = person()
+    login = visitor.get("sys/policies/acl/default")
+
+    response = visitor.submit(str(login.url), "token", token=site.root_token)
+
+    assert response.url.path == "/ui/sys/policies/acl/default"
+
+
+@pytest.mark.parametrize("path", ["", "sys/login", "no/such/page", "sys/static/app.js"])
+def test_every_response_has_a_strict_content_security_policy(admin, path):
+    policy = admin.get(path).headers["content-security-policy"]
+
+    assert "default-src 'none'" in policy
+    assert "frame-ancestors 'none'" in policy
+    assert "unsafe-" not in policy
+
+
+def test_browsers_keep_assets_of_this_version_and_no_pages(site, admin):
+    page = admin.get("")
+    stylesheet = re.search(r'rel="stylesheet" href="([^"]+)"', page.text)[1]
+
+    assert page.headers["cache-control"] == "no-store"
+    assert "immutable" in admin.get(site.address + stylesheet).headers["cache-control"]
+    assert admin.get("sys/static/app.css?v=other").headers["cache-control"] == "no-store"
+
+
+def test_an_operators_header_replaces_ours(site, admin):
+    site.write("sys/config/ui/headers/Referrer-Policy", values=["strict-origin"])
+
+    headers = admin.get("").headers
+
+    site.api("DELETE", "sys/config/ui/headers/Referrer-Policy")
+    assert headers.get_list("referrer-policy") == ["strict-origin"]
+
+
+@pytest.mark.parametrize("path", ["secret/%2e%2e/sys/mounts", "secret/%00", "secret/%ff", "secret/a%2f%2fb"])
+def test_an_invalid_path_gets_a_page_that_says_so(admin, path):
+    response = admin.get(path)
+
+    assert response.status_code == 400
+    assert "path" in text_of(response)
+
+
+def test_other_methods_are_rejected(admin):
+    assert admin.delete("secret/data/a").status_code == 405
+
+
+@pytest.mark.parametrize(
+    ("content", "status", "reason"),
+    [
+        (b"a=" + b"x" * ANONYMOUS_FORM_BYTES_MAX, 413, "larger than its limit"),
+        (b"a&" * (FORM_FIELDS_MAX + 1), 400, "at most"),
+        (b"token=%ff", 400, "not UTF-8"),
+    ],
+    ids=["long", "many fields", "encoding"],
+)
+def test_an_invalid_form_is_rejected_with_the_reason(person, content, status, reason):
+    response = person().post("sys/login", content=content, headers={"content-type": "application/x-www-form-urlencoded"})
+
+    assert response.status_code == status
+    assert reason in text_of(response)
+
+
+def test_a_form_that_arrives_after_the_session_has_ended_is_kept(site, person):
+    token = site.token()
+    visitor = person(token)
+    site.write("auth/token/revoke", token=token)
+
+    response = visitor.submit("secret/data/a", "save", note="typed <text>")
+
+    assert response.status_code == 403
+    assert 'name="note" value="typed &lt;text&gt;"' in response.text
+
+
+def test_a_node_without_the_setting_has_no_pages(tmp_path):
+    with running_site(tmp_path) as site:
+        site.node.end()
+        site.node.config.write_text(site.node.config.read_text().replace("ui = true", ""))
+        site.node.start()
+
+        with Person(site.address) as visitor:
+            assert [visitor.request(method, "sys/login").status_code for method in ("GET", "POST")] == [404, 404]
+
+
+def test_a_server_imports_the_interface_only_when_it_is_used():
+    script = "import sys, conclave.server.main; print([m for m in sys.modules if m in ('conclave.api.ui', 'jinja2')])"
+
+    assert subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout == "[]\n"

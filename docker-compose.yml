@@ -1,5 +1,5 @@
 # Three nodes with a volume each, and a service that joins them into a cluster and exits. See docs/tutorials/quickstart.md.
-#   docker compose up -d --build      APIs at http://127.0.0.1:8200, 8201 and 8202
+#   docker compose up -d --build      APIs and web interface at http://127.0.0.1:8200, 8201 and 8202
 #   docker compose run --rm setup     again after a restart, when the nodes are sealed
 
 x-node: &node

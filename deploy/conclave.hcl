@@ -3,6 +3,7 @@
 cluster_name = "production"
 api_addr     = "https://node-1.example:8200"
 cluster_addr = "https://node-1.example:8201"
+ui           = true
 
 storage "raft" {
   path    = "/var/lib/conclave"

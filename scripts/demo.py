@@ -34,6 +34,7 @@ STOP_SECONDS_MAX: Final = 15.0
 POLL_SECONDS: Final = 0.02
 CONFIG: Final = """\
 cluster_name = "demo"
+ui           = true
 api_addr     = "http://127.0.0.1:{api}"
 cluster_addr = "https://127.0.0.1:{cluster}"
 
@@ -145,6 +146,7 @@ def farewell() -> None:
     for node in NODES:
         say(f"  node-{node}   {address(node)}   log: {DIRECTORY.name}/node-{node}.log")
     say("\nTo use it in this shell:\n\n  . .demo/env\n  conclave status\n  conclave kv get secret/database/config")
+    say(f"\nIn a browser, with the token from .demo/env:\n\n  {address(1)}/ui/")
     say("\nTo stop it:\n\n  make demo-stop")
 
 

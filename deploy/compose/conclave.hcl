@@ -1,5 +1,6 @@
 # One configuration for all three nodes: what differs (node id, addresses) comes from the environment.
 cluster_name = "compose"
+ui           = true
 
 storage "raft" {
   path = "/conclave/data"

@@ -241,7 +241,7 @@ server:
     secretName: vault-tls
     configMapName: service-ca-bundle
 
-ui: # a further Service for the API port
+ui: # the web interface, and a Service for it
   enabled: false
   activeVaultPodOnly: false
   publishNotReadyAddresses: true

@@ -15,7 +15,16 @@ def test_an_address_of_the_interface_is_kept():
 
 @pytest.mark.parametrize(
     "given",
-    ["https://a.example/ui/", "//a.example", "/v1/sys/seal", "/ui/../v1/a", "/ui/%2E./v1", "/ui/\\..", "/ui/\r\na: b", ""],
+    [
+        "https://a.example/ui/",
+        "//a.example",
+        "/v1/sys/seal",
+        "/ui/../v1/a",
+        "/ui/%2E./v1",
+        "/ui/\\..",
+        "/ui/\r\na: b",
+        "",
+    ],
 )
 def test_any_other_address_leads_to_the_start_page(given):
     assert own_address(given) == "/ui/"

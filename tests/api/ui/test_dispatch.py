@@ -73,7 +73,9 @@ def test_other_methods_are_rejected(admin):
     ids=["long", "many fields", "encoding"],
 )
 def test_an_invalid_form_is_rejected_with_the_reason(person, content, status, reason):
-    response = person().post("sys/login", content=content, headers={"content-type": "application/x-www-form-urlencoded"})
+    response = person().post(
+        "sys/login", content=content, headers={"content-type": "application/x-www-form-urlencoded"}
+    )
 
     assert response.status_code == status
     assert reason in text_of(response)

@@ -70,6 +70,13 @@ def test_every_pod_is_restricted() -> None:
         assert all(each.keys() <= {"name", "emptyDir", "secret"} for each in spec.get("volumes", []))
 
 
+@pytest.mark.parametrize("is_enabled", [True, False])
+def test_ui_enabled_turns_the_web_interface_on(is_enabled: bool) -> None:
+    container = server(f"ui.enabled={str(is_enabled).lower()}")["template"]["spec"]["containers"][0]
+
+    assert ({"name": "VAULT_UI", "value": "true"} in container["env"]) is is_enabled
+
+
 def test_the_default_configuration_causes_no_warning(tmp_path: Path) -> None:
     assert [each.warnings for each in configurations(render(OWN / "everything.yaml"), tmp_path)] == [()]
 

@@ -25,6 +25,7 @@ exec vault server -dev {{ .Values.server.extraArgs }}
 {{- end }}
 {{- $host := "$(POD_IP)" }}
 {{- $literals := dict "HOME" "/home/vault" "VAULT_ADDR" (print $scheme "://127.0.0.1:8200") "VAULT_LOG_LEVEL" $server.logLevel "VAULT_LOG_FORMAT" $server.logFormat }}
+{{- if include "conclave.switch" (list .Values.ui.enabled .Values.global.enabled) }}{{ $_ := set $literals "VAULT_UI" "true" }}{{ end }}
 {{- if include "conclave.managesTls" . }}
   {{- $host = print "$(HOSTNAME)." (include "conclave.podDomain" .) }}
   {{- $_ := set $literals "VAULT_CACERT" "/vault/server-tls/ca.crt" }}

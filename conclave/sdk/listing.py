@@ -2,7 +2,8 @@
 
 `list_page` is for directories that stay small. Directories without a limit are listed by `list_names` and `scan_names` in
 steps, and other requests run in between. Such a listing contains every name that existed throughout, and none that
-never existed; it is a consistent snapshot only if a single step is sufficient.
+never existed; it is a consistent snapshot only if a single step is sufficient. The pages of a large directory come from a
+cache of its sorted names.
 """
 
 import asyncio
@@ -51,7 +52,7 @@ def list_names(
     storage: Storage, directory: str, page: Page, show: Callable[[list[str]], Response] = _listed
 ) -> Response | Later:
     """Respond like `list_page`, for a directory of any size; `show` creates the response from the sorted names."""
-    return _respond(_names(storage, directory, is_deep=False), page, show)
+    return list_merged(storage, [directory], page, show)
 
 
 def list_selected(storage: Storage, directories: Iterable[str], page: Page, select: _Select) -> Response | Later:
@@ -69,8 +70,30 @@ def list_merged(
     select: _Select = bool,
 ) -> Response | Later:
     """Respond like `list_names`, or with `is_deep` like `scan_names`, for directories that are read one after the other."""
+    directories = list(directories)
+    if page.limit > 0 and len(directories) == 1 and not is_deep and select is bool:
+        steps = _page_of_large(storage, directories[0], page)
+        if steps is not None:
+            names = next(steps)
+            return _page_later(steps, show or _listed) if names is None else (show or _listed)(names)
     pieces = (names for directory in directories for names in _names(storage, directory, is_deep=is_deep))
     return _respond(pieces, page, show or (_scanned if is_deep else _listed), select)
+
+
+def _page_of_large(storage: Storage, directory: str, page: Page) -> Iterator[list[str] | None] | None:
+    """Return the steps of `Directory.list_sorted`; None if the directory is small, or the cache cannot be used."""
+    assert isinstance(storage, Records), "engines get this type"
+    path = directory.rstrip("/")
+    is_large = storage.directory.count(path, limit=PIECE_NAMES) == PIECE_NAMES
+    return storage.directory.list_sorted(path, after=page.after, limit=page.limit) if is_large else None
+
+
+async def _page_later(steps: Iterator[list[str] | None], show: Callable[[list[str]], Response]) -> Response:
+    for names in steps:
+        if names is not None:
+            return show(names)
+        await asyncio.sleep(0)
+    raise AssertionError("the last step yields the names")
 
 
 def all_paths(storage: Storage, directory: str) -> Iterator[str]:

@@ -19,6 +19,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from conclave.storage.barrier.keyring import NONCE_BYTES, Keyring
+from conclave.storage.barrier.sorted_names import SortedNamesCache
 from conclave.storage.errors import Corrupt, KeyExhausted
 from conclave.storage.timings import Timings
 
@@ -68,6 +69,7 @@ class Barrier:
         self._names: dict[bytes, str] = {}
         self._derived: dict[bytes, tuple[bytes, object]] = {}
         self._derived_bytes = 0
+        self.sorted_names = SortedNamesCache()
         self.timings = Timings()
 
     def _use(self, keyring: Keyring, encryption_count: int) -> None:

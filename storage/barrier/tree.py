@@ -49,6 +49,9 @@ class View(Protocol):
     def has_marker(self, key: bytes) -> bool:
         """Whether a directory's marker exists. If it does not, the caller must put it."""
 
+    def journal(self, prefix: bytes, /) -> set[bytes] | None:
+        """Return `Overlay.journal` of a 16-byte prefix; None if this view may show more than committed records."""
+
     def put(self, key: bytes, value: bytes) -> None:
         """Set an encrypted record."""
 
@@ -226,6 +229,28 @@ class Directory:
         if began:
             timing.took(perf_counter() - began)
         return found
+
+    def list_sorted(self, path: str, *, after: str, limit: int) -> Iterator[_Names | None] | None:
+        """Return a page like `list`, for a directory of any size: None for each step of the work, and then the names.
+
+        The sorted names are cached, so only the first page reads all records. If the view is not the committed state, there
+        is no cache, and this returns None.
+        """
+        directory_id = self._barrier.descend(self.id, _as_directory(path))
+        journal = self._view.journal(directory_id)
+        if journal is None:
+            return None
+        cache = self._barrier.sorted_names
+        names = cache.of(directory_id, journal)
+        names.begin_update()
+
+        def steps() -> Iterator[_Names | None]:
+            while not names.step(self):
+                yield None
+            cache.trim()
+            yield names.page(after, limit)
+
+        return steps()
 
     def name_under(self, key: bytes) -> str | None:
         """Return the name of this directory's record with a storage key, as the feed tells it; None if there is none."""

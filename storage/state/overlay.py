@@ -49,6 +49,9 @@ SAMPLED_RECORDS_MIN: Final = 256
 """The least number of records among which `has_records` chooses the one that it remembers."""
 REMEMBERED_MAX: Final = 4096
 """The number of directories for which `has_records` remembers a record."""
+JOURNALS_MAX: Final = 16
+JOURNAL_KEYS_MAX: Final = 16_384
+"""Limits of the journals. Beyond them, a journal ends, and its reader has to start again."""
 OUTCOMES_MAX: Final = 16_384
 OUTCOME_BYTES_MAX: Final = 32 << 20
 OUTCOME_AGE_NS_MAX: Final = 120 * 10**9
@@ -177,6 +180,7 @@ class Overlay:
         self._dirty_since_seconds: float | None = None
         self._is_flush_wanted = False
         self._remembered: dict[bytes, bytes] = {}  # for `has_records`: a record of each directory; it may be gone
+        self._journals: dict[bytes, set[bytes]] = {}  # by prefix, the least recently used first
         self._outcomes = _Outcomes(applied.index + 1)
 
     def reload(self, state: StateStore | None = None) -> None:
@@ -287,6 +291,7 @@ class Overlay:
     def _swap(self, index: int) -> None:
         """Make the staged table the live one, and drop the old records."""
         self._batch.clear(self._live)
+        self._journals.clear()
         self._live = 1 - self._live
         self.staging_since, self._staged_count, self.swapped_at = 0, 0, index
         self._update_layers()
@@ -419,7 +424,28 @@ class Overlay:
         callbacks.append(callback)
         return lambda: callbacks.remove(callback)
 
+    def journal(self, prefix: bytes) -> set[bytes]:
+        """Return a set that receives the keys under a 16-byte prefix whose changes are committed from now on.
+
+        It is for one reader that catches up on demand, and removes the keys that it has seen. The result is the same object
+        as long as no change is missing from it; a new one means that anything may have changed.
+        """
+        journal = self._journals[prefix] = self._journals.pop(prefix, set())
+        if len(self._journals) > JOURNALS_MAX:
+            del self._journals[next(iter(self._journals))]
+        return journal
+
+    def _write_journals(self, write_set: WriteSet) -> None:
+        for key in chain((key for key, _ in write_set.puts), write_set.deletes):
+            journal = self._journals.get(key[:PREFIX_BYTES])
+            if journal is not None and len(journal) < JOURNAL_KEYS_MAX:
+                journal.add(key)
+            elif journal is not None:
+                del self._journals[key[:PREFIX_BYTES]]
+
     def _publish(self, index: int, write_set: WriteSet) -> None:
+        if self._journals:
+            self._write_journals(write_set)
         for on_write_set in tuple(self._write_set_callbacks):
             on_write_set(index, write_set)
         followed = self._key_callbacks

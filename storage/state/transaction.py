@@ -74,6 +74,10 @@ class Transaction:
         own = self._changes.get(key[:PREFIX_BYTES])
         return own[key] is not None if own is not None and key in own else self._overlay.has_marker(key)
 
+    def journal(self, prefix: bytes) -> set[bytes] | None:
+        """Return the overlay's journal of a 16-byte prefix; None if this transaction sees more than committed data."""
+        return None if self.is_writable else self._overlay.journal(prefix)
+
     def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
         """Return the keys under a 16-byte prefix at which this transaction may see something that is not committed."""
         if not self.is_writable:

@@ -34,6 +34,9 @@ class DictView:
     def has_records(self, prefix: bytes) -> bool:
         return any(key.startswith(prefix) for key in self.records)
 
+    def journal(self, _prefix: bytes, /) -> None:
+        return None
+
     def put(self, key: bytes, value: bytes) -> None:
         self.records[key] = value
 

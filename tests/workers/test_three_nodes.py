@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from conclave.sdk import PIECE_NAMES
 from tests.e2e.processes.nodes import wait_until
 from tests.workers.processes import ROUNDS, cluster_with, lines_to, revoke_in_rounds
 
@@ -21,6 +22,19 @@ def test_a_revoked_token_is_dead_in_every_worker_before_the_response(cluster):
         lines = [line for node in cluster.nodes for line in stack.enter_context(lines_to(node, cluster.token, 2))]
 
         revoke_in_rounds(lines, ROUNDS)
+
+
+def test_every_process_finds_and_pages_what_was_just_written(cluster):
+    with contextlib.ExitStack() as stack:
+        lines = [line for node in cluster.nodes for line in stack.enter_context(lines_to(node, cluster.token, 2))]
+        for number in range(PIECE_NAMES):
+            lines[0].ok("POST", f"secret/data/large/a{number}", {"data": {"k": "v"}})
+
+        for number, line in enumerate(lines * 2):
+            lines[0].ok("POST", f"secret/data/large/z{number:02}", {"data": {"findable": "v"}})
+
+            assert len(line.ok("GET", "sys/search?query=findable")["data"]["results"]) == number + 1
+            assert len(line.ok("LIST", "secret/metadata/large?after=z&limit=100")["data"]["keys"]) == number + 1
 
 
 def test_the_worker_of_a_frozen_leader_returns_no_old_data(cluster):

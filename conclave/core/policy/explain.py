@@ -57,6 +57,7 @@ class Query(Struct, frozen=True):
     now_ns: int = 0
     sudo_needed: bool = False
     parameters: dict[str, Any] = {}
+    is_granted: bool = False  # the operation needs no capability
 
 
 def explain(query: Query) -> Explanation:
@@ -85,7 +86,13 @@ def _compiled(query: Query, more: Sequence[Policy]) -> Acl:
 
 
 def _is_allowed(acl: Acl, query: Query) -> bool:
-    return acl.check(query.path, query.operation, parameters=lambda: query.parameters, sudo_needed=query.sudo_needed)
+    return acl.check(
+        query.path,
+        query.operation,
+        parameters=lambda: query.parameters,
+        sudo_needed=query.sudo_needed,
+        is_granted=query.is_granted,
+    )
 
 
 def _query_path(query: Query) -> str:
@@ -112,9 +119,11 @@ def _view(policy: Policy, rule: Rule) -> RuleView:
 
 def _reason(query: Query, path: str, deciding: list[tuple[Policy, Rule]], *, is_allowed: bool) -> str:
     needed = NEEDED[query.operation]
+    if is_allowed and query.is_granted:
+        return "every token may do this, unless a rule denies it"
     if not deciding:
         return f"no rule covers {path!r}"
-    granted = frozenset[str]().union(*(rule.capabilities for _, rule in deciding))
+    granted = frozenset([needed] if query.is_granted else []).union(*(rule.capabilities for _, rule in deciding))
     where = ", ".join(f"policy {policy.name!r}, line {rule.line}" for policy, rule in deciding)
     if is_allowed:
         return f"{needed!r} is granted by {where}"

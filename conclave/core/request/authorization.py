@@ -132,14 +132,15 @@ class Authorizer:
         acl = self._caches.acl(view, record)
         if acl.is_root:
             return
+        declared = plan.declaration
         is_allowed = acl.check(
             plan.location.path,
             request.operation,
             parameters=request.parameters,
-            sudo_needed=plan.declaration is not None and plan.declaration.sudo,
+            sudo_needed=declared is not None and declared.sudo,
             exists=partial(self._exists, plan, request, view, record),
             wrap_ttl_seconds=request.wrap_ttl_seconds or None,
-            is_granted=plan.declaration is not None and plan.declaration.is_granted,
+            is_granted=declared is not None and declared.is_granted and view.namespace.is_within(record.namespace_id),
         )
         if not is_allowed:
             raise permission_denied()

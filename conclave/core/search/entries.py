@@ -5,7 +5,7 @@ of its parts, in the order of `Detail`. So the part that a token may see is alwa
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Final
 from unicodedata import normalize
@@ -15,9 +15,9 @@ from msgspec import Struct
 
 from conclave.sdk.search import Detail, Summary
 
-BLOCK_ENTRIES_MAX: Final = 512
-"""A larger block is split. A search looks at one block in about 50 microseconds."""
-ENTRY_OVERHEAD_BYTES: Final = 400
+BLOCK_ENTRIES_MAX: Final = 128
+"""A larger block is split. A block is one step of a search: at most about 30 microseconds."""
+ENTRY_OVERHEAD_BYTES: Final = 370
 """The memory of an entry's objects and of its storage key, besides its texts."""
 
 _SEPARATOR: Final = "\n"
@@ -75,9 +75,9 @@ class Entry(Struct, frozen=True, gc=False):
 
     @property
     def size_bytes(self) -> int:
-        """Its approximate memory use."""
+        """Its approximate memory use; its block has a copy of the text."""
         width = 1 if self.text.isascii() else 4
-        return ENTRY_OVERHEAD_BYTES + width * (len(self.path) + len(self.text)) + len(self.parts)
+        return ENTRY_OVERHEAD_BYTES + width * (len(self.path) + 2 * len(self.text)) + len(self.parts)
 
     def matches(self, words: Sequence[str], detail: Detail, now_ns: int) -> Matches:
         """Return where folded words occur in the parts up to `detail`."""
@@ -93,13 +93,6 @@ class Entry(Struct, frozen=True, gc=False):
             sorted(key for key in keys if has_word(fold(key))) if shows_keys else [],
             {name: text for name, text in sorted(items) if has_word(fold(name + _SEPARATOR + text))},
         )
-
-
-def containing(entries: list[Entry], words: Iterable[str]) -> list[Entry]:
-    """Return the entries with all folded words in any of their parts: a quick selection that ignores policies."""
-    for word in words:
-        entries = [each for each in entries if word in each.text]
-    return entries
 
 
 def showing(entries: list[Entry], words: Iterable[str], detail: Detail, now_ns: int) -> list[Entry]:
@@ -120,6 +113,38 @@ def showing(entries: list[Entry], words: Iterable[str], detail: Detail, now_ns: 
     return entries
 
 
+class Block:
+    """Neighbouring entries in the order of their paths."""
+
+    __slots__ = ("_text", "entries")
+
+    def __init__(self, entries: list[Entry]) -> None:
+        self.entries = entries
+        self._text: bytes | None = None
+
+    def containing(self, words: Sequence[str]) -> list[Entry]:
+        """Return the entries with all folded words in any of their parts: a quick selection that ignores policies."""
+        if self._text is None:  # Entries are scattered in memory, so one text for all is searched ten times faster.
+            self._text = _SEPARATOR.join([each.text for each in self.entries]).encode()
+        if not all(word.encode() in self._text for word in words):
+            return []
+        entries = self.entries
+        for word in words:
+            entries = [each for each in entries if word in each.text]
+        return entries
+
+    def replace(self, path: str, entry: Entry | None) -> int:
+        """Set or remove the entry with a path, and return by how many bytes the block has grown."""
+        place = bisect_left(self.entries, path, key=path_of)
+        is_there = place < len(self.entries) and self.entries[place].path == path
+        grown_bytes = -self.entries.pop(place).size_bytes if is_there else 0
+        if entry is not None:
+            self.entries.insert(place, entry)
+            grown_bytes += entry.size_bytes
+        self._text = None
+        return grown_bytes
+
+
 class SortedEntries:
     """Entries by path, in blocks, so that a change moves only a few of them.
 
@@ -129,36 +154,37 @@ class SortedEntries:
 
     def __init__(self) -> None:
         self.size_bytes = 0
-        self._blocks: list[list[Entry]] = [[]]
+        self._blocks = [Block([])]
         self._starts = [""]  # the lowest path that belongs to each block
 
-    def put(self, entry: Entry) -> None:
-        """Add an entry, or replace the one with its path."""
-        number = bisect_right(self._starts, entry.path) - 1
-        block = self._blocks[number]
-        place = bisect_left(block, entry.path, key=path_of)
-        if place < len(block) and block[place].path == entry.path:
-            self.size_bytes -= block.pop(place).size_bytes
-        block.insert(place, entry)
-        self.size_bytes += entry.size_bytes
-        if len(block) > BLOCK_ENTRIES_MAX:
-            half = len(block) // 2
-            self._blocks[number : number + 1] = block[:half], block[half:]
-            self._starts.insert(number + 1, block[half].path)
-
-    def remove(self, path: str) -> None:
-        """Remove the entry with a path, if there is one."""
+    def replace(self, path: str, entry: Entry | None) -> None:
+        """Set the entry with a path, or remove it."""
         number = bisect_right(self._starts, path) - 1
-        block = self._blocks[number]
-        place = bisect_left(block, path, key=path_of)
-        if place < len(block) and block[place].path == path:
-            self.size_bytes -= block.pop(place).size_bytes
-        if number and not block:
+        self.size_bytes += self._blocks[number].replace(path, entry)
+        entries = self._blocks[number].entries
+        if len(entries) > BLOCK_ENTRIES_MAX:
+            half = len(entries) // 2
+            self._blocks[number : number + 1] = Block(entries[:half]), Block(entries[half:])
+            self._starts.insert(number + 1, entries[half].path)
+        elif number and not entries:
             del self._blocks[number], self._starts[number]
 
-    def block_from(self, path: str) -> list[Entry]:
-        """Return the next entries from a path on, at most one block; none at the end."""
-        number = bisect_right(self._starts, path) - 1
-        block = self._blocks[number]
-        found = block[bisect_left(block, path, key=path_of) :]
-        return found if found or number + 1 == len(self._blocks) else self._blocks[number + 1][:]
+    def containing(self, words: Sequence[str], start: str, prefix: str) -> Iterator[list[Entry]]:
+        """Yield the entries with all folded words, block by block; entries may change in between.
+
+        Args:
+            words: at least one.
+            start: the lowest path.
+            prefix: of all paths.
+        """
+        start = max(start, prefix)
+        while start.startswith(prefix):
+            following = bisect_right(self._starts, start)
+            found = self._blocks[following - 1].containing(words)
+            end = self._starts[following] if following < len(self._starts) else None
+            if found and not (found[0].path >= start and found[-1].path.startswith(prefix)):
+                found = [each for each in found if each.path >= start and each.path.startswith(prefix)]
+            yield found
+            if end is None:
+                return
+            start = end

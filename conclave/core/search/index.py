@@ -107,7 +107,7 @@ class MountIndex:
         else:
             self._paths[key] = path
             summary = self._engine.summarize(self._storage, directory, path, value)
-            self.entries.put(Entry.of(self.mount.path, path, summary))
+            self.entries.replace(path, Entry.of(self.mount.path, path, summary))
 
     def _forget(self, key: bytes) -> None:
         path = self._paths.pop(key, None)
@@ -115,7 +115,7 @@ class MountIndex:
             return
         moved_to = next((each for each in self._directories if self._storage.exists(each + path)), None)
         if moved_to is None:
-            self.entries.remove(path)
+            self.entries.replace(path, None)
         else:  # Its entry stays, so that no search misses it meanwhile.
             self._watch(moved_to, path[: path.rfind("/") + 1])
             self._read(self._storage.directory.key_of(moved_to + path))

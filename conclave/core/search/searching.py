@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.routing.mounts import Mount
-from conclave.core.search.entries import Entry, Matches, containing, showing
+from conclave.core.search.entries import Entry, Matches, showing
 from conclave.core.search.index import MountIndex
 from conclave.core.search.indexes import Indexes
 from conclave.core.search.visibility import Access, Visibility
@@ -108,24 +108,28 @@ class Search:
     def _scan(self, index: MountIndex, visibility: Visibility, prefix: str, version: int) -> Iterator[None]:
         query, mount_path = self._query, index.mount.path
         after = query.after.removeprefix(mount_path) if query.after.startswith(mount_path) else ""
-        start = max(prefix, after + "\0")
-        while not index.is_dropped and (block := index.entries.block_from(start)):
-            is_last = not block[-1].path.startswith(prefix)
-            start = block[-1].path + "\0"
-            wanted = [each for each in block if each.path.startswith(prefix)] if is_last else block
-            for access, run in visibility.runs(containing(wanted, query.words)):
+        for candidates in index.entries.containing(query.words, after + "\0", prefix):
+            if index.is_dropped:
+                return
+            for access, run in visibility.runs(candidates):
                 for entry, detail in self._shown(run, access):
-                    if len(self.results) == query.limit or self._page_bytes > PAGE_BYTES_MAX:
-                        self.next = self.results[-1].mount + self.results[-1].path
+                    self._add(
+                        Result(mount_path, entry.path, version, entry.matches(query.words, detail, self._ctx.now_ns))
+                    )
+                    if self.next:
                         return
-                    matches = entry.matches(query.words, detail, self._ctx.now_ns)
-                    self.results.append(Result(mount_path, entry.path, version, matches))
-                    self._page_bytes += _shown_bytes(entry.path, matches)
                     yield
                 yield
-            if is_last:
-                return
             yield
+
+    def _add(self, result: Result) -> None:
+        """Add a result to the page. The first one beyond it only shows that there is another page."""
+        if len(self.results) == self._query.limit or self._page_bytes > PAGE_BYTES_MAX:
+            self.next = self.results[-1].mount + self.results[-1].path
+            return
+        self.results.append(result)
+        keys, metadata = result.matches.keys, result.matches.custom_metadata
+        self._page_bytes += sum(map(len, (result.path, *keys, *metadata, *metadata.values())))
 
     def _shown(self, run: list[Entry], access: Access) -> Iterator[tuple[Entry, Detail]]:
         """Yield the entries that match in the parts that the token may see, and how much it sees."""
@@ -135,7 +139,3 @@ class Search:
                 yield entry, access.with_data
             elif showing([entry], words, access.without_data, now_ns):
                 yield entry, access.without_data
-
-
-def _shown_bytes(path: str, matches: Matches) -> int:
-    return sum(map(len, (path, *matches.keys, *matches.custom_metadata, *matches.custom_metadata.values())))

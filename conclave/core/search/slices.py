@@ -11,7 +11,7 @@ from typing import Final
 
 from conclave.sdk.cooperative import SECONDS_AT_ONCE
 
-SLICE_SECONDS_MIN: Final = 0.0001
+SLICE_SECONDS_MIN: Final = 0.00006
 SHARE_OF_OTHERS: Final = 0.5
 """The length of a slice, relative to the time that other work has taken since the last one."""
 
@@ -23,7 +23,7 @@ class Slices:
         self._running = 0
 
     async def run(self, steps: Iterable[object]) -> None:
-        """Take all steps. Each should last well below `SLICE_SECONDS_MIN`."""
+        """Take all steps. Each should be shorter than `SLICE_SECONDS_MIN`."""
         self._running += 1
         try:
             until = perf_counter() + SLICE_SECONDS_MIN

@@ -18,7 +18,7 @@ from conclave.core.policy.policies import parse_policy
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord
-from conclave.sdk.engine import Engine, Later, Operation, Request, Response, operation
+from conclave.sdk.engine import Declaration, Engine, Later, Operation, Request, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.lifecycle import Lifecycle
 
@@ -62,14 +62,16 @@ class ExplainOperations(Engine):
         filled = dict(
             zip((path for each in acl_inputs.policies for path in each.templates), acl_inputs.filled, strict=True)
         )
+        declared = self._declaration(ctx, path, requested)
         query = Query(
             acl_inputs.policies,
             whole_path.removeprefix(owner.path),
             requested,
             filled.get,
             ctx.now_ns,
-            self._needs_sudo(ctx, path, requested),
+            declared is not None and declared.sudo,
             body.parameters or {},
+            declared is not None and declared.is_granted,
         )
         if not whole_path.startswith(owner.path):
             reason = f"the token belongs to the namespace {owner.path!r}, and works only there and below"
@@ -78,11 +80,11 @@ class ExplainOperations(Engine):
             return _respond_later(ctx, query, path)
         return _respond(query, path, explain(query))
 
-    def _needs_sudo(self, ctx: RequestContext, path: str, requested: Operation) -> bool:
+    def _declaration(self, ctx: RequestContext, path: str, requested: Operation) -> Declaration | None:
         usual = Operation.UPDATE if requested is Operation.CREATE else requested
         request = Request("", usual, path, namespace=ctx.view.namespace.path)
         plan, _, _ = self.lifecycle.vault.pipeline.planner.route(request, ctx.view.root)
-        return plan.declaration is not None and plan.declaration.sudo
+        return plan.declaration
 
 
 async def _respond_later(ctx: RequestContext, query: Query, path: str) -> Response:

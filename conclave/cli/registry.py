@@ -53,6 +53,7 @@ REGISTRY: Final = {
     "kv delete": _AT + "kv:delete",
     "kv destroy": _AT + "kv:destroy",
     "kv enable-versioning": _AT + "kv:enable_versioning",
+    "kv find": _AT + "kv_find:find",
     "kv get": _AT + "kv:get",
     "kv list": _AT + "kv:list_names",
     "kv metadata delete": _AT + "kv_metadata:delete",

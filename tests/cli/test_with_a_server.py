@@ -86,3 +86,14 @@ def test_times_are_told_in_utc_whatever_the_server_s_time_zone(tmp_path: Path) -
     issued = dt.datetime.fromisoformat(data["issue_time"])
     assert issued.utcoffset() == dt.timedelta(0)
     assert int(issued.timestamp()) == data["creation_time"]
+
+
+def test_find_shows_secrets_of_both_versions(served: Shell) -> None:
+    for mount in ("one", "two"):
+        served("kv", "put", f"{mount}/größe & co/db", "findable=1")
+
+    lines = served("kv", "find", "GRÖSSE", "&", "findable").out.splitlines()
+
+    assert [line.split("    ")[:2] for line in lines[2:]] == [
+        [f"{mount}/größe & co/db", "findable"] for mount in ("one", "two")
+    ]

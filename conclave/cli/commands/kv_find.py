@@ -1,0 +1,90 @@
+"""Search in the key/value engines: find. It needs `sys/search`, which Vault and OpenBao do not have."""
+
+from http import HTTPStatus
+from typing import Any, Final
+
+from conclave.cli.command import ANY_NUMBER, FORMAT, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.kv_paths import MOUNT
+from conclave.cli.output import show_document, show_secret, show_warnings
+from conclave.cli.table import table
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, Rejected, ServerError, UsageError
+from conclave.client.responses import Secret, secret_of
+
+PAGE_RESULTS: Final = 1000
+"""The most that a server returns at once."""
+NO_SEARCH: Final = "this server has no search; it needs a newer Conclave. `conclave kv scan` lists all paths of a mount"
+MAYBE_NO_SEARCH: Final = (
+    "A policy denies sys/search, or this server has no search: Vault, OpenBao and older releases of Conclave deny it."
+)
+
+
+@command(
+    "kv find [options] WORD...",
+    FORMAT,
+    MOUNT._replace(help="Search only the engine at this mount path."),
+    Flag("path", "Search only paths that start with this; they include the mount, unless -mount is given."),
+    Flag("limit", "The maximum number of results; all by default.", Kind.INTEGER),
+    arguments=(1, ANY_NUMBER),
+)
+def find(call: Call) -> int:
+    """Find secrets that have all words in their path, key names or custom metadata; values are not searched.
+
+    $ conclave kv find orders password
+    $ conclave kv find -mount=secret -path=shop/ password
+    """
+    mount, path, limit = call.flags.text("mount").strip("/ "), call.flags.text("path"), call.flags.integer("limit")
+    if limit < 0:
+        raise UsageError("-limit must not be negative")
+    search = {"query": " ".join(call.arguments), "path": f"{mount}/{path.lstrip('/')}" if mount else path}
+    results: list[dict[str, Any]] = []
+    warnings: list[str] = []
+    after = ""
+    while True:
+        wanted = min(limit - len(results), PAGE_RESULTS) if limit else PAGE_RESULTS
+        with doing("Error searching"):
+            page = _page(call, search | {"limit": str(wanted), "after": after})
+        if page.wrap_info is not None:
+            return show_secret(call, page)
+        results += page.data["results"]
+        warnings += page.warnings or []
+        after = page.data.get("next")
+        if not after or len(results) == limit:
+            break
+    if after and call.format == "table":
+        warnings.append(f"There are more than {limit} results.")
+    return _show(call, results, list(dict.fromkeys(warnings)))
+
+
+def _page(call: Call, fields: dict[str, str]) -> Secret:
+    try:
+        page = secret_of(
+            call.client.fetch("GET", "sys/search", params={name: text for name, text in fields.items() if text})
+        )
+    except Rejected as error:
+        said = " ".join(error.messages)
+        if "unsupported path" in said or "only available in root namespace" in said:
+            raise ServerError(NO_SEARCH) from None
+        if error.status == HTTPStatus.FORBIDDEN and "invalid token" not in said and call.client.settings.token:
+            error.args = (f"{str(error).rstrip()}\n\n{MAYBE_NO_SEARCH}",)
+        raise
+    if page.wrap_info is None and not (isinstance(page.data, dict) and isinstance(page.data.get("results"), list)):
+        raise ServerError(NO_SEARCH)
+    return page
+
+
+def _show(call: Call, results: list[dict[str, Any]], warnings: list[str]) -> int:
+    if not show_document(call, results) and results:
+        call.out(table(["Path", "Keys", "Custom Metadata"], [_row(result) for result in results]))
+    show_warnings(call, warnings)
+    if not results and call.format == "table":
+        raise ServerError("No secret found")
+    return EXIT_OK if results else EXIT_SERVER
+
+
+def _row(result: dict[str, Any]) -> list[str]:
+    """Return the path of a result, and the keys and metadata that match."""
+    matches = result["matches"]
+    metadata = (f"{name}={text}" for name, text in matches["custom_metadata"].items())
+    keys = (key if key.isprintable() else repr(key) for key in matches["keys"])
+    return [result["mount"] + result["path"], ", ".join(keys), ", ".join(metadata)]

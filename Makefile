@@ -131,7 +131,7 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-agent stress
+.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-agent stress
 
 bench: tools ## measure each layer and each operation
 	scripts/bench
@@ -173,6 +173,10 @@ bench-floors: tools ## measure where a request's time goes
 
 bench-namespaces: tools ## compare one namespace with many
 	$(BIN)/python -m bench.namespaces --record
+	$(BIN)/python -m bench.pages
+
+bench-search: tools ## measure search and paged listings with 100,000 secrets
+	$(BIN)/python -m bench.search --record
 	$(BIN)/python -m bench.pages
 
 bench-agent: tools ## compare the agent's memory with OpenBao's

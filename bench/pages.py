@@ -269,6 +269,12 @@ SECTIONS: Final = (
         {"namespaces": (_tables,)},
     ),
     Section(
+        "Search",
+        "Searches and listings go to a standby. The reads go to the leader, while one client searches there without a pause. "
+        "Each secret has three keys, and every tenth has custom metadata.",
+        {"search": (_tables,)},
+    ),
+    Section(
         "Agent",
         "Peak resident memory, with a server that uses TLS. Each row adds to the one before. An encrypted "
         "sink loads the same "

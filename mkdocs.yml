@@ -157,3 +157,4 @@ nav:
           - "0021: hot modules are not compiled": internals/adr/0021-compiling-hot-modules.md
           - "0022: three linked packages": internals/adr/0022-three-linked-packages.md
           - "0023: tuning that is left out": internals/adr/0023-tuning-that-is-left-out.md
+          - "0024: search": internals/adr/0024-search.md

@@ -17,6 +17,8 @@ from conclave.core.identity.groups import GROUPS_ABOVE_MAX
 from conclave.core.policy import parameter_rules, policies
 from conclave.core.quotas.scopes import QUOTAS_MAX
 from conclave.core.routing import mounts, namespaces
+from conclave.core.search.indexes import INDEX_BYTES_MAX
+from conclave.core.search.searching import PAGE_BYTES_MAX
 from conclave.core.tokens import roles as token_roles
 from conclave.crypto import primitives
 from conclave.engines import totp
@@ -57,7 +59,7 @@ from conclave.sdk.auth import token_fields
 from conclave.sdk.connectors import http_client
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
-from conclave.system.routes import namespace_seals
+from conclave.system.routes import namespace_seals, search
 from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
@@ -108,6 +110,8 @@ FIGURES: dict[str, list[float]] = {
     "`allowed_parameters`, `denied_parameters`": [parameter_rules.COMPARISONS_MAX, parameter_rules.COMPARED_CHARACTERS],
     "response of a login provider": [http_client.REPLY_BYTES_MAX, http_client.JSON_VALUES_MAX],
     "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, v2.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
+    "search": [search.QUERY_CHARACTERS_MAX, search.WORDS_MAX, search.RESULTS_MAX, PAGE_BYTES_MAX],
+    "search indexes": [INDEX_BYTES_MAX],
     "transit key": [keyset.VERSIONS_MAX, keyset.VERSIONS_BYTES_MAX],
     "transit batch": [batches.ITEMS_MAX],
     "ssh request": [ssh_roles.BODY_BYTES_MAX, ssh_rules.PRINCIPALS_MAX],

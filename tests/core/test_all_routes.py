@@ -103,7 +103,7 @@ OPEN: Final = {
     "sys/wrapping/lookup",
 }
 """What takes no token; each checks for itself what its caller knows: a share, a password, a token in its body."""
-GRANTED: Final = {"read sys/search"}
+GRANTED: Final = {"read sys/search", "update sys/policies/check"}
 """What every valid token may use without a rule; each shows only what the token's policies allow."""
 SAY_THAT_IT_WRAPS_NOTHING: Final = {"update sys/wrapping/rewrap", "update sys/wrapping/unwrap"}
 """These reject an unknown token in words of their own: clients tell by them that something was unwrapped before."""

@@ -3,6 +3,7 @@
 It works on the same policies as `acl.py` and takes the result from it, so both always agree. Pure.
 """
 
+import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
@@ -17,6 +18,7 @@ from conclave.sdk.names import ROOT
 LOSERS_MAX: Final = 50
 """The most rules without effect that an explanation names."""
 NEEDED: Final = {operation: operation.value for operation in Operation}
+_TEMPLATE: Final = re.compile(r"\{\{.*?\}\}", re.DOTALL)
 _AT_DIRECTORIES: Final = frozenset({"list", "scan"})
 
 
@@ -79,6 +81,21 @@ def explain(query: Query) -> Explanation:
         if is_allowed
         else _grant(query, acl, path, [rule for _, rule in deciding], is_exact=ranked[:1] == [path]),
     )
+
+
+def narrowed(policy: Policy, query: Query) -> Policy:
+    """Return a policy with only the rules that cover a request, or may cover it for some entity. It decides the same."""
+    patterns = [_for_any_entity(rule.path) if rule.is_templated else rule.path for rule in policy.rules]
+    found = set(covering(patterns, _query_path(query)))
+    rules = tuple(rule for rule, pattern in zip(policy.rules, patterns, strict=True) if pattern in found)
+    return Policy(policy.name, rules, policy.expires_ns)
+
+
+def _for_any_entity(path: str) -> str:
+    """Return a pattern that covers a templated path with any values; these never contain a slash."""
+    *inner, last = _TEMPLATE.sub("{{", path).split("/")
+    last = last if "{{" not in last else "*" if last.endswith("*") else "+"
+    return "/".join([*("+" if "{{" in segment else segment for segment in inner), last])
 
 
 def _compiled(query: Query, more: Sequence[Policy]) -> Acl:

@@ -6,7 +6,7 @@ Such a rule is valid, so it is never rejected: its mount may be enabled later.
 from collections.abc import Iterator
 from functools import cache
 from itertools import islice
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from conclave.core.policy.policies import Policy, Rule
 from conclave.core.routing.router import Router
@@ -33,15 +33,24 @@ class Below(Protocol):
         """Return its router, and the rule's literal start within it; None if a wildcard may match further namespaces."""
 
 
-def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, needs_mounts: bool) -> list[str]:
+class Finding(NamedTuple):
+    """A warning about the rule that starts at a line."""
+
+    line: int
+    message: str
+
+
+def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, needs_mounts: bool) -> list[Finding]:
     """Return a warning for each rule that cannot match; for missing mounts only with `needs_mounts`."""
 
     @cache
     def beginnings(of: Router) -> set[str]:
         return {mount.path[:length] for mount in of.mounts for length in range(len(mount.path))}
 
-    def found() -> Iterator[str]:
+    def found() -> Iterator[Finding]:
         for rule in policy.rules:
+            if surprise := _surprise(rule.path):
+                yield Finding(rule.line, f'path "{rule.path}" {surprise}')
             literal = _literal_start(rule.path)
             is_open = literal != rule.path
             place = (router, literal) if below is None else below(literal, is_open=is_open)
@@ -49,9 +58,19 @@ def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, 
                 continue
             cause = _cause(rule, *place, needs_mounts=needs_mounts)
             if cause:
-                yield f'line {rule.line}: path "{rule.path}" matches no request: {cause}'
+                yield Finding(rule.line, f'path "{rule.path}" matches no request: {cause}')
 
     return list(islice(found(), WARNINGS_MAX))
+
+
+def _surprise(pattern: str) -> str:
+    """Name a character that a request would have to contain, although the author hardly means that."""
+    if not pattern.isprintable():
+        code = next(ord(character) for character in pattern if not character.isprintable())
+        return f"contains the invisible character U+{code:04X}"
+    if "*" in pattern[:-1]:
+        return 'has a "*" before its end, where it is no wildcard; "+" matches one segment'
+    return ""
 
 
 def _cause(rule: Rule, router: Router, within: str, *, needs_mounts: bool) -> str:
@@ -62,7 +81,7 @@ def _cause(rule: Rule, router: Router, within: str, *, needs_mounts: bool) -> st
         if rule.path.startswith(_API_PREFIX):
             return f'policies leave out "/v1/"; write "{rule.path.removeprefix(_API_PREFIX)}"'
         return "nothing is mounted there" if needs_mounts else ""
-    if location.mount.engine_key != "kv-v2" or _may_be_kv_path(location.relative_path, is_open=is_open):
+    if location.mount.engine_key != "kv-v2" or may_be_kv_path(location.relative_path, is_open=is_open):
         return ""
     mount_path = literal.removesuffix(within) + location.mount.path
     directory = "metadata" if rule.capabilities <= {"list", "scan"} else "data"
@@ -76,7 +95,8 @@ def _literal_start(pattern: str) -> str:
     return literal if plus < 0 else literal[:plus]
 
 
-def _may_be_kv_path(start: str, *, is_open: bool) -> bool:
+def may_be_kv_path(start: str, *, is_open: bool) -> bool:
+    """Whether a kv-v2 mount has this path; with `is_open`, a path that starts like this."""
     first, slash, _ = start.partition("/")
     if is_open and not slash:
         return any(directory.startswith(first) for directory in KV_V2_DIRECTORIES)

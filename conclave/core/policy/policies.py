@@ -181,6 +181,20 @@ ROOT_POLICY: Final = Policy(ROOT, ())
 # -- the language --
 
 
+class InvalidPolicy(InvalidRequest):
+    """A document that cannot be parsed. Its message is Vault's, which often has no line.
+
+    Attributes:
+        problem: the cause alone.
+        line: counted from 1.
+    """
+
+    def __init__(self, message: str, problem: str, line: int) -> None:
+        super().__init__(f"failed to parse policy: {_shortened(message)}")
+        self.problem = _shortened(problem)
+        self.line = line
+
+
 def parse_policy(
     name: str, text: str, *, allows_colons: bool = False, tokens_max: float = hcl.CLIENT_TOKENS_MAX
 ) -> Policy:
@@ -193,7 +207,7 @@ def parse_policy(
         tokens_max: the limit of words and signs, which bounds the work.
 
     Raises:
-        InvalidRequest: it is invalid; the message is Vault's.
+        InvalidPolicy: it is invalid.
     """
     try:
         document = hcl.parse(text, allows_colons=allows_colons, tokens_max=tokens_max)
@@ -201,7 +215,7 @@ def parse_policy(
         blocks = document.body.blocks("path")
     except hcl.HclError as error:
         place = f"{error.line}:{error.column}" if error.column else f"line {error.line}"
-        raise _failure(f"At {place}: {error.problem}") from None
+        raise InvalidPolicy(f"At {place}: {error.problem}", error.problem, error.line) from None
     return Policy(name.lower(), tuple(_parse_rule(block) for block in blocks))
 
 
@@ -216,7 +230,7 @@ def decode_text(text: str) -> str:
 def _check_keys(body: hcl.Object) -> None:
     wrong = [item for item in body.items if item.key not in ("path", "name")]
     if wrong:
-        raise _failure(_invalid_keys(wrong))
+        raise InvalidPolicy(_invalid_keys(wrong), f'invalid key "{wrong[0].key}"', wrong[0].line)
 
 
 def _invalid_keys(items: Sequence[hcl.Item]) -> str:
@@ -236,9 +250,9 @@ def _parse_rule(block: hcl.Item) -> Rule:
         try:
             check_template(path)
         except ValueError as error:
-            _reject(path, f"failed to validate policy templating: {error}")
+            _reject(path, block, f"failed to validate policy templating: {error}")
     if "+*" in path:
-        _reject(path, f"path \"{path}\": invalid use of wildcards ('+*' is forbidden)")
+        _reject(path, block, f"path \"{path}\": invalid use of wildcards ('+*' is forbidden)")
     capabilities: frozenset[str] = _one_of_each(())
     allowed: dict[str, list[Scalar]] | None = None
     denied: dict[str, list[Scalar]] | None = None
@@ -266,9 +280,9 @@ def _parse_rule(block: hcl.Item) -> Rule:
             case "expiration":
                 expires_ns = _point_in_time(path, item)
             case _:
-                _reject(path, _invalid_keys([item]))
+                raise InvalidPolicy(f'path "{path}": {_invalid_keys([item])}', f'invalid key "{item.key}"', item.line)
     if wrapping["max_wrapping_ttl"] and wrapping["max_wrapping_ttl"] < wrapping["min_wrapping_ttl"]:
-        _reject(path, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
+        _reject(path, block, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
     has_unused_words |= not capabilities.isdisjoint(UNUSED_CAPABILITIES)
     if "deny" in capabilities:
         capabilities = frozenset({"deny"})
@@ -296,22 +310,22 @@ def _is_unused(path: str, item: hcl.Item) -> bool:
     if item.value not in ([], "", 0):
         _reject(
             path,
+            item,
             f'"{item.key}" on line {item.line} is not supported: {_RESTRICTIONS[item.key]}. '
             "Without it, the rule would grant more than it says",
         )
     return True
 
 
-def _reject(path: str, what: str) -> NoReturn:
-    raise _failure(f'path "{path}": {what}')
+def _reject(path: str, item: hcl.Item, what: str) -> NoReturn:
+    place = f'path "{path}": '  # some of Vault's messages have it twice
+    raise InvalidPolicy(place + what, what.removeprefix(place), item.line)
 
 
-def _failure(problem: str) -> InvalidRequest:
-    """Return the rejection of a document; the middle of a long quotation is omitted."""
-    if len(problem) > QUOTED_CHARACTERS_MAX:
-        half = QUOTED_CHARACTERS_MAX // 2
-        problem = f"{problem[:half]}…{problem[-half:]}"
-    return InvalidRequest(f"failed to parse policy: {problem}")
+def _shortened(problem: str) -> str:
+    """Omit the middle of a long quotation."""
+    half = QUOTED_CHARACTERS_MAX // 2
+    return f"{problem[:half]}…{problem[-half:]}" if len(problem) > QUOTED_CHARACTERS_MAX else problem
 
 
 def _strings(path: str, item: hcl.Item) -> list[str]:
@@ -321,7 +335,7 @@ def _strings(path: str, item: hcl.Item) -> list[str]:
 def _scalars(path: str, item: hcl.Item) -> list[Scalar]:
     values = item.value
     if not isinstance(values, list) or not all(isinstance(value, str | int | float) for value in values):
-        _reject(path, f'path "{path}": "{item.key}" must be a list of strings, on line {item.line}')
+        _reject(path, item, f'path "{path}": "{item.key}" must be a list of strings, on line {item.line}')
     return values
 
 
@@ -332,16 +346,16 @@ def _text(value: hcl.Value) -> str:
 
 
 def _legacy(path: str, item: hcl.Item) -> frozenset[str]:
-    if item.value not in _LEGACY:
-        _reject(path, f'path "{path}": invalid policy "{_text(item.value)}"')
-    return _LEGACY[str(item.value)]
+    if not isinstance(item.value, str) or item.value not in _LEGACY:
+        _reject(path, item, f'path "{path}": invalid policy "{_text(item.value)}"')
+    return _LEGACY[item.value]
 
 
 def _capabilities(path: str, item: hcl.Item) -> frozenset[str]:
     found = _strings(path, item)
     wrong = next((each for each in found if each not in CAPABILITIES and each not in UNUSED_CAPABILITIES), None)
     if wrong is not None:
-        _reject(path, f'path "{path}": invalid capability "{wrong}"')
+        _reject(path, item, f'path "{path}": invalid capability "{wrong}"')
     return _one_of_each(tuple(found))
 
 
@@ -361,7 +375,7 @@ def _parameters(path: str, item: hcl.Item) -> dict[str, list[Scalar]]:
     found: dict[str, list[Scalar]] = {}
     for each in objects:
         if not isinstance(each, hcl.Object):
-            _reject(path, f'path "{path}": "{item.key}" must be a map of lists, on line {item.line}')
+            _reject(path, item, f'path "{path}": "{item.key}" must be a map of lists, on line {item.line}')
         for inner in each.items:
             name, values = inner.key.lower(), _scalars(path, inner)
             before = found.get(name, values)
@@ -373,13 +387,13 @@ def _parameters(path: str, item: hcl.Item) -> dict[str, list[Scalar]]:
 def _seconds(path: str, item: hcl.Item) -> int:
     value = item.value
     if not isinstance(value, (str, int, float)):
-        _reject(path, f'"{item.key}" must be a duration, on line {item.line}')
+        _reject(path, item, f'"{item.key}" must be a duration, on line {item.line}')
     try:
         seconds = parse_seconds(value)
     except ValueError as error:
-        _reject(path, f"error parsing {item.key}: {error}")
+        _reject(path, item, f"error parsing {item.key}: {error}")
     if seconds < 0:
-        _reject(path, f"{item.key} must not be negative")
+        _reject(path, item, f"{item.key} must not be negative")
     return seconds
 
 
@@ -387,7 +401,7 @@ def _point_in_time(path: str, item: hcl.Item) -> int:
     try:
         return parse_time_ns(_text(item.value))
     except ValueError as error:
-        _reject(path, f'path "{path}": invalid expiration time: {error}')
+        _reject(path, item, f'path "{path}": invalid expiration time: {error}')
 
 
 def parse_time_ns(text: str) -> int:
@@ -514,7 +528,7 @@ class PolicyStore:
             raise InvalidRequest(f"a policy's name has 1 to {NAME_CHARACTERS_MAX} characters")
         if 0 < expires_ns <= now_ns:
             raise InvalidRequest("refusing to update policy as expiration time has already elapsed")
-        text = _decoded(text)
+        text = plain_document(text)
         parsed = parse_policy(name, text)
         before = self.read(name) or StoredPolicy(name, "", 0, 0)
         is_required = before.cas_required if cas_required is None else cas_required
@@ -546,7 +560,7 @@ class PolicyStore:
         return [*sorted(map(unquote, self._storage.list())), ROOT]
 
 
-def _decoded(text: str) -> str:
+def plain_document(text: str) -> str:
     """Return a document as plain text, after checking that it is short enough to parse."""
     if len(text) <= POLICY_CHARACTERS_MAX * 3 // 2:  # base64 is a third longer
         text = decode_text(text)

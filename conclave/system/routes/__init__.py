@@ -1,6 +1,7 @@
 """The `sys/` backend: one engine, combined from one file per topic.
 
 Most files are named after their paths. The others: `ceremonies.py` has generate-root; `rekeying.py` rekey and rotate/root;
+`explanations.py` policies/explain and policies/access; `policy_checks.py` policies/check;
 `keyring.py` key-status and rotate; `tools.py` also wrapping and loggers; `inspection.py` raw; `usage.py` version-history and
 locked-users; `absent.py` Vault's features that this server lacks. `openapi.py` and `redaction.py` only build responses.
 
@@ -32,6 +33,7 @@ from conclave.system.routes.namespaces import NamespaceLockOperations, Namespace
 from conclave.system.routes.passwords import PasswordOperations
 from conclave.system.routes.plugins import PluginOperations
 from conclave.system.routes.policies import PolicyOperations
+from conclave.system.routes.policy_checks import PolicyCheckOperations
 from conclave.system.routes.quotas import QuotaOperations
 from conclave.system.routes.raft import RaftOperations
 from conclave.system.routes.rekeying import RekeyOperations
@@ -52,6 +54,7 @@ class System(
     MountOperations,
     ExplainOperations,
     PolicyOperations,
+    PolicyCheckOperations,
     LeaseOperations,
     ToolOperations,
     SpecOperations,

@@ -1,4 +1,4 @@
-"""sys/policies/explain: why a request is allowed or denied. Vault and OpenBao do not have it.
+"""sys/policies/explain and access: why a request is allowed or denied, and who may make it. Vault and OpenBao lack both.
 
 `core/policy/explain.py` has the reasoning; this module finds the policies of a token, an entity, or a list of names.
 """
@@ -20,20 +20,28 @@ from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Declaration, Engine, Later, Operation, Request, Response, operation
 from conclave.sdk.errors import InvalidRequest
+from conclave.system.access import Survey
 from conclave.system.lifecycle import Lifecycle
 
 OPERATIONS: Final = {"get": "read", "put": "update", "post": "update", "write": "update"}
 """Other names that clients have for operations."""
 POLICIES_MAX: Final = 256
+SURVEYED_PATH_CHARACTERS_MAX: Final = 4096
+"""The path is compared with the rules of every policy."""
 RULES_AT_ONCE_MAX: Final = 200
 """More rules are explained in a thread, because an explanation compiles them up to three times."""
 
 
-class Explain(Struct):
-    """A request, and its client: one of `token`, `accessor`, `entity_id` and `policies`; by default the client itself."""
+class Access(Struct):
+    """A request."""
 
     path: Annotated[str, Meta(description="The path of the request.")] = ""
     operation: Annotated[str, Meta(description="read, create, update, patch, delete, list or scan.")] = "read"
+
+
+class Explain(Access):
+    """A request, and its client: one of `token`, `accessor`, `entity_id` and `policies`; by default the client itself."""
+
     token: Annotated[str, Meta(description="A token.")] = ""
     accessor: Annotated[str, Meta(description="The accessor of a token.")] = ""
     entity_id: Annotated[str, Meta(description="An entity: only the policies of its identity count.")] = ""
@@ -53,10 +61,7 @@ class ExplainOperations(Engine):
     @operation("policies/explain", update=Explain, writes=False)
     def explain_access(self, ctx: RequestContext, body: Explain) -> Response | Later:
         """Tell whether a request is allowed, which rule decides, and which rule would grant access."""
-        path = body.path.strip().removeprefix("/").removeprefix("v1/")
-        if not path:
-            raise InvalidRequest("missing path")
-        requested = _operation(body.operation)
+        path, requested = _path(body.path), _operation(body.operation)
         acl_inputs, owner = _acl_inputs(ctx, body)
         whole_path = ctx.view.namespace.path + path
         filled = dict(
@@ -79,6 +84,18 @@ class ExplainOperations(Engine):
         if sum(len(policy.rules) for policy in acl_inputs.policies) > RULES_AT_ONCE_MAX:
             return _respond_later(ctx, query, path)
         return _respond(query, path, explain(query))
+
+    @operation("policies/access", update=Access, writes=False)
+    def survey_access(self, ctx: RequestContext, body: Access) -> Later:
+        """Show which policies decide a request and who holds them, among those that the client may list and read."""
+        path, requested = _path(body.path), _operation(body.operation)
+        if len(path) > SURVEYED_PATH_CHARACTERS_MAX:
+            raise InvalidRequest(f"the path has more than {SURVEYED_PATH_CHARACTERS_MAX} characters")
+        declared = self._declaration(ctx, path, requested)
+        query = Query((), path, requested, now_ns=ctx.now_ns, sudo_needed=declared is not None and declared.sudo)
+        if declared is not None and (declared.is_granted or not declared.authenticated):
+            ctx.warn("this request needs no policy that allows it")
+        return Survey(ctx, query, self.lifecycle.vault.pipeline.engine_of).respond()
 
     def _declaration(self, ctx: RequestContext, path: str, requested: Operation) -> Declaration | None:
         usual = Operation.UPDATE if requested is Operation.CREATE else requested
@@ -104,6 +121,13 @@ def _respond(query: Query, path: str, found: Explanation) -> Response:
             "reason": found.reason,
         }
     )
+
+
+def _path(given: str) -> str:
+    path = given.strip().removeprefix("/").removeprefix("v1/")
+    if not path:
+        raise InvalidRequest("missing path")
+    return path
 
 
 def _operation(name: str) -> Operation:

@@ -137,9 +137,9 @@ class PolicyOperations(Engine):
         stored = _read(ctx, name)
         described = _describe(stored, "policy")
         if body.check:  # not part of a write, for which clients expect status 204
-            described["findings"] = warnings_for(
-                stored.parsed, ctx.view.router, partial(_below, ctx.view), needs_mounts=body.check == "all"
-            )
+            below = partial(_below, ctx.view)
+            findings = warnings_for(stored.parsed, ctx.view.router, below, needs_mounts=body.check == "all")
+            described["findings"] = [f"line {line}: {message}" for line, message in findings]
         return Response(described)
 
     @operation("policies/acl/{name...}", update=PolicyWrite)

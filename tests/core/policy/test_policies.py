@@ -253,7 +253,7 @@ def test_a_colon_is_rejected_in_a_new_document_and_read_in_one_that_is_kept() ->
     text = 'path "x" { capabilities: ["read"] }'
     with client() as vault:
         assert rejection(vault.write("sys/policies/acl/p", {"policy": text})) == (
-            "InvalidRequest: failed to parse policy: At 1:24: illegal char ':': use '=' before a value"
+            "InvalidPolicy: failed to parse policy: At 1:24: illegal char ':': use '=' before a value"
         )
 
     assert StoredPolicy("p", text, 1, 0).parsed.rules[0].capabilities == {"read"}

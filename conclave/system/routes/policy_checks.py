@@ -1,0 +1,98 @@
+"""sys/policies/check: the errors and warnings of a policy that is not written yet. Vault and OpenBao do not have it.
+
+Every valid token may use it, because the check knows only the mounts and namespaces that the token could list.
+"""
+
+from functools import partial
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from conclave.core.context.request_context import RequestContext
+from conclave.core.policy.lint import Finding, warnings_for
+from conclave.core.policy.policies import InvalidPolicy, Policy, parse_policy, plain_document
+from conclave.core.routing.namespaces import Namespace
+from conclave.core.routing.router import Router
+from conclave.sdk.engine import Engine, Later, Operation, Response, operation
+from conclave.sdk.errors import InvalidRequest
+
+PARSED_AT_ONCE_MAX: Final = 4096
+"""The longest document, in characters, that is parsed on the event loop."""
+
+
+class PolicyCheck(Struct):
+    """A policy's document."""
+
+    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64.")] = ""
+
+
+class PolicyCheckOperations(Engine):
+    """The policy check's part of `sys/`; mixed into `System`."""
+
+    type = "system-policy-checks"
+
+    @operation("policies/check", update=PolicyCheck, writes=False, is_granted=True)
+    def check_policy(self, ctx: RequestContext, body: PolicyCheck) -> Response | Later:
+        """Show the first error of a policy, or else its warnings, each with its line; nothing is stored."""
+        if not body.policy:
+            raise InvalidRequest("'policy' parameter not supplied or empty")
+        text = plain_document(body.policy)
+        return _respond_later(ctx, text) if len(text) > PARSED_AT_ONCE_MAX else _respond(ctx, _parsed(text))
+
+
+def _parsed(text: str) -> Policy | Finding:
+    try:
+        return parse_policy("document", text)
+    except InvalidPolicy as error:
+        return Finding(error.line, error.problem)
+
+
+async def _respond_later(ctx: RequestContext, text: str) -> Response:
+    return _respond(ctx, await ctx.in_thread(partial(_parsed, text)))
+
+
+def _respond(ctx: RequestContext, parsed: Policy | Finding) -> Response:
+    if isinstance(parsed, Finding):
+        return Response({"errors": [parsed._asdict()], "warnings": []})
+    known = _KnownMounts(ctx)
+    here = ctx.view.namespace
+    found = warnings_for(parsed, known.router(here), known.below, needs_mounts=known.are_all(here))
+    return Response({"errors": [], "warnings": [each._asdict() for each in found]})
+
+
+class _KnownMounts:
+    """The mounts that the client could list, in the request's namespace and below."""
+
+    def __init__(self, ctx: RequestContext) -> None:
+        assert ctx.acl is not None, "this operation is authenticated"
+        self._acl = ctx.acl
+        self._view = ctx.view
+        self._routers: dict[str, Router] = {}
+
+    def are_all(self, namespace: Namespace) -> bool:
+        return self._acl.check(self._prefix(namespace) + "sys/mounts", Operation.READ)
+
+    def router(self, namespace: Namespace) -> Router:
+        if namespace.id not in self._routers:
+            router = self._view.within(namespace).router
+            if not self.are_all(namespace):
+                prefix = self._prefix(namespace)
+                router = Router(mount for mount in router.mounts if self._acl.reaches(prefix + mount.path))
+            self._routers[namespace.id] = router
+        return self._routers[namespace.id]
+
+    def below(self, start: str, /, *, is_open: bool) -> tuple[Router, str] | None:
+        """Find the namespace of a rule, as `lint.Below`. One whose mounts the client may not list counts as missing."""
+        namespaces, here = self._view.namespaces, self._view.namespace
+        namespace, rest = namespaces.descend(here, start)
+        if not self.are_all(namespace):
+            namespace, rest = here, start
+        may_list = self._acl.check(self._prefix(namespace) + "sys/namespaces/", Operation.LIST)
+        if self._view.within(namespace).is_sealed:
+            return None
+        if is_open and "/" not in rest and may_list and namespaces.has_children(namespace):
+            return None
+        return self.router(namespace), rest
+
+    def _prefix(self, namespace: Namespace) -> str:
+        return namespace.path.removeprefix(self._view.namespace.path)

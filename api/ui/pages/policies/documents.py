@@ -1,0 +1,79 @@
+"""The list of policies, the page of one policy, and its deletion."""
+
+from typing import Any, Final
+
+from starlette.responses import Response
+
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.policies.findings import findings_of, lines_of
+from conclave.api.ui.routing import action, page
+from conclave.core.policy.policies import CEILING
+from conclave.sdk.errors import NotFound
+from conclave.sdk.names import DEFAULT, ROOT
+
+POLICIES: Final = "sys/policies/acl/"
+POLICY: Final = POLICIES + "{name...}"
+ACCESS: Final = "sys/policies/access"
+EXPLAIN: Final = "sys/policies/explain"
+NUMBERED_LINES_MAX: Final = 10_000
+"""A policy with more lines, which must be nearly empty ones, is shown without numbers."""
+BUILT_IN: Final = {
+    DEFAULT: "Every token has it, unless it is created without.",
+    CEILING: "For compatibility with Vault; no token has it by default.",
+    ROOT: "Allows everything. It cannot be changed.",
+}
+"""The policies that cannot be deleted, and their purposes."""
+
+
+@page("sys/policies/acl")
+async def list_policies(ctx: PageContext) -> Response:
+    listing = await ctx.api.listing(POLICIES, ctx.query.get("after", ""))
+    permissions = await ctx.api.permissions([ACCESS, EXPLAIN, *(POLICIES + name for name in ("new", *listing.names))])
+    return ctx.render(
+        "policies/list.html",
+        listing=listing,
+        readable={name for name in listing.names if permissions.allows(POLICIES + name, "read")},
+        built_in=BUILT_IN,
+        can_create=permissions.allows(POLICIES + "new", "update"),
+        can_explain=permissions.allows(ACCESS, "update") or permissions.allows(EXPLAIN, "update"),
+    )
+
+
+@page(POLICY)
+async def show_policy(ctx: PageContext, name: str) -> Response:
+    if not name:
+        return await list_policies(ctx)
+    policy = await read_policy(ctx, name)
+    name, path = policy["name"], POLICIES + policy["name"]
+    permissions = await ctx.api.permissions([POLICIES, path, EXPLAIN])
+    lines = lines_of(policy["policy"])
+    return ctx.render(
+        "policies/policy.html",
+        policy=policy,
+        lines=lines if len(lines) <= NUMBERED_LINES_MAX else [],
+        findings=(await findings_of(ctx.api, policy["policy"]) or []) if name != ROOT else [],
+        purpose=BUILT_IN.get(name, ""),
+        can_list=permissions.allows(POLICIES, "list"),
+        can_edit=name != ROOT and permissions.allows(path, "update"),
+        can_delete=name not in BUILT_IN and permissions.allows(path, "delete"),
+        can_explain=name != ROOT and permissions.allows(EXPLAIN, "update"),
+    )
+
+
+@action(POLICY, "delete")
+async def delete_policy(ctx: PageContext, name: str) -> Response:
+    await ctx.api.delete(POLICIES + name)
+    can_list = (await ctx.api.permissions([POLICIES])).allows(POLICIES, "list")
+    return ctx.redirect(ctx.url(POLICIES if can_list else ""), f"The policy {name} is deleted.")
+
+
+async def read_policy(ctx: PageContext, name: str) -> dict[str, Any]:
+    """Return a policy's record.
+
+    Raises:
+        NotFound: it does not exist, or has expired.
+    """
+    try:
+        return await ctx.api.read(POLICIES + name)
+    except NotFound as error:
+        raise NotFound(*error.messages or [f'there is no policy "{name}"']) from None

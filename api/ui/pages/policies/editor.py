@@ -1,0 +1,152 @@
+"""The editor of a policy. It saves only over the version that it has shown, and only after the warnings were seen."""
+
+import difflib
+import hashlib
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from starlette.responses import Response
+
+from conclave.api.ui import filters
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.policies.documents import POLICIES, POLICY, read_policy
+from conclave.api.ui.pages.policies.findings import Finding, findings_of, lines_of
+from conclave.api.ui.routing import action, page
+from conclave.core.policy.policies import RESERVED
+from conclave.formats.text import clean_value, plain_lines
+from conclave.sdk.errors import InvalidRequest
+
+COMPARED_LINES_MAX: Final = 500
+"""The time to compare two texts grows faster than their length; of longer ones, a conflict shows the saved text."""
+STARTING_TEXT: Final = """\
+# A rule grants capabilities on a path of the API; everything else is denied.
+# "*" at the end matches any rest, and "+" matches one segment.
+# Capabilities: create, read, update, patch, delete, list, scan, sudo, deny.
+
+# Read the secrets below {mount}my-app/.
+path "{mount}data/my-app/*" {{
+  capabilities = ["read"]
+}}
+
+# List their names, and see their versions.
+path "{mount}metadata/my-app/*" {{
+  capabilities = ["read", "list"]
+}}
+"""
+
+
+@dataclass
+class Draft:
+    """The content of the editor.
+
+    Attributes:
+        version: the one that saving replaces; 0 if the policy must not exist.
+        findings: None if the text could not be checked.
+        errors: by the name of their field; "" for the whole form.
+        rival: the record that somebody else has saved meanwhile.
+    """
+
+    name: str
+    text: str
+    is_new: bool
+    version: int = 0
+    expiration: str = ""
+    findings: list[Finding] | None = None
+    errors: dict[str, str] = field(default_factory=dict)
+    rival: dict[str, Any] | None = None
+
+    @property
+    def digest(self) -> str:
+        """Identifies the warnings, wherever their lines have moved; empty if there are none."""
+        messages = [each.message for each in self.findings or ()]
+        return hashlib.sha256("\n".join(messages).encode()).hexdigest()[:16] if messages else ""
+
+    @property
+    def changes(self) -> list[str]:
+        """The lines of a unified diff from the rival's text to this one; empty if they are too long, or equal."""
+        theirs, mine = lines_of(self.rival["policy"] if self.rival else ""), lines_of(self.text)
+        if max(len(theirs), len(mine)) > COMPARED_LINES_MAX:
+            return []
+        return list(difflib.unified_diff(theirs, mine, lineterm=""))[2:]
+
+
+@page("sys/policies/acl", view="new")
+async def new_policy(ctx: PageContext) -> Response:
+    mount = next((each.path for each in ctx.mounts if each.kind == "kv-v2"), "secret/")
+    return await _editor(ctx, await _checked(ctx, Draft("", STARTING_TEXT.format(mount=mount), is_new=True)))
+
+
+@page(POLICY, view="edit")
+async def edit_policy(ctx: PageContext, name: str) -> Response:
+    saved = await read_policy(ctx, name)
+    if saved["name"] in RESERVED:
+        raise InvalidRequest(f'the policy "{saved["name"]}" cannot be changed')
+    expiration = saved.get("expiration", "")
+    draft = Draft(saved["name"], saved["policy"], is_new=False, version=saved["version"], expiration=expiration)
+    return await _editor(ctx, await _checked(ctx, draft))
+
+
+@action(POLICY, "check")
+async def check_draft(ctx: PageContext, name: str) -> Response:
+    return await _editor(ctx, await _checked(ctx, _submitted(ctx, name)))
+
+
+@action(POLICY, "save")
+async def save_draft(ctx: PageContext, name: str) -> Response:
+    draft = await _checked(ctx, _submitted(ctx, name))
+    if not draft.name:
+        draft.errors["name"] = "a policy needs a name"
+    if any(each.kind == "error" for each in draft.findings or ()):
+        draft.errors["policy"] = "the policy is not saved, because it has an error"
+    elif draft.digest not in ("", ctx.form.get("seen")):
+        draft.errors["policy"] = "the policy is not saved yet; correct the warnings, or save again to keep them"
+    if draft.errors:
+        return await _editor(ctx, draft, 400)
+    path = POLICIES + draft.name
+    body = {"policy": draft.text, "cas": draft.version or -1}
+    try:
+        reply = await ctx.api.write(path, body | ({"expiration": draft.expiration} if draft.expiration else {}))
+    except InvalidRequest as error:
+        return await _rejected(ctx, draft, filters.message(error))
+    can_read = (await ctx.api.permissions([path])).allows(path, "read")
+    return ctx.redirect(ctx.url(path if can_read else ""), f"The policy {draft.name} is saved.", reply.warnings)
+
+
+def _submitted(ctx: PageContext, name: str) -> Draft:
+    version = ctx.form.get("version", "")
+    return Draft(
+        name=(name or clean_value(ctx.form.get("name", ""))).lower().strip("/"),
+        text=plain_lines(ctx.form.get("policy", "")),
+        is_new=not name,
+        version=int(version) if name and version.isdecimal() and len(version) < 19 else 0,
+        expiration=clean_value(ctx.form.get("expiration", "")),
+    )
+
+
+async def _checked(ctx: PageContext, draft: Draft) -> Draft:
+    draft.findings = await findings_of(ctx.api, draft.text)
+    return draft
+
+
+async def _rejected(ctx: PageContext, draft: Draft, message: str) -> Response:
+    """Show a rejection beside its field. After a conflict, the next save replaces the version that is now shown."""
+    if not message.startswith("check-and-set"):
+        if "expiration" in message:
+            draft.errors["expiration"] = message.removeprefix('error converting input for field "expiration": ')
+        else:
+            is_about_name = draft.is_new and not message.startswith(("failed to parse", "some nodes"))
+            draft.errors["name" if is_about_name else "policy"] = message
+        return await _editor(ctx, draft, 400)
+    if draft.is_new:
+        draft.errors["name"] = "a policy with this name exists already"
+    else:
+        draft.rival = await ctx.api.try_read(POLICIES + draft.name)
+        draft.version = draft.rival["version"] if draft.rival else 0
+        if draft.rival is None:
+            draft.errors[""] = "this policy was deleted while you were editing it; saving again creates it anew"
+    return await _editor(ctx, draft, 409)
+
+
+async def _editor(ctx: PageContext, draft: Draft, status: int = 200) -> Response:
+    can_list = (await ctx.api.permissions([POLICIES])).allows(POLICIES, "list")
+    return ctx.render("policies/editor.html", status=status, draft=draft, can_list=can_list)

@@ -18,7 +18,7 @@ from conclave.api.handler import new_request_id, outcome_of, too_late
 from conclave.api.listener_context import Caller, ListenerContext
 from conclave.api.protocol import envelope, translate
 from conclave.sdk.engine import Download, Request, Response
-from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Redirected, RequestError
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Redirected, RequestError, permission_denied
 
 PAGE_NAMES: Final = 100
 """Names on one page of a list."""
@@ -45,6 +45,16 @@ class Reply(Struct):
     download: Download | None = None
 
 
+class Denied(PermissionDenied):
+    """A call that the token's policies do not allow."""
+
+    def __init__(self, operation: str, path: str, namespace: str) -> None:
+        super().__init__(*permission_denied().messages)
+        self.operation = operation
+        self.path = path
+        self.namespace = namespace
+
+
 class Listing(NamedTuple):
     """One page of a list."""
 
@@ -67,18 +77,13 @@ class Permissions:
 
 
 class ApiClient:
-    """The calls of one page, with one token and in one namespace.
-
-    Attributes:
-        denied: the operation and path of the last call that was denied.
-    """
+    """The calls of one page, with one token and in one namespace."""
 
     def __init__(self, listener: ListenerContext, caller: Caller, token: str = "", namespace: str = "") -> None:
         self._listener = listener
         self._caller = caller
         self.token = token
         self.namespace = namespace
-        self.denied: tuple[str, str] | None = None
 
     def using(self, *, token: str | None = None, namespace: str | None = None) -> "ApiClient":
         """Return a client with another token or namespace. Paths about nodes need the root namespace, which is ""."""
@@ -147,8 +152,8 @@ class ApiClient:
         except TimeoutError:
             raise too_late(self._listener.request_seconds_max) from None
         self._listener.metrics.handle_request.observe((time.perf_counter() - began_seconds) * 1e3)
-        if isinstance(outcome, PermissionDenied):
-            self.denied = request.operation.value, path
+        if isinstance(outcome, PermissionDenied) and outcome.messages == permission_denied().messages:
+            raise Denied(request.operation.value, path, self.namespace)
         if isinstance(outcome, RequestError):
             raise outcome
         return _reply(request, outcome)

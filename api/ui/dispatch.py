@@ -12,7 +12,7 @@ from conclave.api.protocol import envelope, translate
 from conclave.api.ui import assets, csrf, pages, routing, session, submission
 from conclave.api.ui.addresses import ROOT
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.failures import SignedOut, failure_page
+from conclave.api.ui.failures import NoMount, SignedOut, failure_page
 from conclave.api.ui.mounts import mount_at
 from conclave.sdk.errors import InternalError, NotFound, Redirected, RequestError, Sealed, UnsupportedOperation
 
@@ -82,8 +82,10 @@ async def _page(ctx: PageContext) -> Response:
     if found is None and (mount := mount_at(ctx.mounts, ctx.path)):
         below = ctx.path[len(mount.path) :]
         found = routing.find(mount.kind, method, name, below) or routing.find(routing.ANY_ENGINE, method, name, below)
+    elif found is None:
+        raise NoMount
     if found is None:
-        raise NotFound("there is no such page, or your token has no access to its mount")
+        raise NotFound("there is no such page")
     route, arguments = found
     return await route.handler(ctx, **arguments)
 

@@ -1,15 +1,17 @@
 """The page of a request that has failed. After a POST it keeps the typed fields, so that the person can try again."""
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from starlette.responses import Response
 
 from conclave.api.protocol.envelope import STATUS
 from conclave.api.ui import csrf, session
 from conclave.api.ui.addresses import LOGIN_PATH, UNSEAL_PATH
+from conclave.api.ui.client import Denied
 from conclave.api.ui.context import PageContext
-from conclave.sdk.errors import PermissionDenied, RequestError, Sealed, kind_of
+from conclave.sdk.errors import NotFound, PermissionDenied, RequestError, Sealed, kind_of
 
+_EXPLAIN: Final = "sys/policies/explain"
 _TITLES: Final = {
     403: "Permission denied",
     404: "Not found",
@@ -24,6 +26,17 @@ class SignedOut(PermissionDenied):
     """The page needs a session, and there is none."""
 
 
+class NoMount(NotFound):
+    """The path is in no mount that the token sees."""
+
+
+class Why(NamedTuple):
+    """The explanation of a denial."""
+
+    found: dict[str, Any]  # the response of `sys/policies/explain`
+    readable: set[str]  # those of its policies whose pages the token may open
+
+
 async def failure_page(ctx: PageContext, error: RequestError) -> Response:
     """Return the response to an error that no page has handled."""
     if isinstance(error, Sealed) and ctx.listener.rules.cookie_key == b"":
@@ -33,10 +46,12 @@ async def failure_page(ctx: PageContext, error: RequestError) -> Response:
         ctx.cookies.delete(session.COOKIE)
         ctx.session, ctx.sidebar = None, {}
         return _interrupted(ctx, LOGIN_PATH, "Your session has ended", "Sign in", 403, has_ended=has_ended)
+    if isinstance(error, Denied):
+        return await _denial_page(ctx, error)
+    if isinstance(error, NoMount):
+        return await _no_mount_page(ctx)
     status = STATUS[kind_of(error)]
-    return _render(
-        ctx, status, _TITLES.get(status, "That did not work"), error=error, explanation=await _why(ctx, error)
-    )
+    return _render(ctx, status, _TITLES.get(status, "That did not work"), error=error)
 
 
 def _interrupted(
@@ -50,18 +65,40 @@ def _interrupted(
 
 def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Response:
     typed = [(name, value) for name, value in ctx.form.multi_items() if name != csrf.FIELD]
-    empty = {"error": None, "explanation": None, "remedy": None}
+    empty = {"error": None, "remedy": None, "denied": None, "why": None, "may_be_missing": False}
     return ctx.render("failure.html", status=status, title=title, typed=typed, **(empty | values))
 
 
-async def _why(ctx: PageContext, error: RequestError) -> dict[str, Any] | None:
-    """Return the denied request; with the missing rule, if the token may call `sys/policies/explain`."""
-    if not isinstance(error, PermissionDenied) or ctx.api.denied is None:
-        return None
-    operation, path = ctx.api.denied
-    denied = {"operation": operation, "path": path}
+async def _denial_page(ctx: PageContext, denied: Denied) -> Response:
+    """Name the denied request. Only a token that may call `sys/policies/explain` learns anything about the rules."""
+    if not ctx.sidebar and denied.path == "sys/internal/ui/mounts":
+        error = PermissionDenied("your token cannot be used in this namespace, or from this address")
+        return _render(ctx, 403, _TITLES[403], error=error)
+    return _render(ctx, 403, _TITLES[403], denied=denied, why=await _why(ctx, denied))
+
+
+async def _no_mount_page(ctx: PageContext) -> Response:
+    """Respond alike whether the mount is hidden or missing: this depends only on the path and the token's policies."""
+    wanted = Denied("list" if ctx.path.endswith("/") else "read", ctx.path, ctx.namespace)
+    why = await _why(ctx, wanted)
+    if why is not None and why.found["allowed"]:  # then the token would see the mount
+        return _render(ctx, 404, _TITLES[404], error=NotFound(f'nothing is mounted at "{ctx.path}"'))
+    return _render(ctx, 404, "Permission denied, or not there", denied=wanted, why=why, may_be_missing=True)
+
+
+async def _why(ctx: PageContext, denied: Denied) -> Why | None:
+    """Explain a denial; None if the token may not do that."""
+    api = ctx.api.using(namespace=denied.namespace)
     try:
-        explained = (await ctx.api.write("sys/policies/explain", denied)).data
+        if not (await api.permissions([_EXPLAIN])).allows(_EXPLAIN, "update"):
+            return None  # an attempt would be another denial in the audit log
+        found = (await api.write(_EXPLAIN, {"operation": denied.operation, "path": denied.path})).data
+        if found["allowed"] and denied.operation == "update":  # a write of a new record needs `create`
+            creation = (await api.write(_EXPLAIN, {"operation": "create", "path": denied.path})).data
+            found = found if creation["allowed"] else creation
+        paths = {name: f"sys/policies/acl/{name}" for name in found["policies"]}
+        permissions = await api.permissions(paths.values())
     except RequestError:
-        return denied
-    return denied if explained["allowed"] else explained
+        return None
+    is_here = denied.namespace == ctx.namespace == (ctx.session.namespace if ctx.session else "")
+    return Why(found, {name for name, path in paths.items() if is_here and permissions.allows(path, "read")})

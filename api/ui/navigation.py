@@ -63,7 +63,8 @@ def icon_of(mount: Mount) -> str:
 def sidebar(mounts: Sequence[Mount], permissions: Permissions, *, is_in_root: bool) -> dict[str, list[Entry]]:
     """Return the entries of each section that has any."""
     shown = secrets_engines(mounts)[:MOUNTS_SHOWN_MAX]
-    sections = {"Secrets": [Entry("All engines", "grid", ""), *(Entry(m.path, icon_of(m), m.path) for m in shown)]}
+    start = Entry("All engines", "grid", "", covers=("sys/search/",))
+    sections = {"Secrets": [start, *(Entry(m.path, icon_of(m), m.path) for m in shown)]}
     for title, entries in SECTIONS.items():
         sections[title] = [
             entry

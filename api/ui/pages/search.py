@@ -1,0 +1,111 @@
+"""The search page, and the suggestions below the search field of every page. Both show the results of `sys/search`."""
+
+import unicodedata
+from collections.abc import Sequence
+from itertools import groupby
+from typing import Any, Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave.api.ui import filters
+from conclave.api.ui.client import Permissions
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.routing import page
+from conclave.core.search.entries import fold
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest
+
+SEARCH: Final = "sys/search"
+PAGE_RESULTS: Final = 50
+SUGGESTIONS: Final = 7
+DETAILS_SHOWN_MAX: Final = 5
+"""Of the matching keys of one secret, and of its matching metadata."""
+MARKED_CHARACTERS_MAX: Final = 512
+"""A longer text is cut."""
+
+Marked = list[tuple[str, bool]]
+"""The pieces of a text, and whether each matches a word."""
+
+
+class Hit(NamedTuple):
+    """A result as it is shown."""
+
+    path: Marked
+    address: str  # empty if the token may only know its name
+    key_names: list[Marked]
+    metadata: list[Marked]
+    more: int  # matching keys and metadata that are not shown
+
+
+class Hits(NamedTuple):
+    shown: Sequence[Hit] = ()
+    next_after: str = ""
+    warnings: Sequence[str] = ()
+    error: str = ""
+
+
+@page(SEARCH)
+async def search(ctx: PageContext) -> Response:
+    query, prefix = clean_value(ctx.query.get("query", "")), clean_value(ctx.query.get("path", ""))
+    hits = await _find(ctx, query, prefix, PAGE_RESULTS)
+    return ctx.render("search/results.html", status=400 if hits.error else 200, query=query, prefix=prefix, hits=hits)
+
+
+@page(SEARCH, view="suggestions")
+async def suggest(ctx: PageContext) -> Response:
+    query = clean_value(ctx.query.get("query", ""))
+    return ctx.render("search/suggestions.html", query=query, hits=await _find(ctx, query, "", SUGGESTIONS))
+
+
+async def _find(ctx: PageContext, query: str, prefix: str, limit: int) -> Hits:
+    if not query:
+        return Hits()
+    fields: dict[str, str | int] = {"query": query, "path": prefix, "limit": limit, "after": ctx.query.get("after", "")}
+    try:
+        reply = await ctx.api.call("GET", SEARCH, query=fields)
+    except InvalidRequest as error:
+        return Hits(error=filters.message(error))
+    results = reply.data["results"]
+    permissions = await ctx.api.permissions(path for each in results for path in _pages_of(each))
+    words = [word for each in fold(query).split() if (word := clean_value(each))]
+    return Hits([_hit(ctx, each, words, permissions) for each in results], reply.data["next"], reply.warnings)
+
+
+def _pages_of(result: dict[str, Any]) -> list[str]:
+    """Return the API paths that show a secret, the best one first."""
+    directories = ("data/", "metadata/") if result["version"] == 2 else ("",)
+    return [result["mount"] + directory + result["path"] for directory in directories]
+
+
+def _hit(ctx: PageContext, result: dict[str, Any], words: list[str], permissions: Permissions) -> Hit:
+    keys = result["matches"]["keys"]
+    metadata = [f"{name}: {value}" for name, value in result["matches"]["custom_metadata"].items()]
+    return Hit(
+        path=_marked(result["mount"] + result["path"], words),
+        address=next((ctx.url(path) for path in _pages_of(result) if permissions.allows(path, "read")), ""),
+        key_names=[_marked(each, words) for each in keys[:DETAILS_SHOWN_MAX]],
+        metadata=[_marked(each, words) for each in metadata[:DETAILS_SHOWN_MAX]],
+        more=len(keys[DETAILS_SHOWN_MAX:]) + len(metadata[DETAILS_SHOWN_MAX:]),
+    )
+
+
+def _marked(text: str, words: Sequence[str]) -> Marked:
+    """Divide a text by the occurrences of folded words. Folding changes lengths: "ß" matches "ss"."""
+    if len(text) > MARKED_CHARACTERS_MAX:
+        text = text[:MARKED_CHARACTERS_MAX] + "…"
+    letters: list[str] = []  # each with its accents
+    for character in text:
+        if letters and unicodedata.combining(character):
+            letters[-1] += character
+        else:
+            letters.append(character)
+    folded = [fold(letter) for letter in letters]
+    whole, owners = "".join(folded), [place for place, each in enumerate(folded) for _ in each]
+    matching: set[int] = set()
+    for word in words:
+        start = whole.find(word)
+        while start >= 0:
+            matching.update(owners[start : start + len(word)])
+            start = whole.find(word, start + len(word))
+    runs = groupby(range(len(letters)), matching.__contains__)
+    return [("".join(letters[place] for place in run), is_match) for is_match, run in runs]

@@ -31,7 +31,7 @@ HASHED_AT_ONCE_MAX: Final = 64 * 1024
 ENCODED_CHARACTERS_MAX: Final = 4096
 """The longest input of `decode-token`; real ones have 40 characters."""
 _SOURCES: Final = frozenset({"platform", "seal", "all"})
-_HASHES: Final[dict[str, Callable[[bytes], Any]]] = {
+HASHES: Final[dict[str, Callable[[bytes], Any]]] = {
     "sha2-224": hashlib.sha224,
     "sha2-256": hashlib.sha256,
     "sha2-384": hashlib.sha384,
@@ -264,11 +264,11 @@ def _hashed(body: Hash, algorithm: str) -> Response:
         data = base64_text.decode(body.input)
     except ValueError as error:
         raise InvalidRequest(f"unable to decode input as base64: {error}") from None
-    if algorithm not in _HASHES:
+    if algorithm not in HASHES:
         raise InvalidRequest(f"unsupported algorithm {algorithm}")
     if body.format not in _ENCODINGS:
         raise InvalidRequest(f'unsupported encoding format {body.format}; must be "hex" or "base64"')
-    return Response({"sum": _ENCODINGS[body.format](_HASHES[algorithm](data).digest())})
+    return Response({"sum": _ENCODINGS[body.format](HASHES[algorithm](data).digest())})
 
 
 # -- loggers --

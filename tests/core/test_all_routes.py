@@ -91,6 +91,7 @@ OPEN: Final = {
     "sys/internal/ui/unauthenticated-messages",
     "sys/internal/ui/mounts",
     "sys/internal/ui/mounts/{path...}",
+    "sys/internal/ui/token",
     "sys/leader",
     "sys/mfa/validate",
     "sys/replication/status",

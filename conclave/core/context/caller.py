@@ -5,6 +5,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.acl import Acl
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
+from conclave.formats.text import clean_value
 from conclave.sdk.errors import PermissionDenied
 
 
@@ -39,3 +40,17 @@ def acl_of_caller(ctx: RequestContext, below: StateView | None = None) -> Acl | 
     rights = rights_of(ctx.view.above(record.namespace_id), record.entity_id)
     check_token_use(record, ctx.request.remote_address, rights)
     return acl_of(view, record, rights)
+
+
+def token_of_caller(ctx: RequestContext) -> tuple[TokenRecord, StateView]:
+    """Return the token that was sent with an unauthenticated operation, and its namespace, which may be any.
+
+    Raises:
+        PermissionDenied: the token is missing, invalid, or not allowed from this address.
+    """
+    record = find_token(ctx.view, ctx.request.token) if ctx.request.token else None
+    owner = ctx.view.view_of_id(clean_value(ctx.request.token))
+    if record is None or owner is None:
+        raise rejection_of_unknown(ctx.view, ctx.request.token)
+    check_token_use(record, ctx.request.remote_address, rights_of(owner, record.entity_id))
+    return record, owner

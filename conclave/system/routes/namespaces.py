@@ -74,7 +74,7 @@ class NamespaceOperations(Engine):
         """List the namespaces at all levels below, oldest first."""
         return _listed(ctx, ctx.view.namespaces.descendants(ctx.view.namespace), attrgetter("created_ns", "path"))
 
-    @operation("internal/ui/namespaces", read=True)
+    @operation("internal/ui/namespaces", read=True, is_granted=True)
     def visible_namespaces(self, ctx: RequestContext) -> Later:
         """List the child namespaces in which the client's token has any permission."""
         return _visible(ctx)

@@ -11,8 +11,8 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.context.caller import is_known_to_caller
-from conclave.core.context.permissions import acl_of, find_token, rights_of
+from conclave.core.context.caller import is_known_to_caller, token_of_caller
+from conclave.core.context.permissions import RESPONSE_WRAPPING, acl_of, find_token, rights_of
 from conclave.core.context.request_context import RequestContext
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
@@ -244,6 +244,19 @@ class PolicyOperations(Engine):
         exact, prefixes = ctx.acl.described()
         paths = {"exact_paths": _capability_map(exact), "glob_paths": _capability_map(prefixes)}
         return Response({"chroot_namespace": "", **paths, "root": False})
+
+    @operation("internal/ui/token", read=True, authenticated=False)
+    def token_limits(self, ctx: RequestContext) -> Response:
+        """Show the namespace and the limits of the client's token, without counting a use; it needs no policy."""
+        record, owner = token_of_caller(ctx)
+        return Response(
+            {
+                "namespace_path": owner.namespace.path,
+                "num_uses": record.num_uses,
+                "ttl": record.ttl_left_seconds(ctx.now_ns) if record.expires_ns else None,
+                "wrapping": RESPONSE_WRAPPING in record.policies,
+            }
+        )
 
 
 def _below(view: StateView, start: str, *, is_open: bool) -> tuple[Router, str] | None:

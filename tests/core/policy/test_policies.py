@@ -191,6 +191,25 @@ def test_user_interfaces_learn_everything_a_token_may_do() -> None:
         assert vault.data("sys/internal/ui/resultant-acl") == {"chroot_namespace": "", "root": True}
 
 
+def test_a_token_learns_its_limits_without_a_policy_and_without_a_use() -> None:
+    with client() as vault:
+        token = vault.new_token(policies=["none"], no_default_policy=True, num_uses=1, ttl="1h").client_token
+
+        told = [vault.data("sys/internal/ui/token", token=token) for _ in range(2)]
+
+        assert told[1] == {"namespace_path": "", "num_uses": 1, "ttl": pytest.approx(3600, abs=60), "wrapping": False}
+        assert vault.data("sys/internal/ui/token")["ttl"] is None
+
+
+def test_only_a_token_that_is_valid_from_this_address_learns_its_limits() -> None:
+    with client() as vault:
+        vault.write("auth/token/roles/far", {"token_bound_cidrs": ["192.0.2.0/24"], "allowed_policies": ["default"]})
+        bound = auth_of(vault.write("auth/token/create/far", {})).client_token
+
+        for token in ("", "hvs.unknown", bound):
+            assert rejection(vault.read("sys/internal/ui/token", token=token)).startswith("PermissionDenied")
+
+
 def test_every_operation_has_a_summary() -> None:
     assert all(declared.summary for declared in PolicyOperations.declarations())
 

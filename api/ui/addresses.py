@@ -11,6 +11,8 @@ from urllib.parse import quote, urlencode
 ROOT: Final = "/ui/"
 LOGIN_PATH: Final = "sys/login"
 UNSEAL_PATH: Final = "sys/unseal"
+VAULT_PREFIX: Final = "vault/"
+"""The start of Vault's addresses, which other programs and bookmarks use."""
 
 _OWN_ADDRESS: Final = re.compile(r"/ui/[!-\[\]-~]*")  # browsers treat a backslash as a slash
 

@@ -47,13 +47,17 @@ class Cookies:
         self._suffix = "-" + hashlib.sha256(key).hexdigest()[:8]
         self._is_secure = is_secure
         self._changes: dict[str, str | None] = {}
+        self._lifetimes_seconds: dict[str, int] = {}
 
     def get_text(self, name: str) -> str:
         """Return a cookie that is not encrypted; empty if there is none."""
         return self._changes.get(_PREFIX + name, self._received.get(_PREFIX + name)) or ""
 
-    def set_text(self, name: str, value: str) -> None:
+    def set_text(self, name: str, value: str, *, kept_seconds: int = 0) -> None:
+        """Store text until the browser closes, or else for a time."""
         self._changes[_PREFIX + name] = value
+        if kept_seconds:
+            self._lifetimes_seconds[_PREFIX + name] = kept_seconds
 
     def get(self, name: str, as_type: type[S]) -> S | None:
         """Return a record; None if it is missing, expired, changed, or from another cluster."""
@@ -90,5 +94,5 @@ class Cookies:
     def add_to(self, response: Response) -> None:
         """Add the changes to a response."""
         for name, value in self._changes.items():
-            max_age = 0 if value is None else None
+            max_age = 0 if value is None else self._lifetimes_seconds.get(name)
             response.set_cookie(name, value or "", max_age, path="/ui", secure=self._is_secure, httponly=True)

@@ -10,11 +10,19 @@ from starlette.responses import RedirectResponse, Response
 from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import envelope, translate
 from conclave.api.ui import assets, csrf, pages, routing, session, submission
-from conclave.api.ui.addresses import ROOT
+from conclave.api.ui.addresses import LOGIN_PATH, ROOT, VAULT_PREFIX, address_of
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.failures import NoMount, SignedOut, failure_page
 from conclave.api.ui.mounts import mount_at
-from conclave.sdk.errors import InternalError, NotFound, Redirected, RequestError, Sealed, UnsupportedOperation
+from conclave.sdk.errors import (
+    InternalError,
+    NotFound,
+    PermissionDenied,
+    Redirected,
+    RequestError,
+    Sealed,
+    UnsupportedOperation,
+)
 
 log = logging.getLogger(__name__)
 
@@ -46,6 +54,8 @@ async def respond(listener: ListenerContext, request: HttpRequest) -> Response:
         ctx = PageContext(listener, request)
         response = await _page_or_failure(ctx)
         ctx.cookies.add_to(response)
+        if ctx.path == LOGIN_PATH or ctx.path.startswith(VAULT_PREFIX):  # applications open these pages as pop-ups
+            response.headers["cross-origin-opener-policy"] = "unsafe-none"
     for header, value in HEADERS.items():
         response.headers.setdefault(header, value)
     return response
@@ -69,6 +79,9 @@ async def _page(ctx: PageContext) -> Response:
     scope = ctx.request.scope
     if raw_path := scope["raw_path"].removeprefix(translate.UI_PREFIX):
         ctx.path = translate.path_of(translate.PREFIX + raw_path, scope["query_string"])
+    if ctx.is_post and (found := routing.find(routing.WHOLE_PATH, routing.FOREIGN_POST, "", ctx.path)):
+        fields = await submission.read_form(ctx.request, submission.ANONYMOUS_FORM_BYTES_MAX, ctx.listener.unfinished)
+        return await found[0].handler(ctx, fields, **found[1])
     if ctx.is_post:
         await _take_form(ctx)
     elif ctx.request.method not in ("GET", "HEAD"):
@@ -78,6 +91,8 @@ async def _page(ctx: PageContext) -> Response:
     if ctx.is_sealed and not (found and found[0].while_sealed):
         raise Sealed
     if found is None or found[0].authenticated:
+        if ctx.session and ctx.session.namespace and not ctx.path and not ctx.namespace:
+            return ctx.redirect(address_of("", ctx.session.namespace))
         await _resume_session(ctx)
     if found is None and (mount := mount_at(ctx.mounts, ctx.path)):
         below = ctx.path[len(mount.path) :]
@@ -102,5 +117,7 @@ async def _take_form(ctx: PageContext) -> None:
 async def _resume_session(ctx: PageContext) -> None:
     if ctx.session is None:
         raise SignedOut
+    if not ctx.session.reaches(ctx.namespace):
+        raise PermissionDenied(f'your token works only in the namespace "{ctx.session.namespace}" and below it')
     await ctx.load_mounts()
     ctx.session = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)

@@ -20,6 +20,8 @@ _TITLES: Final = {
     500: "Internal error",
     503: "The cluster is unavailable",
 }
+_CREDENTIALS: Final = frozenset({"password", "token"})
+"""A form with one of these fields is never sent back."""
 
 
 class SignedOut(PermissionDenied):
@@ -64,7 +66,8 @@ def _interrupted(
 
 
 def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Response:
-    typed = [(name, value) for name, value in ctx.form.multi_items() if name != csrf.FIELD]
+    is_kept = _CREDENTIALS.isdisjoint(ctx.form)
+    typed = [(name, value) for name, value in ctx.form.multi_items() if is_kept and name != csrf.FIELD]
     empty = {"error": None, "remedy": None, "denied": None, "why": None, "may_be_missing": False}
     return ctx.render("failure.html", status=status, title=title, typed=typed, **(empty | values))
 

@@ -21,6 +21,7 @@ from conclave.sdk.engine import compile_pattern, generality
 
 WHOLE_PATH: Final = ""
 ANY_ENGINE: Final = "*"
+FOREIGN_POST: Final = "foreign POST"
 
 Handler: TypeAlias = Callable[..., Awaitable[Response]]
 H = TypeVar("H", bound=Handler)
@@ -58,6 +59,14 @@ def action(
 ) -> Callable[[H], H]:
     """Declare a function as the action of a form; arguments as for `page`."""
     return _declare((engine, "POST", name), pattern, authenticated, while_sealed)
+
+
+def foreign_post(pattern: str) -> Callable[[H], H]:
+    """Declare the receiver of a form that another origin submits, such as an identity provider; `pattern` is a whole path.
+
+    It gets the `Fields` after the context. Anybody can forge them, so it must use neither the session nor other cookies.
+    """
+    return _declare((WHOLE_PATH, FOREIGN_POST, ""), pattern, authenticated=False, while_sealed=False)
 
 
 def _declare(key: tuple[str, str, str], pattern: str, authenticated: bool, while_sealed: bool) -> Callable[[H], H]:

@@ -18,6 +18,8 @@ IDLE_SECONDS_MAX: Final = 12 * 3600
 """An unused cookie expires, even if its token never does."""
 REFRESH_SECONDS: Final = 600
 """A cookie in use is replaced at this age, which restarts its idle time."""
+LIMITS_PATH: Final = "sys/internal/ui/token"
+"""Every valid token may read it, and spends no use."""
 
 
 class Session(Struct, frozen=True, array_like=True):
@@ -25,39 +27,57 @@ class Session(Struct, frozen=True, array_like=True):
 
     token: str
     display_name: str
-    namespace: str  # that of the login
+    namespace: str  # that of the token
     owns_token: bool  # a login has created it; a pasted token may be in use elsewhere
     is_renewable: bool
-    ttl_seconds: int  # counted from `renewed_seconds`; 0: the token does not expire, or may not look itself up
+    ttl_seconds: int  # counted from `renewed_seconds`; 0: the token does not expire
     renewed_seconds: float
     saved_seconds: float
+    began_seconds: float = 0  # an open page recognizes another login by it
+
+    @property
+    def left_seconds(self) -> int | None:
+        """The time until the token expires, unless another client has renewed it; None if it never does."""
+        return max(0, round(self.renewed_seconds + self.ttl_seconds - time.time())) if self.ttl_seconds else None
+
+    def reaches(self, namespace: str) -> bool:
+        """Whether a namespace is that of the token, or below it."""
+        return not self.namespace or f"{namespace}/".startswith(f"{self.namespace}/")
 
     def __repr__(self) -> str:
         return "Session()"
 
 
 async def begin(api: ApiClient, cookies: Cookies, *, owns_token: bool) -> Session:
-    """Start a session with the token and in the namespace of a client.
+    """Start a session with the token of a client, in place of the browser's present one.
 
     Raises:
         RequestError: the token is invalid, has a use limit, or is too long for a cookie.
     """
-    await api.read("sys/internal/ui/mounts")  # every valid token may call this
+    limits = await api.read(LIMITS_PATH)
+    if limits["wrapping"]:
+        raise InvalidRequest("this is a wrapping token; it is still unused: unwrap it with `conclave unwrap`")
+    if limits["num_uses"]:
+        raise InvalidRequest("this token has a use limit, and each page needs several uses; none of them was spent")
+    api = api.using(namespace=limits["namespace_path"].strip("/"))
     found: dict[str, Any] = await api.try_read("auth/token/lookup-self") or {}
-    if found.get("num_uses"):
-        raise InvalidRequest("this token has a use limit, and each page needs several uses")
-    now_seconds = time.time()
+    previous, now_seconds = cookies.get(COOKIE, Session), time.time()
     session = Session(
         token=api.token,
         display_name=str(found.get("display_name") or "token")[:100],
         namespace=api.namespace,
-        owns_token=owns_token,
-        is_renewable=bool(found.get("renewable")),
-        ttl_seconds=found.get("ttl", 0),
+        owns_token=previous.owns_token if previous and previous.token == api.token else owns_token,
+        is_renewable=limits["ttl"] is not None and bool(found.get("renewable", True)),
+        ttl_seconds=0 if limits["ttl"] is None else max(limits["ttl"], 1),
         renewed_seconds=now_seconds,
         saved_seconds=now_seconds,
+        began_seconds=now_seconds,
     )
     cookies.set(COOKIE, session, IDLE_SECONDS_MAX)
+    # A pasted token that has a parent may be a child of the previous one, and would be revoked with it.
+    if previous and previous.token != api.token and (owns_token or found.get("orphan")):
+        with suppress(RequestError):  # it expires instead
+            await _revoke(previous, api)
     return session
 
 
@@ -87,12 +107,16 @@ async def end(session: Session, api: ApiClient, cookies: Cookies) -> None:
     """End a session, and revoke the token if its login has created it.
 
     Raises:
-        RequestError: the cluster is unavailable; the session continues, so that the person can try again.
+        RequestError: the cluster or the namespace is unavailable; the session continues, so that the person can try again.
     """
+    await _revoke(session, api)
+    cookies.delete(COOKIE)
+
+
+async def _revoke(session: Session, api: ApiClient) -> None:
     if session.owns_token:
         with suppress(InvalidRequest, PermissionDenied):  # a batch token, or one without the default policy
-            await api.using(namespace=session.namespace).write("auth/token/revoke-self")
-    cookies.delete(COOKIE)
+            await api.using(token=session.token, namespace="").write("auth/token/revoke-self")
 
 
 def is_invalid_token(error: RequestError) -> bool:

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec import Struct, structs
 
-from conclave.api.ui.client import ApiClient
+from conclave.api.ui.client import ApiClient, Reply
 from conclave.api.ui.cookies import Cookies
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError
 
@@ -85,22 +85,30 @@ async def keep_alive(session: Session, api: ApiClient, cookies: Cookies) -> Sess
     """Renew the token and replace the cookie, if either is due."""
     now_seconds = time.time()
     if session.is_renewable and now_seconds >= session.renewed_seconds + session.ttl_seconds / 2:
-        session = await _renewed(session, api.using(namespace=session.namespace), now_seconds)
-    elif now_seconds < session.saved_seconds + REFRESH_SECONDS:
-        return session
-    session = structs.replace(session, saved_seconds=now_seconds)
+        return save(await _renewed(session, api.using(namespace=session.namespace)), cookies)
+    return session if now_seconds < session.saved_seconds + REFRESH_SECONDS else save(session, cookies)
+
+
+async def _renewed(session: Session, api: ApiClient) -> Session:
+    try:
+        return extended(session, await api.write("auth/token/renew-self"))
+    except PermissionDenied:
+        return structs.replace(session, is_renewable=False)
+    except RequestError:  # perhaps an outage of the cluster or a directory: try again after half of the remaining time
+        return structs.replace(session, ttl_seconds=session.left_seconds or 1, renewed_seconds=time.time())
+
+
+def extended(session: Session, renewal: Reply) -> Session:
+    """Return a session with the lifetime in the response to a renewal."""
+    ttl_seconds = max((renewal.auth or {}).get("lease_duration", 0), 1)
+    return structs.replace(session, ttl_seconds=ttl_seconds, renewed_seconds=time.time())
+
+
+def save(session: Session, cookies: Cookies) -> Session:
+    """Replace the cookie, which restarts its idle time."""
+    session = structs.replace(session, saved_seconds=time.time())
     cookies.set(COOKIE, session, IDLE_SECONDS_MAX)
     return session
-
-
-async def _renewed(session: Session, api: ApiClient, now_seconds: float) -> Session:
-    try:
-        auth = (await api.write("auth/token/renew-self")).auth or {}
-    except (InvalidRequest, PermissionDenied):
-        return structs.replace(session, is_renewable=False)
-    except RequestError:  # the next request tries again
-        return session
-    return structs.replace(session, ttl_seconds=auth.get("lease_duration", 0), renewed_seconds=now_seconds)
 
 
 async def end(session: Session, api: ApiClient, cookies: Cookies) -> None:

@@ -1,32 +1,90 @@
-"""The login page, and the actions that start, continue and end a session."""
+"""The login page, and logins with a token or a password.
+
+Every rejection shows the form again. No message tells whether a user exists.
+"""
+
+from typing import Final
 
 from starlette.responses import Response
 
-from conclave.api.ui import session
-from conclave.api.ui.addresses import LOGIN_PATH, own_address
+from conclave.api.ui import filters, session
+from conclave.api.ui.addresses import LOGIN_PATH
 from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.login import attempts, form
+from conclave.api.ui.pages.login.attempts import BY_TOKEN, Attempt
 from conclave.api.ui.routing import action, page
-from conclave.formats.text import clean_value
-from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from conclave.core.tokens.store import RESERVED_PREFIXES
+from conclave.formats.text import clean_value, one_word
+from conclave.sdk.errors import InvalidCredentials, InvalidRequest, PermissionDenied, RequestError
+
+_WRONG: Final = "the username or the password is wrong"
+_INVALID: Final = "this token is not valid: it is mistyped, expired or revoked"
+_UNUSABLE: Final = "this token cannot be used from this address, its entity is disabled, or its namespace is sealed"
+_DENIED: Final = (
+    "this sign-in is denied. After too many failed attempts, a name is locked for a while, even with the right password. "
+    "It is also denied from a forbidden address, and if there is no auth method at auth/{mount}"
+)
 
 
 @page(LOGIN_PATH, authenticated=False)
 async def login_page(ctx: PageContext) -> Response:
-    return ctx.render("login/login.html", error="")
+    return await form.blank(ctx)
+
+
+@page("vault/auth", authenticated=False)
+async def login_page_of_vault(ctx: PageContext) -> Response:
+    query = {"with": ctx.query.get("with"), "next": ctx.query.get("redirect_to")}
+    return ctx.redirect(ctx.url(LOGIN_PATH, **query))
+
+
+@action(LOGIN_PATH, "namespace", authenticated=False)
+async def show_methods_of_namespace(ctx: PageContext) -> Response:
+    return ctx.redirect(form.submitted(ctx, BY_TOKEN).address(**{"with": ctx.form.get("with", "")}))
 
 
 @action(LOGIN_PATH, "token", authenticated=False)
 async def log_in_with_token(ctx: PageContext) -> Response:
-    token = clean_value(ctx.form.get("token", ""))
+    attempt, token = form.submitted(ctx, BY_TOKEN), clean_value(ctx.form.get("token", ""))
+    if not token:
+        return await form.rejected(ctx, attempt, InvalidRequest("enter a token"))
+    if token.startswith(RESERVED_PREFIXES):  # only a token with a chosen id can contain a space
+        token = one_word(token)
     try:
-        await session.begin(ctx.api.using(token=token or "-"), ctx.cookies, owns_token=False)
-    except (InvalidRequest, PermissionDenied):
-        return ctx.render("login/login.html", status=400, error="This token is not valid.")
-    return ctx.redirect(own_address(ctx.query.get("next", ""), ctx.url("")))
+        return await attempts.finish(ctx, attempt, token, owns_token=False)
+    except PermissionDenied as error:
+        message = _INVALID if session.is_invalid_token(error) else _UNUSABLE
+        return await form.rejected(ctx, attempt, InvalidRequest(message))
+    except RequestError as error:
+        return await form.rejected(ctx, attempt, error)
 
 
-@action(LOGIN_PATH, "logout", authenticated=False)
-async def log_out(ctx: PageContext) -> Response:
-    if ctx.session is not None:
-        await session.end(ctx.session, ctx.api, ctx.cookies)
-    return ctx.redirect(ctx.url(LOGIN_PATH), "You are signed out.")
+@action(LOGIN_PATH, "userpass", authenticated=False)
+@action(LOGIN_PATH, "ldap", authenticated=False)
+@action(LOGIN_PATH, "radius", authenticated=False)
+async def log_in_with_password(ctx: PageContext) -> Response:
+    attempt = form.submitted(ctx, ctx.form["action"])
+    try:
+        path, body = _login_request(attempt, clean_value(ctx.form.get("username", "")), ctx.form.get("password", ""))
+        return await attempts.proceed(ctx, attempt, (await attempt.client(ctx).write(path, body)).auth)
+    except InvalidCredentials:
+        return await form.rejected(ctx, attempt, InvalidRequest(_WRONG))
+    except RequestError as error:
+        is_bare_denial = isinstance(error, PermissionDenied) and filters.message(error) == "permission denied"
+        shown = PermissionDenied(_DENIED.format(mount=attempt.mount)) if is_bare_denial else error
+        return await form.rejected(ctx, attempt, shown)
+
+
+def _login_request(attempt: Attempt, username: str, password: str) -> tuple[str, dict[str, str]]:
+    """Return the path and the body of a login.
+
+    Raises:
+        InvalidRequest: a field is empty, or the name would lead to another path.
+    """
+    if not username or not password:
+        raise InvalidRequest("enter a username and a password")
+    if attempt.kind == "radius":
+        return f"auth/{attempt.mount}/login", {"username": username, "password": password}
+    segments = username.split("/")
+    if not {"", ".", ".."}.isdisjoint(segments) or (len(segments) > 1 and attempt.kind != "ldap"):
+        raise InvalidCredentials
+    return f"auth/{attempt.mount}/login/{username}", {"password": password}

@@ -1,0 +1,36 @@
+"""Keeps the session of an open page alive (`static/login.js`), and ends a session."""
+
+from starlette.responses import JSONResponse, Response
+
+from conclave.api.ui import session
+from conclave.api.ui.addresses import LOGIN_PATH, address_of
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.routing import action, page
+from conclave.sdk.errors import PermissionDenied
+
+
+@action(LOGIN_PATH, "keep-alive", authenticated=False)
+async def keep_alive(ctx: PageContext) -> Response:
+    """Renew the token if that is due. Return the session's start and remaining seconds, or null if it has ended."""
+    if ctx.session is None:
+        return JSONResponse(None)
+    kept = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)
+    try:
+        limits = await ctx.api.using(namespace="").read(session.LIMITS_PATH)
+    except PermissionDenied:
+        return JSONResponse(None)
+    return JSONResponse({"began": int(kept.began_seconds * 1000), "seconds": limits["ttl"]})
+
+
+@action(LOGIN_PATH, "logout", authenticated=False)
+async def log_out(ctx: PageContext) -> Response:
+    if ctx.session is not None:
+        await session.end(ctx.session, ctx.api, ctx.cookies)
+    namespace = ctx.session.namespace if ctx.session else ctx.namespace
+    return ctx.redirect(address_of(LOGIN_PATH, namespace), "You are signed out.")
+
+
+@page("vault/logout", authenticated=False)
+async def logout_page_of_vault(ctx: PageContext) -> Response:
+    """Ask first, because any site can link here."""
+    return ctx.render("login/logout.html") if ctx.session else ctx.redirect(ctx.url(LOGIN_PATH))

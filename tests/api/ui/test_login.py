@@ -1,0 +1,182 @@
+"""Logins by token and by password, with MFA."""
+
+import pytest
+
+from tests.support.logins import PASSWORD, code_of, enforce_mfa, new_namespace, new_userpass
+from tests.support.ui import links_of, text_of
+
+
+def log_in(visitor, mount, username="ada", password=PASSWORD, address="sys/login", **more):
+    return visitor.submit(address, "userpass", mount=mount, username=username, password=password, **more)
+
+
+@pytest.mark.parametrize("pasted", [" {} \r\n", "\ufeff{}", "{}\u200b"])
+def test_a_pasted_token_is_cleaned(site, person, pasted):
+    token = site.token()
+
+    assert person().sign_in(pasted.format(f"{token[:9]}\n{token[9:]}")).url.path == "/ui/"
+
+
+@pytest.mark.parametrize("token", ["hvs.wrong", "größe 漢字", "x" * 20_000, "a\0b"], ids=lambda text: ascii(text[:9]))
+def test_a_wrong_token_is_rejected_and_not_sent_back(person, token):
+    response = person().sign_in(token)
+
+    assert response.status_code == 400
+    assert "This token is not valid" in text_of(response)
+    assert token not in response.text
+
+
+def test_a_token_with_a_use_limit_keeps_its_uses(site, person):
+    token = site.token(num_uses=1)
+
+    assert "has a use limit" in text_of(person().sign_in(token))
+    assert site.write("auth/token/lookup", token=token)["data"]["num_uses"] == 1
+
+
+def test_a_wrapping_token_stays_unused(site, person):
+    visitor = person()
+    headers = {"X-Vault-Token": site.root_token, "X-Vault-Wrap-TTL": "5m"}
+    token = visitor.post(f"{site.address}/v1/sys/wrapping/wrap", json={"a": "b"}, headers=headers).json()["wrap_info"][
+        "token"
+    ]
+
+    assert "is a wrapping token" in text_of(visitor.sign_in(token))
+    assert site.api("POST", "sys/wrapping/unwrap", token=token)["data"] == {"a": "b"}
+
+
+def test_a_token_of_a_namespace_leads_there_and_is_told_its_bounds(site, person):
+    namespace, visitor = new_namespace(site), person()
+    token = site.write(f"{namespace}/auth/token/create", policies=["default"])["auth"]["client_token"]
+
+    response = visitor.submit("sys/login?next=/ui/secret/a", "token", token=token)
+
+    assert (response.status_code, response.url) == (200, f"{site.address}/ui/?namespace={namespace}")
+    assert visitor.get("").url == response.url
+    assert f'works only in the namespace "{namespace}"' in text_of(visitor.get("sys/account"))
+
+
+def test_a_login_returns_to_the_wanted_page_with_its_namespace(site, person):
+    wanted, visitor = f"{site.address}/ui/sys/account?namespace={new_namespace(site)}", person()
+
+    response = log_in(visitor, new_userpass(site), " ada\ufeff", address=visitor.get(wanted).url, namespace="")
+
+    assert (response.status_code, response.url) == (200, wanted)
+
+
+@pytest.mark.parametrize(
+    "wanted", ["//example.org/ui/", "/ui/../v1/sys/health", "https://example.org/ui/vault/a/authorize"]
+)
+def test_a_login_never_leads_elsewhere(site, person, wanted):
+    visitor = person()
+    visitor.follow_redirects = False
+
+    assert visitor.submit(f"sys/login?next={wanted}", "token", token=site.token()).headers["location"] == "/ui/"
+
+
+@pytest.mark.parametrize("username", ["ada", "nobody", "ada/", "x/../ada", "..", "../users/ada/password"])
+def test_all_wrong_names_and_passwords_get_the_same_message(site, person, username):
+    password = "wrong-password" if username == "ada" else PASSWORD
+
+    response = log_in(person(), new_userpass(site), username, password)
+
+    assert response.status_code == 400
+    assert "The username or the password is wrong." in text_of(response)
+    assert f'value="{username}"' in response.text
+    assert password not in response.text
+
+
+def test_a_lockout_is_explained(site, person):
+    mount, visitor = new_userpass(site), person()
+    site.write(f"sys/auth/{mount}/tune", user_lockout_config={"lockout_threshold": 1})
+    log_in(visitor, mount, password="wrong")
+
+    response = log_in(visitor, mount)
+
+    assert response.status_code == 403
+    assert "a name is locked for a while" in text_of(response)
+
+
+def test_a_rate_limit_is_explained(site, person):
+    mount, visitor = new_userpass(site), person()
+    site.write(f"sys/quotas/rate-limit/{mount}", path=f"auth/{mount}/", rate=1, interval="1h")
+    log_in(visitor, mount, password="wrong")
+
+    response = log_in(visitor, mount)
+
+    assert response.status_code == 429
+    assert "Too many requests" in text_of(response)
+    assert PASSWORD not in response.text
+
+
+def test_only_visible_methods_of_the_namespace_are_offered_by_name(site, person):
+    namespace, visitor = new_namespace(site), person()
+    shown, hidden = new_userpass(site, namespace, {"listing_visibility": "unauth"}), new_userpass(site, namespace)
+
+    first = visitor.submit("sys/login", "namespace", namespace=f" /{namespace}/")
+    chosen = visitor.get(f"vault/auth?with={shown}%2F&namespace={namespace}")
+
+    assert f"/ui/sys/login?namespace={namespace}&with={shown}/" in links_of(first)
+    assert hidden not in first.text
+    assert 'name="token"' in first.text
+    assert f'type="hidden" name="mount" value="{shown}"' in chosen.text
+    assert log_in(visitor, shown, namespace=namespace).url == f"{site.address}/ui/?namespace={namespace}"
+
+
+def test_an_unknown_namespace_is_named(site, person):
+    response = person().submit("sys/login", "token", token=site.root_token, namespace="nowhere")
+
+    assert "Namespace not found" in text_of(response)
+    assert 'value="nowhere"' in response.text
+
+
+def test_the_last_method_is_remembered_without_the_user(site, person):
+    mount, visitor = new_userpass(site), person()
+    log_in(visitor, mount)
+
+    response = visitor.submit("sys/login", "logout")
+
+    assert f'value="{mount}"' in response.text
+    assert 'name="password"' in response.text
+    assert "ada" not in visitor.cookies["conclave-method"]
+    assert 'name="token"' in visitor.get("sys/login?with=token").text
+
+
+def send_codes(visitor, methods, **codes):
+    fields = {f"code.{methods[name][0]}": code or code_of(methods[name][1]) for name, code in codes.items()}
+    return visitor.submit("sys/login", "mfa", **fields)
+
+
+def test_each_constraint_needs_a_code_and_a_wrong_one_can_be_retyped(site, person):
+    mount, visitor = new_userpass(site), person()
+    methods = enforce_mfa(site, mount, ["phone", "tablet"], ["key"])
+    asked = log_in(visitor, mount, address="sys/login?next=/ui/sys/account")
+
+    missing = send_codes(visitor, methods, key="")
+    wrong = send_codes(visitor, methods, key="", tablet="12")
+    before = visitor.get("")
+    right = send_codes(visitor, methods, key="", tablet="")
+
+    assert "One code is enough for" in text_of(asked)
+    assert "A code is missing" in text_of(missing)
+    assert f"Code for tablet-{mount} This code is wrong" in text_of(wrong)
+    assert (before.url.path, right.url.path) == ("/ui/sys/login", "/ui/sys/account")
+
+
+def test_the_pause_after_wrong_codes_is_explained(site, person):
+    mount, visitor = new_userpass(site), person()
+    methods = enforce_mfa(site, mount, ["phone"])
+    log_in(visitor, mount)
+
+    responses = [send_codes(visitor, methods, phone="12") for _ in range(6)]
+
+    assert "Too many wrong codes; try again in" in text_of(responses[-1])
+
+
+def test_a_login_that_is_no_longer_valid_starts_again(site, person):
+    mount, visitor = new_userpass(site), person()
+    methods = enforce_mfa(site, mount, ["phone"])
+    log_in(visitor, mount)
+    site.write(f"auth/{mount}/users/ada/password", password="other")
+
+    assert "log in again" in text_of(send_codes(visitor, methods, phone=""))
+    assert "sign in again" in text_of(send_codes(visitor, methods, phone=""))

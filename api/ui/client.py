@@ -75,6 +75,15 @@ class Permissions:
             return True
         return not {"root", *wanted}.isdisjoint(self._capabilities[path])
 
+    def allows_with_sudo(self, path: str, wanted: str) -> bool:
+        """Whether the token has a capability at a path that also needs `sudo`."""
+        return self.allows(path, wanted) and self.allows(path, "sudo")
+
+    @property
+    def is_known(self) -> bool:
+        """Whether the token may query its capabilities."""
+        return self._capabilities is not None
+
 
 class ApiClient:
     """The calls of one page, with one token and in one namespace."""

@@ -10,5 +10,6 @@ from conclave.api.ui.routing import page
 @page("")
 async def home(ctx: PageContext) -> Response:
     engines = [(mount, navigation.icon_of(mount)) for mount in navigation.secrets_engines(ctx.mounts)]
-    permissions = await ctx.api.permissions(["sys/mounts/new"])
-    return ctx.render("home.html", engines=engines, can_enable=permissions.allows("sys/mounts/new", "update"))
+    permissions = await ctx.api.permissions(["sys/mounts", "sys/mounts/new"])
+    can_list, can_enable = permissions.allows("sys/mounts", "read"), permissions.allows("sys/mounts/new", "update")
+    return ctx.render("home.html", engines=engines, can_list=can_list, can_enable=can_enable)

@@ -251,7 +251,7 @@ class Jwt(RoleMethod):
 
 
 class Oidc(Jwt):
-    """The same method under its second name."""
+    """Login through a browser with OpenID Connect; the same method as `jwt`."""
 
     type = "oidc"
 

@@ -1,0 +1,234 @@
+"""The two mount tables, `sys/mounts` and `sys/auth`: list, enable, tune, move and disable."""
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave import engines, methods
+from conclave.api.ui import navigation
+from conclave.api.ui.client import PAGE_NAMES, Permissions
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import Form
+from conclave.api.ui.mounts import Mount, mount_at, mounts_of
+from conclave.api.ui.routing import action, page
+from conclave.core.login.lockout import LockoutFields
+from conclave.core.routing.mounts import BUILT_IN_TYPES, FIXED_PATHS
+from conclave.formats.durations import format_short
+from conclave.formats.text import clean_value
+from conclave.sdk.engine import Engine
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.descriptions import Field, fields_of
+from conclave.sdk.names import AUTH_PREFIX
+from conclave.system.routes.mounts import Settings
+
+_REMOUNT: Final = "sys/remount"
+_LIFETIMES: Final = ("default_lease_ttl", "max_lease_ttl")
+_LOCKOUT: Final = {
+    "lockout_threshold": "user_lockout_threshold",
+    "lockout_duration": "user_lockout_duration",
+    "lockout_counter_reset": "user_lockout_counter_reset_duration",
+    "lockout_disable": "user_lockout_disable",
+}
+"""The fields of `user_lockout_config`, and their names in a read."""
+_DESCRIPTION: Final = Field("description", description="Shown in lists, to everybody who sees the mount.")
+
+
+class Table(NamedTuple):
+    """A mount table, and the words for it."""
+
+    path: str
+    prefix: str  # of its mounts' paths
+    title: str
+    noun: str
+    command: str
+    registry: Mapping[str, type[Engine]]
+
+    def path_of(self, mount: Mount) -> str:
+        """Return the API path that enables and disables a mount."""
+        return f"{self.path}/{mount.path.removeprefix(self.prefix).rstrip('/')}"
+
+    def allows(self, permissions: Permissions, path: str, capability: str) -> bool:
+        """Whether the token has a capability at a path of this table; auth methods also need sudo."""
+        return permissions.allows(path, capability) and (not self.prefix or permissions.allows(path, "sudo"))
+
+
+ENGINES: Final = Table("sys/mounts", "", "Secrets engines", "secrets engine", "secrets", engines.REGISTRY)
+METHODS: Final = Table("sys/auth", AUTH_PREFIX, "Auth methods", "auth method", "auth", methods.REGISTRY)
+
+
+@page("sys/auth")
+@page("sys/mounts")
+async def list_mounts(ctx: PageContext) -> Response:
+    table = _table(ctx)
+    after = ctx.query.get("after", "")
+    mounts = [mount for mount in _mounts(table, await ctx.api.read(table.path)) if mount.path > after]
+    tunings = {mount: f"{table.path_of(mount)}/tune" for mount in mounts[:PAGE_NAMES]}
+    any_mount = f"{table.path}/new"
+    permissions = await ctx.api.permissions([any_mount, *tunings.values()])
+    rows = [
+        {
+            "mount": mount,
+            "icon": navigation.icon_of(mount),
+            "address": _address(ctx, mount.path),
+            "tuning": table.allows(permissions, path, "read") and ctx.url(path),
+        }
+        for mount, path in tunings.items()
+    ]
+    return ctx.render(
+        "mounts/list.html",
+        table=table,
+        rows=rows,
+        next_after=mounts[PAGE_NAMES - 1].path if len(mounts) > PAGE_NAMES else "",
+        can_enable=table.allows(permissions, any_mount, "update"),
+    )
+
+
+@page("sys/auth", view="new")
+@page("sys/mounts", view="new")
+@action("sys/auth", "enable")
+@action("sys/mounts", "enable")
+async def enable(ctx: PageContext) -> Response:
+    table = _table(ctx)
+    path_field = Field("path", description="Where clients reach it; by default, the name of its type.")
+    form = Form([path_field, _DESCRIPTION, *_settings(is_auth=table is METHODS)], first=("path", "description"))
+    kind = ctx.form.get("type", "")
+    if ctx.is_post and (config := form.take(ctx)) is not None:
+        path = config.pop("path", "").strip("/") or kind
+        body = {"type": kind, "description": config.pop("description", ""), "config": config}
+        if not kind:
+            form.reject(InvalidRequest("choose a type"))
+        elif reply := await form.send(ctx, f"{table.path}/{path}", body):
+            await ctx.load_mounts()
+            address = _address(ctx, f"{table.prefix}{path}/") or await _list_address(ctx, table) or ctx.url("")
+            return ctx.redirect(address, f"Enabled {table.prefix}{path}/.", reply.warnings)
+        elif "path" in form.error or "mount" in form.error:
+            form.controls["path"].error, form.error = form.error, ""
+    types = [
+        (name, navigation.icon_of(Mount(table.prefix, name)), (engine.__doc__ or "").partition("\n")[0])
+        for name, engine in table.registry.items()
+        if name not in BUILT_IN_TYPES
+    ]
+    values = {"table": table, "form": form, "types": types, "chosen": kind}
+    return ctx.render("mounts/new.html", status=form.status, list_address=await _list_address(ctx, table), **values)
+
+
+@page("sys/auth/{path...}/tune")
+@page("sys/mounts/{path...}/tune")
+@action("sys/auth/{path...}/tune", "tune")
+@action("sys/mounts/{path...}/tune", "tune")
+async def tune(ctx: PageContext, path: str) -> Response:
+    mount, form = await _tuning(ctx, path)
+    if ctx.is_post and (values := form.take(ctx)) is not None:
+        reply = await form.send(ctx, ctx.path, _changes(form, values))
+        if reply:
+            return ctx.redirect(ctx.url(ctx.path), "Saved the settings.", reply.warnings)
+    return await _render_tuning(ctx, mount, form)
+
+
+@action("sys/mounts/{path...}/tune", "upgrade")
+async def upgrade(ctx: PageContext, path: str) -> Response:
+    reply = await ctx.api.write(ctx.path, {"options": {"version": "2"}})
+    return ctx.redirect(ctx.url(ctx.path), f"Upgraded {path}/ to version 2.", reply.warnings)
+
+
+@action("sys/auth/{path...}/tune", "move")
+@action("sys/mounts/{path...}/tune", "move")
+async def move(ctx: PageContext, path: str) -> Response:
+    """Move a mount. A rejection is shown in the dialog, which keeps the typed path."""
+    table = _table(ctx)
+    target = clean_value(ctx.form.get("to", "")).strip("/").removeprefix(table.prefix)
+    if not target:
+        raise InvalidRequest("enter the new path")
+    await ctx.api.write(_REMOUNT, {"from": table.prefix + path, "to": table.prefix + target})
+    await ctx.load_mounts()
+    address = await _list_address(ctx, table) or _address(ctx, f"{table.prefix}{target}/") or ctx.url("")
+    return ctx.redirect(address, f"Moved {table.prefix}{path}/ to {table.prefix}{target}/.")
+
+
+@action("sys/auth/{path...}/tune", "disable")
+@action("sys/mounts/{path...}/tune", "disable")
+async def disable(ctx: PageContext, path: str) -> Response:
+    table = _table(ctx)
+    address = await _list_address(ctx, table) or ctx.url("")  # the session's token may end with its auth method
+    reply = await ctx.api.delete(f"{table.path}/{path}")
+    return ctx.redirect(address, f"Disabled {table.prefix}{path}/.", reply.warnings)
+
+
+def _table(ctx: PageContext) -> Table:
+    return METHODS if ctx.path.startswith(METHODS.path) else ENGINES
+
+
+def _mounts(table: Table, described: Mapping[str, Any]) -> list[Mount]:
+    return mounts_of({"auth": {}, "secret": {}} | {"auth" if table is METHODS else "secret": described})
+
+
+def _address(ctx: PageContext, path: str) -> str:
+    """Return the address of a mount's own page; empty if the token has no access to the mount."""
+    return ctx.url(path) if mount_at(ctx.mounts, path) else ""
+
+
+async def _list_address(ctx: PageContext, table: Table) -> str:
+    return ctx.url(table.path) if (await ctx.api.permissions([table.path])).allows(table.path, "read") else ""
+
+
+def _settings(*, is_auth: bool) -> list[Field]:
+    """Return the declared settings that apply to a mount. The lockout has fields of its own."""
+    without = {"user_lockout_config", "plugin_version", *(() if is_auth else ("token_type",))}
+    return [field for field in fields_of(Settings) if field.name not in without]
+
+
+async def _tuning(ctx: PageContext, path: str) -> tuple[Mount, Form]:
+    """Return a mount, and the form of its settings. Its kind is empty if the token may only read the settings."""
+    table = _table(ctx)
+    full_path = f"{table.prefix}{path}/"
+    try:
+        saved = await ctx.api.read(ctx.path)
+    except InvalidRequest:
+        raise NotFound(f"nothing is mounted at {full_path}") from None
+    mount = mount_at(ctx.mounts, full_path) or mount_at(
+        _mounts(table, await ctx.api.try_read(table.path) or {}), full_path
+    )
+    mount = mount or Mount(full_path, "")
+    fields = [_DESCRIPTION, *_settings(is_auth=mount.is_auth)]
+    if mount.path in FIXED_PATHS:
+        fixed = {
+            "token_type",
+            "trim_request_trailing_slashes",
+            *(() if mount.is_auth else ("description", *_LIFETIMES)),
+        }
+        fields = [field for field in fields if field.name not in fixed]
+    if mount.is_auth and mount.engine and mount.engine.has_lockout:
+        fields += [field for field in fields_of(LockoutFields) if field.name in _LOCKOUT]
+    saved |= {name: format_short(saved[name]) for name in _LIFETIMES}
+    saved |= {name: saved.get(shown) or None for name, shown in _LOCKOUT.items()}
+    return mount, Form(fields, first=("description", *_LIFETIMES, "listing_visibility"), saved=saved)
+
+
+def _changes(form: Form, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the request for the changed fields. A read shows the system's lifetimes, which must not become the mount's."""
+    changes = {name: value for name, value in values.items() if value != form.controls[name].saved}
+    changes |= {name: "system" for name in _LIFETIMES if changes.get(name) == ""}
+    if lockout := {name: changes.pop(name) for name in _LOCKOUT if name in changes}:
+        changes["user_lockout_config"] = lockout
+    return changes
+
+
+async def _render_tuning(ctx: PageContext, mount: Mount, form: Form) -> Response:
+    table = _table(ctx)
+    own_path = table.path_of(mount)
+    permissions = await ctx.api.permissions([table.path, own_path, ctx.path, _REMOUNT])
+    is_removable = mount.path not in FIXED_PATHS and mount.is_auth == (table is METHODS)
+    return ctx.render(
+        "mounts/tune.html",
+        status=form.status,
+        table=table,
+        mount=mount,
+        form=form,
+        settings=[(each.label, each.saved) for each in form.controls.values() if each.saved is not None],
+        address=_address(ctx, mount.path),
+        list_address=permissions.allows(table.path, "read") and ctx.url(table.path),
+        can_tune=table.allows(permissions, ctx.path, "update"),
+        can_move=is_removable and permissions.allows_with_sudo(_REMOUNT, "update"),
+        can_disable=is_removable and table.allows(permissions, own_path, "delete"),
+    )

@@ -27,7 +27,13 @@ SECTIONS: Final = {
         Entry("Auth methods", "door", "sys/auth", (("sys/auth", "read"),), ("auth/",)),
         Entry("Entities", "person", "identity/entity/id/", (("identity/entity/id/", "list"),), ("identity/entity",)),
         Entry("Groups", "people", "identity/group/id/", (("identity/group/id/", "list"),), ("identity/group",)),
-        Entry("Tokens", "ticket", "auth/token/accessors/", (("auth/token/accessors/", "list"),), ("auth/token/",)),
+        Entry(
+            "Tokens",
+            "ticket",
+            "auth/token/accessors/",
+            (("auth/token/accessors/", "list"), ("auth/token/create", "update"), ("auth/token/lookup", "update")),
+            ("auth/token/",),
+        ),
         Entry("Leases", "clock", "sys/leases/lookup/", (("sys/leases/lookup/", "list"),), ("sys/leases/",)),
     ),
     "System": (

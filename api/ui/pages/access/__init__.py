@@ -1,0 +1,1 @@
+"""Who has access: users, roles, entities, groups, tokens and leases. `related.py` has what these pages share."""

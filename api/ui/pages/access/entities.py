@@ -1,0 +1,82 @@
+"""An entity with its aliases and groups: disable it, or merge another one into it."""
+
+from typing import Final
+
+from starlette.responses import Response
+
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.access import identities, related
+from conclave.api.ui.pages.access.aliases import AliasForm
+from conclave.api.ui.pages.access.identities import ENTITY, GROUP
+from conclave.formats.text import clean_value
+
+_MERGE: Final = "identity/entity/merge"
+
+
+@identities.record_page(ENTITY)
+@identities.record_action("add-alias", ENTITY)
+async def show_entity(ctx: PageContext, key: str) -> Response:
+    entity, alias_form = await identities.read(ctx, key), await AliasForm.load(ctx)
+    if ctx.is_post and (added := await alias_form.add(ctx, entity)):
+        return added
+    groups, next_after = related.page_of(ctx, (GROUP.list_path + each for each in entity["group_ids"]))
+    permissions = await ctx.api.permissions([_MERGE, *groups, *identities.paths_of(ctx, entity)])
+    return await identities.render(
+        ctx,
+        entity,
+        permissions,
+        status=alias_form.status,
+        alias_form=alias_form,
+        groups=await identities.links(ctx, permissions, groups),
+        inherited={GROUP.list_path + each for each in entity["inherited_group_ids"]},
+        next_after=next_after,
+        can_merge=permissions.allows(_MERGE, "update"),
+    )
+
+
+@identities.record_action("disable", ENTITY)
+@identities.record_action("enable", ENTITY)
+async def switch(ctx: PageContext, key: str) -> Response:
+    entity = await identities.read(ctx, key)  # a write to an unknown name would create it
+    is_disabled = ctx.form["action"] == "disable"
+    await ctx.api.write(ctx.path, {"disabled": is_disabled})
+    return ctx.redirect(ctx.url(ctx.path), f"{'Disabled' if is_disabled else 'Enabled'} {entity['name']}.")
+
+
+@identities.record_page(ENTITY, view="merge")
+async def preview_merge(ctx: PageContext, key: str) -> Response:
+    """Show what a merge with the entity in the query's `other` would move and lose."""
+    entity = await identities.read(ctx, key)
+    name = clean_value(ctx.query.get("other", ""))
+    other = await identities.find(ctx, ENTITY, name) if name else {}
+    error = ""
+    if name and not other:
+        error = "No entity has this name."
+    elif other.get("id") == entity["id"]:
+        other, error = {}, "Choose another entity than this one."
+    own = {alias["mount_accessor"]: alias for alias in entity["aliases"]}
+    aliases = other.get("aliases", ())
+    return ctx.render(
+        "access/merge.html",
+        status=400 if error else 200,
+        entity=entity,
+        name=name,
+        other=other,
+        error=error,
+        conflicts=[(own[each["mount_accessor"]], each) for each in aliases if each["mount_accessor"] in own],
+        lost_policies=sorted({*(other.get("policies") or ())} - {*(entity["policies"] or ())}),
+        list_address=await identities.list_address(ctx, ENTITY),
+    )
+
+
+@identities.record_action("merge", ENTITY)
+async def merge(ctx: PageContext, key: str) -> Response:
+    entity = await identities.read(ctx, key)
+    body = {
+        "to_entity_id": entity["id"],
+        "from_entity_ids": [ctx.form.get("other", "")],
+        "conflicting_alias_ids_to_keep": [value for name, value in ctx.form.items() if name.startswith("keep.")],
+        "force": "force" in ctx.form,
+    }
+    reply = await ctx.api.write(_MERGE, body)
+    return ctx.redirect(ctx.url(ctx.path), f"Merged the other entity into {entity['name']}.", reply.warnings)

@@ -1,0 +1,257 @@
+"""The common part of entities and groups: list, show, create, edit and delete.
+
+Links lead to a record by its id, which survives a rename. Its address by name leads there too, unless the token may only use
+names.
+"""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave.api.ui.client import PAGE_NAMES, Permissions
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import Form
+from conclave.api.ui.mounts import Mount, mount_at
+from conclave.api.ui.pages.access import related
+from conclave.api.ui.pages.access.related import Details, Link
+from conclave.api.ui.routing import H, action, page
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
+from conclave.sdk.fields.descriptions import Field
+
+_MOUNT: Final = Mount("identity/", "identity")
+_NAME: Final = Field("name", description="Unique in this namespace, regardless of case.", is_required=True)
+_TYPE: Final = Field(
+    "type",
+    description="You choose the members of an `internal` group; an auth method reports those of an `external` one.",
+    default="internal",
+    choices=("internal", "external"),
+)
+
+
+class Kind(NamedTuple):
+    """Entities or groups."""
+
+    name: str
+    title: str
+    icon: str
+
+    @property
+    def path(self) -> str:
+        return f"identity/{self.name}"
+
+    @property
+    def list_path(self) -> str:
+        return f"{self.path}/id/"
+
+    @property
+    def alias_path(self) -> str:
+        return f"{self.path}-alias"
+
+
+ENTITY: Final = Kind("entity", "Entities", "person")
+GROUP: Final = Kind("group", "Groups", "people")
+
+
+def _at(declare: Callable[[str], Callable[[H], H]], kinds: Iterable[Kind], *endings: str) -> Callable[[H], H]:
+    def declare_all(handler: H) -> H:
+        for kind in kinds:
+            for ending in endings:
+                declare(f"{kind.path}/{ending}")(handler)
+        return handler
+
+    return declare_all
+
+
+def record_page(*kinds: Kind, view: str = "") -> Callable[[H], H]:
+    """Declare a page of records, by id and by name."""
+    return _at(lambda pattern: page(pattern, view=view), kinds, "id/{key}", "name/{key...}")
+
+
+def record_action(name: str, *kinds: Kind) -> Callable[[H], H]:
+    """Declare an action on records, by id and by name."""
+    return _at(lambda pattern: action(pattern, name), kinds, "id/{key}", "name/{key...}")
+
+
+def kind_of(ctx: PageContext) -> Kind:
+    return ENTITY if ctx.path.startswith(ENTITY.path) else GROUP
+
+
+@_at(page, (ENTITY, GROUP), "id", "name", "name/")
+async def list_records(ctx: PageContext) -> Response:
+    kind = kind_of(ctx)
+    summaries = await summaries_of(ctx, kind)
+    wanted = clean_value(ctx.query.get("find", "")).casefold()
+    names, next_after = related.page_of(
+        ctx, (key for key, (_, summary) in summaries.items() if _matches(summary, wanted)), PAGE_NAMES
+    )
+    shown = [summaries[name] for name in names]
+    permissions = await ctx.api.permissions([kind.path, *(path for path, _ in shown)])
+    return ctx.render(
+        "access/identities.html",
+        kind=kind,
+        rows=[
+            (summary, aliases_of(summary), permissions.allows(path, "read") and ctx.url(path))
+            for path, summary in shown
+        ],
+        next_after=next_after,
+        has_records=bool(summaries),
+        has_overview=mount_at(ctx.mounts, _MOUNT.path) is not None,
+        can_create=permissions.allows(kind.path, "update"),
+    )
+
+
+async def summaries_of(ctx: PageContext, kind: Kind) -> dict[str, tuple[str, Details]]:
+    """Return the path and the summary of each record, by its name in lower case. A list of names has no details."""
+    has_ids = (await ctx.api.permissions([kind.list_path])).allows(kind.list_path, "list")
+    path = kind.list_path if has_ids else f"{kind.path}/name/"
+    try:
+        data = (await ctx.api.call("LIST", path)).data
+    except NotFound as error:
+        if error.messages:  # an empty list has no message
+            raise
+        return {}
+    info = data.get("key_info") or {name: {"name": name} for name in data["keys"]}
+    return {summary["name"].lower(): (path + key, summary) for key, summary in info.items()}
+
+
+def _matches(summary: Details, wanted: str) -> bool:
+    return any(wanted in each["name"].casefold() for each in (summary, *aliases_of(summary)))
+
+
+@page("identity/entity/id", view="new")
+@page("identity/group/id", view="new")
+@action("identity/entity/id", "create")
+@action("identity/group/id", "create")
+async def create(ctx: PageContext) -> Response:
+    kind = kind_of(ctx)
+    form = _form(kind, extra=[_NAME, _TYPE] if kind is GROUP else [_NAME])
+    address = await list_address(ctx, kind)
+    if ctx.is_post and (values := form.take(ctx)):
+        if await _is_taken(ctx, kind, name=values["name"]):  # the API would change that record
+            form.reject(InvalidRequest("this name is taken"), "name")
+        elif reply := await form.send(ctx, kind.path, values):
+            path = kind.list_path + reply.data.get("id", "")
+            can_read = reply.data and (await ctx.api.permissions([path])).allows(path, "read")
+            notice = f"{'Created' if reply.data else 'Changed'} the {kind.name} {values['name']}."
+            return ctx.redirect(ctx.url(path) if can_read else address or ctx.url(""), notice, reply.warnings)
+    values = {"kind": kind, "form": form, "record": None, "list_address": address}
+    return ctx.render("access/identity_form.html", status=form.status, **values)
+
+
+@record_page(ENTITY, GROUP, view="edit")
+@record_action("save", ENTITY, GROUP)
+async def edit(ctx: PageContext, key: str) -> Response:
+    kind, record = kind_of(ctx), await read(ctx, key)
+    form = _form(
+        kind, extra=[_NAME] if ctx.path.startswith(kind.list_path) else [], saved=record
+    )  # names cannot rename
+    if ctx.is_post and (values := form.take(ctx)) is not None:
+        changes = {name: value for name, value in values.items() if value != record.get(name)}
+        if reply := await form.send(ctx, ctx.path, changes):
+            return ctx.redirect(ctx.url(ctx.path), f"Saved the {kind.name}.", reply.warnings)
+    values = {"kind": kind, "form": form, "record": record, "list_address": await list_address(ctx, kind)}
+    return ctx.render("access/identity_form.html", status=form.status, **values)
+
+
+def _form(kind: Kind, extra: list[Field], saved: Details | None = None) -> Form:
+    without = ("id", "name", "type", "scim_client_id", "disabled", "member_entity_ids", "member_group_ids")
+    first = ("name", "type", "policies", "metadata")
+    return Form.of(_MOUNT, kind.name, extra=extra, without=without, first=first, saved=saved)
+
+
+@record_action("delete", ENTITY, GROUP)
+async def delete(ctx: PageContext, key: str) -> Response:
+    kind, record = kind_of(ctx), await read(ctx, key)
+    address = await list_address(ctx, kind)  # the token's rights may end with the record
+    await ctx.api.delete(ctx.path)
+    return ctx.redirect(address or ctx.url(""), f"Deleted the {kind.name} {record['name']}.")
+
+
+async def read(ctx: PageContext, key: str) -> Details:
+    """Return the record of this page.
+
+    Raises:
+        RequestError: it does not exist, or the token may not read it.
+    """
+    try:
+        return await ctx.api.read(ctx.path)
+    except NotFound:
+        raise NotFound(f"there is no {kind_of(ctx).name} {key}") from None
+
+
+async def find(ctx: PageContext, kind: Kind, name: str) -> Details:
+    """Return the record with a name; empty if there is none.
+
+    Raises:
+        PermissionDenied: the token may neither look it up, nor read it by its name.
+    """
+    lookup = f"identity/lookup/{kind.name}"
+    if (await ctx.api.permissions([lookup])).allows(lookup, "update"):
+        return (await ctx.api.write(lookup, {"name": name})).data
+    try:
+        return await ctx.api.read(f"{kind.path}/name/{name}")
+    except NotFound:
+        return {}
+
+
+async def _is_taken(ctx: PageContext, kind: Kind, name: str) -> bool:
+    with suppress(PermissionDenied):
+        return bool(await find(ctx, kind, name))
+    with suppress(PermissionDenied):
+        return name.lower() in await summaries_of(ctx, kind)
+    return False
+
+
+async def list_address(ctx: PageContext, kind: Kind) -> str:
+    can_list = (await ctx.api.permissions([kind.list_path])).allows(kind.list_path, "list")
+    return ctx.url(kind.list_path) if can_list else ""
+
+
+async def links(ctx: PageContext, permissions: Permissions, paths: list[str]) -> dict[str, Link]:
+    """Return the records at some paths, sorted by name. One that the token may not read has its id instead."""
+    found = await related.read_all(ctx, permissions, paths)
+    named = {
+        path: Link(found[path]["name"], ctx.url(path)) if path in found else Link(path.rpartition("/")[2])
+        for path in paths
+    }
+    return dict(sorted(named.items(), key=lambda item: item[1].text.casefold()))
+
+
+async def render(ctx: PageContext, record: Details, permissions: Permissions, **values: Any) -> Response:
+    """Return the page of a record; `permissions` include those at `paths_of`."""
+    kind = kind_of(ctx)
+    by_id = kind.list_path + record["id"]
+    if not (ctx.is_post or ctx.path.startswith(by_id)) and permissions.is_known and permissions.allows(by_id, "read"):
+        return ctx.redirect(ctx.url(by_id))
+    return ctx.render(
+        f"access/{kind.name}.html",
+        kind=kind,
+        record=record,
+        policies=await related.policy_links(ctx, permissions, record["policies"] or []),
+        aliases=[(each, permissions.allows(alias_path(kind, each["id"]), "delete")) for each in aliases_of(record)],
+        list_address=permissions.allows(kind.list_path, "list") and ctx.url(kind.list_path),
+        can_edit=permissions.allows(ctx.path, "update"),
+        can_delete=permissions.allows(ctx.path, "delete"),
+        can_add_alias=permissions.allows(kind.alias_path, "update"),
+        **values,
+    )
+
+
+def paths_of(ctx: PageContext, record: Details) -> list[str]:
+    """Return the paths that `render` needs permissions for."""
+    kind = kind_of(ctx)
+    aliases = [alias_path(kind, alias["id"]) for alias in aliases_of(record)]
+    own = [ctx.path, kind.list_path, kind.list_path + record["id"], kind.alias_path]
+    return own + aliases + related.policy_paths(record["policies"] or [])
+
+
+def aliases_of(record: Details) -> list[Details]:
+    """Return the aliases of an entity, or the one of an external group."""
+    return [record["alias"]] if record.get("alias") else record.get("aliases") or []
+
+
+def alias_path(kind: Kind, alias_id: str) -> str:
+    return f"{kind.alias_path}/id/{alias_id}"

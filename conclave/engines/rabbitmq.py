@@ -23,6 +23,9 @@ from conclave.sdk import (
     NotFound,
     RequestError,
     Response,
+    common,
+    confidential,
+    hints,
     operation,
 )
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address, rejected
@@ -81,6 +84,7 @@ class Account(Struct, frozen=True, array_like=True):
     name: str
 
 
+@common("connection_uri", "username", "password", "verify_connection")
 class WriteConnection(RootRotation):
     """The fields of `config/connection`; each write replaces all of them."""
 
@@ -88,7 +92,7 @@ class WriteConnection(RootRotation):
         str, Meta(description="Address of the management API, for example http://broker:15672.")
     ] = ""
     username: Annotated[str, Meta(description="An administrator of the broker.")] = ""
-    password: Annotated[str, Meta(description="The administrator's password.")] = ""
+    password: Annotated[str, Meta(description="The administrator's password."), confidential()] = ""
     verify_connection: Annotated[
         bool, Meta(description="Whether to log in to the broker before the write succeeds.")
     ] = True
@@ -192,6 +196,7 @@ class RabbitMq(Engine):
         return Response({"keys": names})
 
     @operation("creds/{name}", read=True, writes=True)
+    @hints(title="Generate credentials")
     async def credentials(self, ctx: MountContext, name: str) -> Response:
         """Create an account for a role; it is deleted when its lease expires or is revoked."""
         role = ctx.storage.get(f"role/{name}", Role)

@@ -13,7 +13,21 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Page, Response, Step, list_names, operation
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    common,
+    confidential,
+    hints,
+    list_names,
+    operation,
+)
 from conclave.sdk.formats import NANOSECONDS, Seconds, base64_text, clean_value, format_duration, one_word
 from conclave.sdk.totp import ALGORITHMS, DIGITS, CodeKey, qr_png
 
@@ -39,12 +53,15 @@ class UsedCodes(Struct, frozen=True, array_like=True):
     expiries: dict[str, int] = {}  # by code: its expiry, in seconds since 1970
 
 
+@common("url", "generate", "issuer", "account_name")
 class CreateKey(Struct):
     """A key of another service, or the settings of a key to generate."""
 
     generate: Annotated[bool, Meta(description="Generate the secret; otherwise `url` or `key` has it.")] = False
-    url: Annotated[str, Meta(description="An otpauth:// URL; its values override the other fields.")] = ""
-    key: Annotated[str, Meta(description="The secret, base32.")] = ""
+    url: Annotated[
+        str, Meta(description="An otpauth:// URL; its values override the other fields."), confidential()
+    ] = ""
+    key: Annotated[str, Meta(description="The secret, base32."), confidential()] = ""
     issuer: Annotated[str, Meta(description="The name of the service; required with `generate`.")] = ""
     account_name: Annotated[str, Meta(description="The name of the account; required with `generate`.")] = ""
     algorithm: Annotated[str, Meta(description="SHA1, SHA256 or SHA512.")] = "SHA1"
@@ -66,6 +83,7 @@ class Totp(Engine):
     type = "totp"
 
     @operation("keys/{name}", update=CreateKey, body_bytes_max=BODY_BYTES_MAX)
+    @hints(edits=False)
     async def create_key(self, ctx: Context, name: str, body: CreateKey) -> Step:
         """Create or replace a key."""
         if body.url and not body.generate:
@@ -108,6 +126,7 @@ class Totp(Engine):
         return list_names(ctx.storage, "keys", body)
 
     @operation("code/{name}", read=True)
+    @hints(title="Show the code")
     def read_code(self, ctx: Context, name: str) -> Response:
         """Return the current code of a key."""
         codes = _key(ctx, name).codes
@@ -122,6 +141,7 @@ class Totp(Engine):
         )
 
     @operation("code/{name}", update=Validate, body_bytes_max=BODY_BYTES_MAX)
+    @hints(title="Validate a code")
     def validate_code(self, ctx: Context, name: str, body: Validate) -> Response:
         """Validate a code, and use it up."""
         key, code = _key(ctx, name), one_word(body.code)

@@ -18,6 +18,7 @@ from msgspec import Meta, Struct
 from typing_extensions import override
 
 from conclave.sdk import (
+    HIDDEN,
     Context,
     Engine,
     InvalidCredentials,
@@ -30,7 +31,11 @@ from conclave.sdk import (
     Response,
     Storage,
     TokenParameters,
+    common,
+    confidential,
+    hints,
     ignored,
+    keeps_omitted,
     list_names,
     operation,
 )
@@ -89,15 +94,19 @@ class SecretId(Struct, array_like=True, frozen=True):
 # -- fields --
 
 
+@common("token_policies", "token_ttl", "token_max_ttl", "secret_id_ttl", "secret_id_num_uses")
+@keeps_omitted
 class WriteRole(TokenFields):
     """The fields of a role; missing ones stay unchanged."""
 
-    role_id: Annotated[str, Meta(description="Its role id; random by default.")] = ""
+    role_id: Annotated[str, Meta(description="Its role id; random by default."), confidential()] = ""
     bind_secret_id: Annotated[bool | None, Meta(description="Whether a login needs a secret id.")] = None
     secret_id_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which logins are allowed.")] = (
         None
     )
-    bound_cidr_list: Annotated[list[str] | None, Meta(description="The older name of secret_id_bound_cidrs.")] = None
+    bound_cidr_list: Annotated[
+        list[str] | None, Meta(description="The older name of secret_id_bound_cidrs."), HIDDEN
+    ] = None
     secret_id_num_uses: Annotated[int | None, Meta(description="Number of logins per secret id; 0: unlimited.")] = None
     secret_id_ttl: Annotated[Seconds | None, Meta(description="Lifetime of a secret id; 0: unlimited.")] = None
     local_secret_ids: Annotated[bool | None, ignored("all nodes of the cluster know each secret id")] = None
@@ -145,6 +154,7 @@ class AppRole(Engine):
     """Roles for machines."""
 
     type = "approle"
+    unlisted = ("role/{role_name}/{field}",)
     preparable = frozenset({"login"})
     has_roles = True
     swept = "secret/"
@@ -256,11 +266,13 @@ class AppRole(Engine):
         return Response()
 
     @operation("role/{role_name}/role-id", read=True)
+    @hints(title="Role ID")
     def read_role_id(self, ctx: Context, role_name: str) -> Response:
         """Show a role's id."""
         return Response({"role_id": _known(ctx, role_name).role_id})
 
     @operation("role/{role_name}/role-id", update=RoleId)
+    @hints(title="Change the role ID", destroys="Logins with the current role ID fail.")
     def write_role_id(self, ctx: Context, role_name: str, body: RoleId) -> Response:
         """Set a role's id."""
         if not clean_value(body.role_id):
@@ -271,11 +283,13 @@ class AppRole(Engine):
     # secret ids
 
     @operation("role/{role_name}/secret-id", update=GenerateSecretId)
+    @hints(title="Generate a secret ID")
     def generate_secret_id(self, ctx: Context, role_name: str, body: GenerateSecretId) -> Response:
         """Create a secret id; it is shown only once."""
         return _create_secret_id(ctx, role_name, new_uuid(ctx.random), body)
 
     @operation("role/{role_name}/custom-secret-id", update=CustomSecretId)
+    @hints(title="Add a custom secret ID")
     def set_secret_id(self, ctx: Context, role_name: str, body: CustomSecretId) -> Response:
         """Create a secret id with a value of the client's choice."""
         if not clean_value(body.secret_id):
@@ -284,11 +298,13 @@ class AppRole(Engine):
 
     @operation("role/{role_name}/secret-id", list=Page)
     @operation("role/{role_name}/secret-id/", list=Page)
+    @hints(title="List the accessors")
     def list_secret_ids(self, ctx: Context, role_name: str, body: Page) -> Response | Later:
         """List the accessors of a role's secret ids."""
         return list_names(ctx.storage, f"accessor/{_known(ctx, role_name).key}", body)
 
     @operation("role/{role_name}/secret-id/lookup", update=WhichSecretId, writes=False)
+    @hints(title="Look up a secret ID")
     def look_up(self, ctx: Context, role_name: str, body: WhichSecretId) -> Response:
         """Look up a secret id."""
         if not body.secret_id:
@@ -297,6 +313,7 @@ class AppRole(Engine):
         return Response() if secret is None or secret.is_expired(ctx.now_ns) else Response(_describe_secret(secret))
 
     @operation("role/{role_name}/secret-id/destroy", update=WhichSecretId, delete=WhichSecretId)
+    @hints(title="Destroy a secret ID", destroys="Logins with this secret ID fail.")
     def destroy(self, ctx: Context, role_name: str, body: WhichSecretId) -> Response:
         """Delete a secret id."""
         if not body.secret_id:
@@ -306,6 +323,7 @@ class AppRole(Engine):
         return Response()
 
     @operation("role/{role_name}/secret-id-accessor/lookup", update=WhichAccessor, writes=False)
+    @hints(title="Look up an accessor")
     def look_up_accessor(self, ctx: Context, role_name: str, body: WhichAccessor) -> Response:
         """Look up a secret id by its accessor."""
         role = _known(ctx, role_name)
@@ -316,6 +334,7 @@ class AppRole(Engine):
         return Response(_describe_secret(secret))
 
     @operation("role/{role_name}/secret-id-accessor/destroy", update=WhichAccessor, delete=WhichAccessor)
+    @hints(title="Destroy by accessor", destroys="Logins with this secret ID fail.")
     def destroy_accessor(self, ctx: Context, role_name: str, body: WhichAccessor) -> Response:
         """Delete a secret id by its accessor."""
         role = _known(ctx, role_name)
@@ -364,6 +383,7 @@ class AppRole(Engine):
         return Response()
 
     @operation("tidy/secret-id", update=True)
+    @hints(title="Tidy secret IDs")
     async def tidy(self, ctx: Context) -> Response:
         """Delete expired secret ids at once."""
         for role_key in ctx.storage.list("secret"):

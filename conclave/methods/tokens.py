@@ -40,6 +40,7 @@ from conclave.core.tokens.store import (
 )
 from conclave.core.tokens.ttl import least, lifetime, root_lifetime
 from conclave.sdk import (
+    HIDDEN,
     Context,
     Engine,
     Feature,
@@ -51,6 +52,7 @@ from conclave.sdk import (
     Response,
     Step,
     TokenParameters,
+    common,
     ignored,
     list_names,
     list_selected,
@@ -80,6 +82,7 @@ _ROLE_DECIDES: Final = "'no_parent' has no effect on a token that is created by 
 # -- fields --
 
 
+@common("policies", "ttl", "display_name", "renewable")
 class Create(Struct):
     """The new token."""
 
@@ -98,7 +101,7 @@ class Create(Struct):
     entity_alias: Annotated[
         str, Meta(description="The entity alias of the token; needs a role that allows this name.")
     ] = ""
-    lease: Annotated[str, Meta(description="The older name of `ttl`.")] = ""
+    lease: Annotated[str, Meta(description="The older name of `ttl`."), HIDDEN] = ""
 
 
 class Which(Struct):

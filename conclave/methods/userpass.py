@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 from typing_extensions import override
 
 from conclave.sdk import (
+    HIDDEN,
     Context,
     Engine,
     InvalidCredentials,
@@ -25,6 +26,10 @@ from conclave.sdk import (
     Step,
     Storage,
     TokenParameters,
+    common,
+    confidential,
+    hints,
+    keeps_omitted,
     list_names,
     operation,
 )
@@ -47,31 +52,35 @@ class User(Struct, array_like=True, frozen=True):
     shows_policies: bool = False  # see `parameters.older_names`; read by nodes of earlier versions
 
 
+@common("password", "token_policies", "token_ttl", "token_max_ttl")
+@keeps_omitted
 class WriteUser(TokenFields):
     """The fields of a user; missing ones stay unchanged."""
 
-    password: Annotated[str, Meta(description="The password.")] = ""
-    password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password.")] = ""
+    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+    password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password."), confidential()] = ""
 
 
+@common("password")
 class Password(Struct):
-    password: Annotated[str, Meta(description="The password.")] = ""
-    password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password.")] = ""
+    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+    password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password."), confidential()] = ""
 
 
 class Policies(Struct):
     token_policies: Annotated[list[str] | None, Meta(description="The policies.")] = None
-    policies: Annotated[list[str] | None, Meta(description="The older name of token_policies.")] = None
+    policies: Annotated[list[str] | None, Meta(description="The older name of token_policies."), HIDDEN] = None
 
 
 class Credentials(Struct):
-    password: Annotated[str, Meta(description="The password.")] = ""
+    password: Annotated[str, Meta(description="The password."), confidential()] = ""
 
 
 class Userpass(Engine):
     """Users with passwords."""
 
     type = "userpass"
+    unlisted = ("users/{username}/policies",)
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
@@ -150,6 +159,7 @@ class Userpass(Engine):
         return Response()
 
     @operation("users/{username}/password", update=Password)
+    @hints(title="Change the password")
     async def set_password(self, ctx: Context, username: str, body: Password) -> Step:
         """Change a user's password."""
         hashed = await _hashed(ctx, body.password, body.password_hash)

@@ -9,6 +9,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 * `fields`: the bodies of requests, and kinds of values such as address ranges and schedules
 * `auth`: the `token_…` fields, roles and checks of auth methods
 * `connectors`: clients of external systems
+* `hints`: what the web interface cannot derive from an operation's declaration
 * `search`: the declaration of secrets that `sys/search` finds
 * `names`: the names that Vault's API fixes
 
@@ -57,13 +58,30 @@ from conclave.sdk.errors import (
     unsupported_operation,
     unsupported_path,
 )
-from conclave.sdk.fields.marks import ignored, needs
+from conclave.sdk.fields.marks import (
+    HIDDEN,
+    MULTILINE,
+    NOT_SECRET,
+    REQUESTED,
+    common,
+    confidential,
+    ignored,
+    keeps_omitted,
+    needs,
+    read_as,
+    redacted_in_reads,
+)
+from conclave.sdk.hints import hints
 from conclave.sdk.listing import PIECE_NAMES, Page, all_paths, list_merged, list_names, list_selected, scan_names
 from conclave.sdk.records import Records
 
 __all__ = [
     "CALL_SECONDS_MAX",
+    "HIDDEN",
+    "MULTILINE",
+    "NOT_SECRET",
     "PIECE_NAMES",
+    "REQUESTED",
     "Context",
     "Engine",
     "Feature",
@@ -99,14 +117,20 @@ __all__ = [
     "Unavailable",
     "UnsupportedOperation",
     "all_paths",
+    "common",
+    "confidential",
     "cooperatively",
+    "hints",
     "ignored",
+    "keeps_omitted",
     "list_merged",
     "list_names",
     "list_selected",
     "needs",
     "operation",
     "raw_json",
+    "read_as",
+    "redacted_in_reads",
     "scan_names",
     "unsupported_operation",
     "unsupported_path",

@@ -399,7 +399,7 @@ class Declaration(Struct, frozen=True):
 
 
 _DECLARATIONS: Final = "__conclave_operations__"
-_PLACEHOLDER: Final = re.compile(r"\{(\w+)(\.\.\.)?\}")
+PLACEHOLDER: Final = re.compile(r"\{(\w+)(\.\.\.)?\}")
 
 
 def operation(
@@ -502,7 +502,7 @@ def _check(declared: Declaration, handler: Callable[..., Any]) -> None:
             raise TypeError(f"{where}: a coroutine function cannot have only_creates=True")
         if declared.is_local and not (declared.authenticated or declared.while_sealed):
             raise TypeError(f"{where}: a coroutine function about one node needs a token, or while_sealed=True")
-    given = {name for name, _ in _PLACEHOLDER.findall(declared.pattern)}
+    given = {name for name, _ in PLACEHOLDER.findall(declared.pattern)}
     if declared.fields is not None:
         given.add("body")
     taken = list(inspect.signature(handler).parameters.values())[2:]  # after `self` and `ctx`
@@ -546,6 +546,8 @@ class Engine:
     """Whether its responses may have headers that the mount's `allowed_response_headers` does not list."""
     prefers_specific_patterns: ClassVar[bool] = False
     """Whether the matching pattern with the most literal characters applies, instead of the first in the source."""
+    unlisted: ClassVar[tuple[str, ...]] = ()
+    """The starts of patterns that the web interface does not offer: those for machines, or with pages elsewhere."""
     _routes: ClassVar[list[tuple[re.Pattern[str], dict[Operation, Declaration]]]]
 
     def __init_subclass__(cls) -> None:
@@ -687,12 +689,12 @@ class Engine:
 
 def generality(pattern: str) -> tuple[int, int, str]:
     """Return a sort key that puts the patterns with the most literal characters first."""
-    return -len(_PLACEHOLDER.sub("", pattern)), pattern.count("...}"), pattern
+    return -len(PLACEHOLDER.sub("", pattern)), pattern.count("...}"), pattern
 
 
 def compile_pattern(pattern: str) -> re.Pattern[str]:
     """Return the regular expression of a pattern, with a named group for each placeholder."""
-    parts = _PLACEHOLDER.split(pattern)
+    parts = PLACEHOLDER.split(pattern)
     expression = re.escape(parts[0])
     for name, rest, literal in zip(parts[1::3], parts[2::3], parts[3::3], strict=True):
         expression += f"(?P<{name}>{'.*' if rest else '[^/]+'})" + re.escape(literal)

@@ -30,7 +30,10 @@ def used_names() -> set[str]:
     found: set[str] = set()
     for file in source_files("api", "core", "engines", "methods", "sdk", "system"):
         for node in ast.walk(ast.parse(file.read_text())):
-            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
+            if isinstance(node, ast.ClassDef):
+                for decorator in node.decorator_list:
+                    vars(decorator).update(args=[])  # a name in `@common` is not a use
+            elif isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
                 found.add(node.attr)
             elif isinstance(node, ast.Constant) and isinstance(node.value, str):
                 found.add(node.value)

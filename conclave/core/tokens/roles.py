@@ -22,6 +22,7 @@ from conclave.core.tokens.store import BATCH, with_default
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
+from conclave.sdk.fields.marks import HIDDEN, common, keeps_omitted
 from conclave.sdk.names import DEFAULT
 
 T = TypeVar("T")
@@ -34,6 +35,8 @@ _OLDER_NAMES: Final = ("bound_cidrs", "explicit_max_ttl", "period")
 _PATH_SUFFIX: Final = re.compile(r"\w[\w.-]+\w", re.ASCII)
 
 
+@common("allowed_policies", "disallowed_policies", "orphan", "renewable", "token_period")
+@keeps_omitted
 class RoleFields(Struct):
     """The fields of a role; None keeps the current value."""
 
@@ -55,9 +58,11 @@ class RoleFields(Struct):
         None
     )
     token_no_default_policy: Annotated[bool | None, Meta(description="Leave out the policy `default`.")] = None
-    period: Annotated[Seconds | None, Meta(description="The older name of `token_period`.")] = None
-    explicit_max_ttl: Annotated[Seconds | None, Meta(description="The older name of `token_explicit_max_ttl`.")] = None
-    bound_cidrs: Annotated[list[str] | None, Meta(description="The older name of `token_bound_cidrs`.")] = None
+    period: Annotated[Seconds | None, Meta(description="The older name of `token_period`."), HIDDEN] = None
+    explicit_max_ttl: Annotated[
+        Seconds | None, Meta(description="The older name of `token_explicit_max_ttl`."), HIDDEN
+    ] = None
+    bound_cidrs: Annotated[list[str] | None, Meta(description="The older name of `token_bound_cidrs`."), HIDDEN] = None
 
 
 class TokenRole(Struct, array_like=True, frozen=True):

@@ -45,6 +45,7 @@ from conclave.sdk import (
     Response,
     Step,
     Storage,
+    hints,
     operation,
 )
 from conclave.sdk.connectors.usernames import account_text
@@ -110,11 +111,13 @@ class Database(Engine):
         return Response()
 
     @operation("config", list=True)
+    @hints(title="Connections")
     def list_connections(self, ctx: Context) -> Response:
         """List the connections."""
         return _listed(ctx, "config")
 
     @operation("reset/{name}", update=True)
+    @hints(title="Reconnect", belongs_to="config", destroys="")
     def reset(self, ctx: Context, name: str) -> Response:
         """Close a connection and open it again."""
         connection = ctx.storage.get(connection_path(name), Connection)
@@ -140,6 +143,11 @@ class Database(Engine):
         return int(self.reload(ctx, plugin).data["count"])
 
     @operation("rotate-root/{name}", update=True)
+    @hints(
+        title="Rotate the root password",
+        belongs_to="config",
+        destroys="The current password stops working. Only this mount knows the new one, and nobody can read it.",
+    )
     async def rotate_root(self, ctx: MountContext, name: str) -> Step:
         """Rotate the password of the engine's own account. Nobody can read the new one."""
         return await rotation.rotate_root(ctx, name)
@@ -173,6 +181,7 @@ class Database(Engine):
         return _listed(ctx, "role")
 
     @operation("creds/{name}", read=True, writes=True)
+    @hints(title="Generate credentials", belongs_to="roles")
     async def credentials(self, ctx: MountContext, name: str) -> Response:
         """Create an account for a role; it is deleted when its lease expires or is revoked."""
         role = ctx.storage.get(f"role/{name}", Role)
@@ -272,6 +281,7 @@ class Database(Engine):
         return _listed(ctx, "static-role")
 
     @operation("static-creds/{name}", read=True)
+    @hints(title="Show the credentials", belongs_to="static-roles")
     def static_credentials(self, ctx: Context, name: str) -> Response:
         """Return the current password of an account."""
         role = ctx.storage.get(static_path(name), StaticRole)
@@ -280,6 +290,9 @@ class Database(Engine):
         return Response(rotation.shown_credentials(role, ctx.now_ns))
 
     @operation("rotate-role/{name}", update=True)
+    @hints(
+        title="Rotate the password", belongs_to="static-roles", destroys="The account's current password stops working."
+    )
     async def rotate_role(self, ctx: MountContext, name: str) -> Step:
         """Rotate the password of a static role now."""
         role = ctx.storage.get(static_path(name), StaticRole)

@@ -6,9 +6,21 @@ from msgspec import Meta, Struct, structs
 
 from conclave.engines.database.plugins import plugin_class
 from conclave.engines.database.records import Connection, Role, StaticRole
-from conclave.engines.database.shown_address import shown_address
+from conclave.engines.database.shown_address import REDACTION, shown_address
 from conclave.engines.database.statements import statement_list
-from conclave.sdk import Feature, InvalidRequest, ignored, needs
+from conclave.sdk import (
+    HIDDEN,
+    MULTILINE,
+    Feature,
+    InvalidRequest,
+    common,
+    confidential,
+    ignored,
+    keeps_omitted,
+    needs,
+    read_as,
+    redacted_in_reads,
+)
 from conclave.sdk.fields.cron import next_ns
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import Seconds, matches_glob, rfc3339
@@ -44,6 +56,8 @@ _TLS_FIELDS: Final = (
 """The fields that enable TLS, each in some of the plugins."""
 
 
+@common("plugin_name", "connection_url", "username", "password", "allowed_roles", "verify_connection")
+@keeps_omitted
 class WriteConnection(RootRotation):
     """The fields of a connection; those that are not sent stay as they are."""
 
@@ -59,22 +73,29 @@ class WriteConnection(RootRotation):
         Meta(description="Whether the accounts of new static roles keep their passwords at first."),
         needs(Feature.VAULT_FIELDS),
     ] = None
-    auth_type: Annotated[str | None, Meta(description="Must be empty: logins by a cloud's IAM are not supported.")] = (
+    auth_type: Annotated[
+        str | None, Meta(description="Must be empty: logins by a cloud's IAM are not supported."), HIDDEN
+    ] = None
+    self_managed: Annotated[bool | None, Meta(description="Must be false: only Vault Enterprise has this."), HIDDEN] = (
         None
     )
-    self_managed: Annotated[bool | None, Meta(description="Must be false: only Vault Enterprise has this.")] = None
     allowed_roles: Annotated[list[str] | None, Meta(description="Roles that may use the connection; `*` for all.")] = (
         None
     )
-    root_rotation_statements: Annotated[Any, Meta(description="Statements that change the engine's own password.")] = (
-        None
-    )
+    root_rotation_statements: Annotated[
+        Any,
+        Meta(description="Statements that change the engine's own password."),
+        read_as("root_credentials_rotate_statements"),
+        MULTILINE,
+    ] = None
     password_policy: Annotated[str | None, Meta(description="The password policy for new passwords.")] = None
     connection_url: Annotated[
-        str | None, Meta(description="The address, with {{username}} and {{password}} in their places.")
+        str | None,
+        Meta(description="The address, with {{username}} and {{password}} in their places."),
+        redacted_in_reads(REDACTION),
     ] = None
     username: Annotated[str | None, Meta(description="The engine's own account.")] = None
-    password: Annotated[str | None, Meta(description="The password of that account.")] = None
+    password: Annotated[str | None, Meta(description="The password of that account."), confidential()] = None
     username_template: Annotated[str | None, Meta(description="A template for the names of accounts.")] = None
     disable_escaping: Annotated[
         bool | None, Meta(description="Put username and password into the address as they are.")
@@ -92,35 +113,48 @@ class WriteConnection(RootRotation):
         str | None, Meta(description="PostgreSQL: `scram-sha-256` keeps passwords out of the database's log.")
     ] = None
     tls_ca: Annotated[
-        str | None, Meta(description="PostgreSQL and MySQL: authorities of the server's certificate, as PEM.")
+        str | None,
+        Meta(description="PostgreSQL and MySQL: authorities of the server's certificate, as PEM."),
+        MULTILINE,
     ] = None
     tls_certificate: Annotated[
-        str | None, Meta(description="PostgreSQL: a client certificate, as PEM."), needs(Feature.VAULT_FIELDS)
+        str | None,
+        Meta(description="PostgreSQL: a client certificate, as PEM."),
+        needs(Feature.VAULT_FIELDS),
+        MULTILINE,
     ] = None
     private_key: Annotated[
-        str | None, Meta(description="PostgreSQL: the key of that certificate, as PEM."), needs(Feature.VAULT_FIELDS)
+        str | None,
+        Meta(description="PostgreSQL: the key of that certificate, as PEM."),
+        needs(Feature.VAULT_FIELDS),
+        confidential(),
+        MULTILINE,
     ] = None
     tls_server_name: Annotated[
         str | None, Meta(description="MySQL: the name in the server's certificate."), needs(Feature.VAULT_FIELDS)
     ] = None
     tls_certificate_key: Annotated[
-        str | None, Meta(description="MySQL: a client certificate with its key, as PEM.")
+        str | None, Meta(description="MySQL: a client certificate with its key, as PEM."), confidential(), MULTILINE
     ] = None
     tls_skip_verify: Annotated[bool | None, Meta(description="MySQL: accept any certificate.")] = None
     host: Annotated[str | None, Meta(description="Redis: the server.")] = None
     port: Annotated[int | None, Meta(description="Redis: its port.")] = None
     tls: Annotated[bool | None, Meta(description="Redis: whether the server has TLS.")] = None
     insecure_tls: Annotated[bool | None, Meta(description="Redis: accept any certificate.")] = None
-    ca_cert: Annotated[str | None, Meta(description="Redis: authorities of the server's certificate, as PEM.")] = None
+    ca_cert: Annotated[
+        str | None, Meta(description="Redis: authorities of the server's certificate, as PEM."), MULTILINE
+    ] = None
 
 
+@common("db_name", "creation_statements", "default_ttl", "max_ttl")
+@keeps_omitted
 class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
     db_name: Annotated[str | None, Meta(description="The connection.")] = None
-    creation_statements: Annotated[Any, Meta(description="Statements that create an account.")] = None
-    revocation_statements: Annotated[Any, Meta(description="Statements that delete it.")] = None
-    renew_statements: Annotated[Any, Meta(description="Statements that renew it.")] = None
+    creation_statements: Annotated[Any, Meta(description="Statements that create an account."), MULTILINE] = None
+    revocation_statements: Annotated[Any, Meta(description="Statements that delete it."), MULTILINE] = None
+    renew_statements: Annotated[Any, Meta(description="Statements that renew it."), MULTILINE] = None
     rollback_statements: Annotated[Any, ignored("a failed creation is rolled back, or the account is deleted")] = None
     default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of accounts; 0 for the mount's default.")] = None
     max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime; 0 for the mount's maximum.")] = None
@@ -128,6 +162,8 @@ class WriteRole(Struct):
     credential_config: Annotated[dict[str, str] | None, Meta(description="`password_policy` for the passwords.")] = None
 
 
+@common("db_name", "username", "rotation_period", "rotation_schedule")
+@keeps_omitted
 class WriteStaticRole(Struct):
     """The fields of a static role; those that are not sent stay as they are."""
 
@@ -140,15 +176,15 @@ class WriteStaticRole(Struct):
     rotation_window: Annotated[
         Seconds | None, Meta(description="How late a scheduled rotation may be; at least an hour.")
     ] = None
-    rotation_statements: Annotated[Any, Meta(description="Statements that change the password.")] = None
+    rotation_statements: Annotated[Any, Meta(description="Statements that change the password."), MULTILINE] = None
     skip_import_rotation: Annotated[
         bool | None,
         Meta(description="Whether the account keeps its password until it is due; by default as the connection says."),
         needs(Feature.VAULT_FIELDS),
     ] = None
-    self_managed_password: Annotated[str | None, Meta(description="Must be empty: only Vault Enterprise has this.")] = (
-        None
-    )
+    self_managed_password: Annotated[
+        str | None, Meta(description="Must be empty: only Vault Enterprise has this."), HIDDEN
+    ] = None
     credential_type: Annotated[str | None, Meta(description="What the account logs in with; `password`.")] = None
     credential_config: Annotated[dict[str, str] | None, Meta(description="`password_policy` for the passwords.")] = None
 

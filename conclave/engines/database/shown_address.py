@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-HIDDEN: Final = "xxxxx"
+REDACTION: Final = "xxxxx"
 """What Vault shows instead of a password, and Terraform expects."""
 _TEMPLATE: Final = "{{password}}"
 _KEYWORDS: Final = re.compile(r"[\s\ufeff]*+\w++\s*+=")
@@ -31,8 +31,8 @@ def _without_login(text: str, *, is_url: bool) -> str:
     if is_url and separator and "/" in first.rpartition("@")[2] and "@" in first:  # later ones are in parameters
         end = first.rfind("@")
     user, colon, password = text[: max(end, 0)].partition(":")
-    return text if not colon or password in {"", _TEMPLATE} else f"{user}:{HIDDEN}{text[end:]}"
+    return text if not colon or password in {"", _TEMPLATE} else f"{user}:{REDACTION}{text[end:]}"
 
 
 def _without_value(found: re.Match[str]) -> str:
-    return found[0] if found[2].strip("'") in {"", _TEMPLATE} else found[1] + HIDDEN
+    return found[0] if found[2].strip("'") in {"", _TEMPLATE} else found[1] + REDACTION

@@ -11,18 +11,31 @@ from conclave.core.identity.attributes import Alias
 from conclave.core.routing.mounts import Mount
 from conclave.engines.identity.records import TrimmedIds, auth_mounts, identities, in_pieces, listed
 from conclave.engines.identity.settings import Name
-from conclave.sdk import Engine, Feature, InvalidRequest, Later, NotFound, Response, needs, operation
+from conclave.sdk import (
+    HIDDEN,
+    Engine,
+    Feature,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Response,
+    common,
+    hints,
+    needs,
+    operation,
+)
 from conclave.sdk.formats import rfc3339
 
 
+@common("name", "mount_accessor", "canonical_id")
 class WriteAlias(TrimmedIds):
     """The fields of an alias; missing ones stay unchanged."""
 
-    id: Annotated[str, Meta(description="The id of the alias to change.")] = ""
+    id: Annotated[str, Meta(description="The id of the alias to change."), HIDDEN] = ""
     name: Annotated[str, Meta(description="The name at the auth mount.")] = ""
     mount_accessor: Annotated[str, Meta(description="The auth mount's accessor.")] = ""
     canonical_id: Annotated[str, Meta(description="The id of its entity.")] = ""
-    entity_id: Annotated[str, Meta(description="The older name of canonical_id.")] = ""
+    entity_id: Annotated[str, Meta(description="The older name of canonical_id."), HIDDEN] = ""
     custom_metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
     external_id: Annotated[
         Name, Meta(description="The user's id at an identity provider; cannot be changed."), needs(Feature.VAULT_FIELDS)
@@ -50,6 +63,7 @@ class AliasOperations(Engine):
     @operation("alias/id", list=True)
     @operation("entity-alias/id", list=True)
     @operation("entity-alias/id/", list=True)
+    @hints(title="Entity aliases")
     def list_aliases(self, ctx: RequestContext) -> Later:
         """List the ids of all aliases, with their details."""
         return _listed(ctx)
@@ -67,6 +81,7 @@ class AliasOperations(Engine):
     @operation("persona/id/{alias_id}", update=WriteAlias)
     @operation("alias/id/{alias_id}", update=WriteAlias)
     @operation("entity-alias/id/{alias_id}", update=WriteAlias)
+    @hints(creates=False)
     def change_alias(self, ctx: RequestContext, alias_id: str, body: WriteAlias) -> Response:
         """Change an alias: its name, mount, metadata or entity."""
         return _change_alias(ctx, alias_id, body)

@@ -14,7 +14,7 @@ from conclave.core.routing.namespaces import namespace_id_in
 from conclave.engines.identity.aliases import described_alias, mount_fields
 from conclave.engines.identity.records import Records, TrimmedIds, WriteRecord, auth_mounts, changes, identities
 from conclave.engines.identity.settings import Name
-from conclave.sdk import Engine, Feature, InvalidRequest, Later, Response, needs, operation
+from conclave.sdk import HIDDEN, Engine, Feature, InvalidRequest, Later, Response, common, hints, needs, operation
 from conclave.sdk.formats import rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -26,10 +26,11 @@ MEMBERSHIPS_AT_ONCE: Final = 500
 """Entities and memberships per step; then other requests can run."""
 
 
+@common("name", "policies", "metadata", "disabled")
 class WriteEntity(WriteRecord):
     """The fields of an entity; missing ones stay unchanged."""
 
-    id: Annotated[str, Meta(description="The id of the entity to change.")] = ""
+    id: Annotated[str, Meta(description="The id of the entity to change."), HIDDEN] = ""
     name: Annotated[str, Meta(description="Its name.")] = ""
     policies: Annotated[list[str] | None, Meta(description="Policies of its tokens.")] = None
     metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
@@ -137,12 +138,14 @@ class EntityOperations(Engine):
 
     @operation("entity/id", list=True)
     @operation("entity/id/", list=True)
+    @hints(title="Entities")
     def list_entities(self, ctx: RequestContext) -> Later:
         """List the ids of all entities, with their details."""
         return Entities(ctx).list_ids()
 
     @operation("entity/name", list=True)
     @operation("entity/name/", list=True)
+    @hints(title="Entities")
     def list_entity_names(self, ctx: RequestContext) -> Later:
         """List the names of all entities."""
         return Entities(ctx).list_names()
@@ -153,6 +156,7 @@ class EntityOperations(Engine):
         return Entities(ctx).show(entity_id)
 
     @operation("entity/id/{entity_id}", update=WriteEntity)
+    @hints(creates=False)
     def change_entity(self, ctx: RequestContext, entity_id: str, body: WriteEntity) -> Response | Later:
         """Change an entity."""
         return Entities(ctx).change(entity_id, body)
@@ -178,6 +182,7 @@ class EntityOperations(Engine):
         return Entities(ctx).delete_named(name)
 
     @operation("entity/batch-delete", update=Ids)
+    @hints(title="Delete entities", destroys="The entities and their aliases are deleted.")
     async def delete_entities(self, ctx: RequestContext, body: Ids) -> Response:
         """Remove several entities; missing ones are ignored."""
         if not body.entity_ids:
@@ -187,6 +192,7 @@ class EntityOperations(Engine):
         return await _delete_all(ctx, list(dict.fromkeys(body.entity_ids)))
 
     @operation("entity/merge", update=Merge)
+    @hints(title="Merge entities", destroys="The source entities are deleted; their aliases move to the target.")
     def merge(self, ctx: RequestContext, body: Merge) -> Response:
         """Merge entities into one."""
         store = identities(ctx)

@@ -18,11 +18,12 @@ from conclave.engines.identity.records import (
     listed,
     new_group,
 )
-from conclave.sdk import Engine, InvalidRequest, Later, NotFound, Response, operation
+from conclave.sdk import HIDDEN, Engine, InvalidRequest, Later, NotFound, Response, common, hints, operation
 
 
+@common("name", "mount_accessor", "canonical_id")
 class WriteGroupAlias(TrimmedIds):
-    id: Annotated[str, Meta(description="The id of the alias to change.")] = ""
+    id: Annotated[str, Meta(description="The id of the alias to change."), HIDDEN] = ""
     name: Annotated[str, Meta(description="The group's name at the auth mount.")] = ""
     mount_accessor: Annotated[str, Meta(description="The auth mount's accessor.")] = ""
     canonical_id: Annotated[str, Meta(description="The id of its group, which must have the type `external`.")] = ""
@@ -36,6 +37,7 @@ class GroupAliasOperations(Engine):
 
     @operation("group-alias/id", list=True)
     @operation("group-alias/id/", list=True)
+    @hints(title="Group aliases")
     def list_group_aliases(self, ctx: RequestContext) -> Later:
         """List the ids of all group aliases, with their details."""
         return _listed(ctx)
@@ -49,6 +51,7 @@ class GroupAliasOperations(Engine):
         return read_response(ctx, alias)
 
     @operation("group-alias/id/{alias_id}", update=WriteGroupAlias)
+    @hints(creates=False)
     def change_group_alias(self, ctx: RequestContext, alias_id: str, body: WriteGroupAlias) -> Response:
         """Change a group alias."""
         return _save(ctx, body, alias_id)

@@ -27,7 +27,7 @@ from conclave.engines.identity.records import (
     listed,
     new_group,
 )
-from conclave.sdk import Engine, InvalidRequest, Later, Response, operation
+from conclave.sdk import HIDDEN, Engine, InvalidRequest, Later, Response, common, hints, operation
 from conclave.sdk.formats import DATA_KIND, clean_value, rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -37,10 +37,11 @@ COUNTED_AT_ONCE_MAX: Final = 20_000
 """Limit of the members that a listing of groups counts without yielding to other requests."""
 
 
+@common("name", "type", "policies", "member_entity_ids", "member_group_ids")
 class WriteGroup(WriteRecord):
     """The fields of a group; missing ones stay unchanged."""
 
-    id: Annotated[str, Meta(description="The id of the group to change.")] = ""
+    id: Annotated[str, Meta(description="The id of the group to change."), HIDDEN] = ""
     name: Annotated[str, Meta(description="Its name.")] = ""
     type: Annotated[str, Meta(description="`internal` or `external`; cannot be changed.")] = ""
     policies: Annotated[list[str] | None, Meta(description="Policies of its members' tokens.")] = None
@@ -190,12 +191,14 @@ class GroupOperations(Engine):
 
     @operation("group/id", list=True)
     @operation("group/id/", list=True)
+    @hints(title="Groups")
     def list_groups(self, ctx: RequestContext) -> Later:
         """List the ids of all groups, with their details."""
         return Groups(ctx).list_ids()
 
     @operation("group/name", list=True)
     @operation("group/name/", list=True)
+    @hints(title="Groups")
     def list_group_names(self, ctx: RequestContext) -> Later:
         """List the names of all groups."""
         return Groups(ctx).list_names()
@@ -206,6 +209,7 @@ class GroupOperations(Engine):
         return Groups(ctx).show(group_id)
 
     @operation("group/id/{group_id}", update=WriteGroup, body_bytes_max=BODY_BYTES_MAX)
+    @hints(creates=False)
     def change_group(self, ctx: RequestContext, group_id: str, body: WriteGroup) -> Response | Later:
         """Change a group."""
         return Groups(ctx).change(group_id, body)

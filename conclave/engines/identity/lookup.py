@@ -10,7 +10,7 @@ from conclave.core.identity.groups import Group
 from conclave.engines.identity.entities import Entities
 from conclave.engines.identity.groups import Groups
 from conclave.engines.identity.records import TrimmedIds
-from conclave.sdk import Engine, InvalidRequest, Later, Response, operation
+from conclave.sdk import Engine, InvalidRequest, Later, Response, hints, operation
 
 
 class Lookup(TrimmedIds):
@@ -27,6 +27,7 @@ class LookupOperations(Engine):
     """The operations that find an entity or a group."""
 
     @operation("lookup/entity", update=Lookup, writes=False)
+    @hints(title="Look up an entity")
     def look_up_entity(self, ctx: RequestContext, body: Lookup) -> Response:
         """Find an entity by its id, name or alias."""
         if not (body.id or body.name or body.alias_id or body.alias_name):
@@ -38,6 +39,7 @@ class LookupOperations(Engine):
         return Response() if entity is None else entities.described(entity)
 
     @operation("lookup/group", update=Lookup, writes=False)
+    @hints(title="Look up a group")
     def look_up_group(self, ctx: RequestContext, body: Lookup) -> Response | Later:
         """Find a group by its id, name or alias."""
         if not (body.id or body.name or body.alias_id or body.alias_name):

@@ -11,10 +11,11 @@ from conclave.core.identity.mfa import Enforcement
 from conclave.core.routing.mounts import TOKEN_PATH
 from conclave.engines.identity.records import auth_mounts, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Names, shown, updated
-from conclave.sdk import Engine, Feature, InvalidRequest, NotFound, Response, operation
+from conclave.sdk import Engine, Feature, InvalidRequest, NotFound, Response, keeps_omitted, operation
 from conclave.sdk.crypto import new_uuid
 
 
+@keeps_omitted
 class WriteEnforcement(Struct):
     """An enforcement, which applies if any of its conditions matches; missing fields stay unchanged."""
 

@@ -12,7 +12,19 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.mfa import TOTP, Authenticator, Method
 from conclave.engines.identity.records import TrimmedIds, caller, identities, listed, namespace_fields
 from conclave.engines.identity.settings import Duration, Name, shown, updated
-from conclave.sdk import Engine, InvalidRequest, MountContext, NotFound, Response, Step, operation
+from conclave.sdk import (
+    HIDDEN,
+    Engine,
+    InvalidRequest,
+    MountContext,
+    NotFound,
+    Response,
+    Step,
+    common,
+    hints,
+    operation,
+    read_as,
+)
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import base64_text
 from conclave.sdk.totp import DIGITS, QR_PIXELS_MAX, CodeKey, qr_png
@@ -26,9 +38,9 @@ KEY_BYTES_MAX: Final = 128
 class WriteMethod(Struct):
     """The stored settings of a TOTP method, as fields of a request."""
 
-    name: Annotated[Name, Meta(description="A unique name, which logins may use instead of the id.")] = field(
-        default="", name="method_name"
-    )
+    name: Annotated[
+        Name, Meta(description="A unique name, which logins may use instead of the id."), read_as("name")
+    ] = field(default="", name="method_name")
     issuer: Annotated[Name, Meta(description="The organization that authenticator apps show.")] = ""
     period_seconds: Annotated[Duration, Meta(description="Lifetime of a code; 30s by default.")] = field(
         default=0, name="period"
@@ -45,12 +57,13 @@ class WriteMethod(Struct):
     max_validation_attempts: Annotated[int, Meta(description="Wrong codes before a pause; 5 by default.", ge=0)] = 0
 
 
+@common("method_name", "issuer")
 class WriteTotp(WriteMethod):
     """The settings of a TOTP method; missing ones stay unchanged."""
 
-    enable_self_enrollment: Annotated[bool, Meta(description="Rejected: a login cannot set up an authenticator.")] = (
-        False
-    )
+    enable_self_enrollment: Annotated[
+        bool, Meta(description="Rejected: a login cannot set up an authenticator."), HIDDEN
+    ] = False
 
     def settings(self) -> WriteMethod:
         """Return the stored ones of these fields.
@@ -80,16 +93,19 @@ class EntitySecret(OwnSecret):
 
 class MfaMethodOperations(Engine):
     @operation("mfa/method/totp/generate", update=OwnSecret)
+    @hints(title="Set up your authenticator")
     async def generate_own_secret(self, ctx: RequestContext, body: OwnSecret) -> Step:
         """Set up an authenticator for the caller's entity, unless it has one."""
         return await _generate(ctx, EntitySecret(body.method_id, caller(ctx).id))
 
     @operation("mfa/method/totp/admin-generate", update=EntitySecret)
+    @hints(title="Set up an entity's authenticator")
     async def generate_secret(self, ctx: RequestContext, body: EntitySecret) -> Step:
         """Set up an authenticator for an entity, unless it has one."""
         return await _generate(ctx, body)
 
     @operation("mfa/method/totp/admin-destroy", update=EntitySecret)
+    @hints(title="Remove an entity's authenticator", destroys="The entity's codes stop working.")
     def destroy_secret(self, ctx: RequestContext, body: EntitySecret) -> Response:
         """Remove an entity's authenticator."""
         identities(ctx).mfa.set_authenticator(body.entity_id, _method_for(ctx, body).id, None)
@@ -103,6 +119,7 @@ class MfaMethodOperations(Engine):
         return Response({"method_id": method.id})
 
     @operation("mfa/method/totp/{method_id}", update=WriteTotp)
+    @hints(creates=False)
     def change_method(self, ctx: RequestContext, method_id: str, body: WriteTotp) -> Response:
         """Change a TOTP method."""
         _save(ctx, updated(_known(ctx, method_id), body.settings()))
@@ -110,6 +127,7 @@ class MfaMethodOperations(Engine):
 
     @operation("mfa/method", list=True)
     @operation("mfa/method/totp", list=True)
+    @hints(title="MFA methods")
     def list_methods(self, ctx: RequestContext) -> Response:
         """List the MFA methods, with their settings."""
         return listed({method.id: _described(ctx, method) for method in identities(ctx).mfa.methods().values()})

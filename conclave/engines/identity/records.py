@@ -19,7 +19,7 @@ from conclave.core.identity.templates import TemplateEntity
 from conclave.core.policy.policies import RESERVED
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_IDENTITY
-from conclave.sdk import Feature, InvalidRequest, Later, NotFound, Response, cooperatively
+from conclave.sdk import HIDDEN, Feature, InvalidRequest, Later, NotFound, Response, cooperatively
 from conclave.sdk.formats import clean_value
 
 PIECE: Final = 128
@@ -63,7 +63,7 @@ class TrimmedIds(Struct):
 class WriteRecord(TrimmedIds):
     """The common part of requests that write an entity or a group."""
 
-    scim_client_id: Annotated[str, Meta(description="Rejected: there is no provisioning by SCIM.")] = ""
+    scim_client_id: Annotated[str, Meta(description="Rejected: there is no provisioning by SCIM."), HIDDEN] = ""
 
     def __post_init__(self) -> None:
         """Reject a record that only a SCIM client may change."""

@@ -17,6 +17,7 @@ from typing_extensions import override
 from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, LeasedObjects, object_name
 from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described, parsed_rules, parsed_selector
 from conclave.sdk import (
+    MULTILINE,
     Context,
     Engine,
     HeldLease,
@@ -29,6 +30,10 @@ from conclave.sdk import (
     Response,
     Step,
     Storage,
+    common,
+    confidential,
+    hints,
+    keeps_omitted,
     operation,
 )
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
@@ -71,6 +76,8 @@ class Created(Struct, frozen=True, array_like=True):
     kept_until_ns: int
 
 
+@common("kubernetes_host", "kubernetes_ca_cert", "service_account_jwt")
+@keeps_omitted
 class WriteConfig(Struct):
     """The fields of `config`; those that are not sent stay as they are."""
 
@@ -78,9 +85,11 @@ class WriteConfig(Struct):
         str | None, Meta(description="The API server; by default that of the pod's cluster.")
     ] = None
     kubernetes_ca_cert: Annotated[
-        str | None, Meta(description="Authorities of the API server's certificate, as PEM.")
+        str | None, Meta(description="Authorities of the API server's certificate, as PEM."), MULTILINE
     ] = None
-    service_account_jwt: Annotated[str | None, Meta(description="The token that manages accounts and roles.")] = None
+    service_account_jwt: Annotated[
+        str | None, Meta(description="The token that manages accounts and roles."), confidential()
+    ] = None
     disable_local_ca_jwt: Annotated[
         bool | None,
         Meta(description="Whether the pod's own authorities and token are not used as defaults."),
@@ -194,6 +203,7 @@ class Kubernetes(Engine):
         return Response({"keys": names})
 
     @operation("creds/{name}", update=CredentialsRequest)
+    @hints(title="Generate credentials")
     async def credentials(self, ctx: MountContext, name: str, body: CredentialsRequest) -> Step:
         """Return a token of a service account."""
         role = ctx.storage.get(_role_path(name), Role)

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.sdk import InvalidRequest
+from conclave.sdk import MULTILINE, InvalidRequest, common, keeps_omitted
 from conclave.sdk.connectors.kubernetes_objects import Parsed, Rules, Selector, invalid_text, read_rules, read_selector
 from conclave.sdk.formats import Seconds, format_duration
 
@@ -55,6 +55,14 @@ class Role(Struct, frozen=True, array_like=True):
         return [*generated_role, binding, "ServiceAccount"]
 
 
+@common(
+    "allowed_kubernetes_namespaces",
+    "service_account_name",
+    "kubernetes_role_name",
+    "generated_role_rules",
+    "token_default_ttl",
+)
+@keeps_omitted
 class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
@@ -62,12 +70,14 @@ class WriteRole(Struct):
         list[str] | None, Meta(description="Namespaces in which accounts may be; `*` for all.")
     ] = None
     allowed_kubernetes_namespace_selector: Annotated[
-        str | None, Meta(description="A label selector for more namespaces, as JSON or YAML.")
+        str | None, Meta(description="A label selector for more namespaces, as JSON or YAML."), MULTILINE
     ] = None
     service_account_name: Annotated[str | None, Meta(description="An existing service account.")] = None
     kubernetes_role_name: Annotated[str | None, Meta(description="An existing role for generated accounts.")] = None
     kubernetes_role_type: Annotated[str | None, Meta(description="Role or ClusterRole.")] = None
-    generated_role_rules: Annotated[str | None, Meta(description="Rules of a generated role, as JSON or YAML.")] = None
+    generated_role_rules: Annotated[
+        str | None, Meta(description="Rules of a generated role, as JSON or YAML."), MULTILINE
+    ] = None
     name_template: Annotated[str | None, Meta(description="A template for the names of generated objects.")] = None
     token_default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of tokens if the request sets none.")] = (
         None

@@ -11,7 +11,23 @@ from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
 from conclave.engines.ldap.calls import TARGET, call_directory, failure, locked
-from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, NotFound, Response, Step, operation
+from conclave.sdk import (
+    HIDDEN,
+    MULTILINE,
+    Context,
+    Engine,
+    Feature,
+    InvalidRequest,
+    MountContext,
+    NotFound,
+    Response,
+    Step,
+    common,
+    confidential,
+    hints,
+    keeps_omitted,
+    operation,
+)
 from conclave.sdk.connectors.ldap_client import (
     CALL_SECONDS_MAX,
     Directory,
@@ -132,11 +148,13 @@ class Config(Struct, frozen=True, array_like=True):
         directory.change(EntryChange("modify", dn, changes))
 
 
+@common("url", "binddn", "bindpass", "userdn", "schema")
+@keeps_omitted
 class WriteConfig(RootRotation):
     """The fields of `config`; those that are not sent stay as they are."""
 
     binddn: Annotated[str | None, Meta(description="The entry that manages the others.")] = None
-    bindpass: Annotated[str | None, Meta(description="Its password.")] = None
+    bindpass: Annotated[str | None, Meta(description="Its password."), confidential()] = None
     url: Annotated[
         str | None, Meta(description="Addresses of the directory, separated by commas; ldap://127.0.0.1 by default.")
     ] = None
@@ -155,8 +173,8 @@ class WriteConfig(RootRotation):
         Annotated[int, Meta(ge=0, le=PASSWORD_CHARACTERS_MAX)] | None,
         Meta(description="The length of new passwords without a policy; 64 by default."),
     ] = None
-    ttl: Annotated[Seconds | None, _OF_ROLES] = None
-    max_ttl: Annotated[Seconds | None, _OF_ROLES] = None
+    ttl: Annotated[Seconds | None, _OF_ROLES, HIDDEN] = None
+    max_ttl: Annotated[Seconds | None, _OF_ROLES, HIDDEN] = None
     skip_static_role_import_rotation: Annotated[
         bool | None, Meta(description="Whether the users of new static roles keep their passwords at first.")
     ] = None
@@ -165,9 +183,13 @@ class WriteConfig(RootRotation):
     ] = None
     starttls: Annotated[bool | None, Meta(description="Whether ldap:// connections are secured by StartTLS.")] = None
     insecure_tls: Annotated[bool | None, Meta(description="Whether any certificate is accepted.")] = None
-    certificate: Annotated[str | None, Meta(description="Authorities of the directory's certificate, as PEM.")] = None
-    client_tls_cert: Annotated[str | None, Meta(description="The engine's own certificate, as PEM.")] = None
-    client_tls_key: Annotated[str | None, Meta(description="The private key of that certificate, as PEM.")] = None
+    certificate: Annotated[
+        str | None, Meta(description="Authorities of the directory's certificate, as PEM."), MULTILINE
+    ] = None
+    client_tls_cert: Annotated[str | None, Meta(description="The engine's own certificate, as PEM."), MULTILINE] = None
+    client_tls_key: Annotated[
+        str | None, Meta(description="The private key of that certificate, as PEM."), confidential(), MULTILINE
+    ] = None
     tls_min_version: Annotated[str | None, Meta(description="tls10, tls11, tls12 (the default) or tls13.")] = None
     tls_max_version: Annotated[str | None, Meta(description="tls10, tls11, tls12 (the default) or tls13.")] = None
     request_timeout: Annotated[
@@ -254,6 +276,10 @@ class ConfigOperations(Engine):
         return Response()
 
     @operation("rotate-root", update=True)
+    @hints(
+        title="Rotate the root password",
+        destroys="The current password stops working. Only this mount knows the new one, and nobody can read it.",
+    )
     async def rotate_root(self, ctx: MountContext) -> Step:
         """Rotate the password of the engine's own entry; nobody else knows the new one."""
         return await renew_root(ctx)

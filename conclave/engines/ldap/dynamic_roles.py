@@ -23,6 +23,7 @@ from conclave.engines.ldap.config import PASSWORD_CHARACTERS, Config, configured
 from conclave.engines.ldap.ldif import LdifError, parse_ldif
 from conclave.engines.ldap.names import checked
 from conclave.sdk import (
+    MULTILINE,
     Context,
     Engine,
     Feature,
@@ -35,6 +36,9 @@ from conclave.sdk import (
     Page,
     RequestError,
     Response,
+    common,
+    hints,
+    keeps_omitted,
     list_names,
     needs,
     operation,
@@ -67,14 +71,18 @@ class Role(Struct, frozen=True, array_like=True):
     password_policy: str = ""
 
 
+@common("creation_ldif", "deletion_ldif", "default_ttl", "max_ttl")
+@keeps_omitted
 class WriteRole(Struct):
     """The fields of a role; those that are not sent stay as they are."""
 
     creation_ldif: Annotated[
-        str | None, Meta(description="LDIF that creates the entries: a template, as it is or in Base64.")
+        str | None, Meta(description="LDIF that creates the entries: a template, as it is or in Base64."), MULTILINE
     ] = None
-    deletion_ldif: Annotated[str | None, Meta(description="LDIF that deletes the entries.")] = None
-    rollback_ldif: Annotated[str | None, Meta(description="LDIF that rolls back if their creation fails.")] = None
+    deletion_ldif: Annotated[str | None, Meta(description="LDIF that deletes the entries."), MULTILINE] = None
+    rollback_ldif: Annotated[
+        str | None, Meta(description="LDIF that rolls back if their creation fails."), MULTILINE
+    ] = None
     username_template: Annotated[str | None, Meta(description="A template for the users' names.")] = None
     default_ttl: Annotated[Seconds | None, Meta(description="Lifetime of the entries; 0 for the mount's default.")] = (
         None
@@ -192,6 +200,7 @@ class DynamicRoleOperations(Engine):
         return list_names(ctx.storage, f"role/{path.lower()}", body)
 
     @operation("creds/{name...}", read=True, writes=True)
+    @hints(title="Generate credentials", belongs_to="role")
     async def credentials(self, ctx: MountContext, name: str) -> Response:
         """Create the entries of a role for a new user."""
         name = checked(name)

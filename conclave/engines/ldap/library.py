@@ -26,6 +26,8 @@ from conclave.sdk import (
     Page,
     Response,
     Step,
+    hints,
+    keeps_omitted,
     list_names,
     operation,
 )
@@ -54,6 +56,7 @@ class LibraryLease(Struct, frozen=True, array_like=True, tag="lent"):
     loan: str
 
 
+@keeps_omitted
 class WriteLibrary(Struct):
     """The fields of a library; those that are not sent stay as they are."""
 
@@ -81,6 +84,7 @@ class LibraryOperations(Engine):
     """Libraries, check-out and check-in."""
 
     @operation("library/manage/{name...}/check-in", update=CheckIn)
+    @hints(title="Force a check-in", belongs_to="library", destroys="The borrowers' passwords stop working.")
     async def force_check_in(self, ctx: MountContext, name: str, body: CheckIn) -> Step:
         """Check in accounts that anybody has borrowed."""
         return await _check_in(ctx, checked(name), body.service_account_names, is_forced=True)
@@ -109,6 +113,7 @@ class LibraryOperations(Engine):
         raise InvalidRequest("No service accounts available for check-out.")
 
     @operation("library/{name...}/status", read=True)
+    @hints(is_viewable=True)
     def status(self, ctx: Context, name: str) -> Response:
         """Tell which accounts are available, and who has the others."""
         names = _library(ctx, checked(name)).service_account_names
@@ -174,6 +179,7 @@ class LibraryOperations(Engine):
         return Response()
 
     @operation("library", list=Page)
+    @hints(title="Library sets")
     def list_libraries(self, ctx: Context, body: Page) -> Response | Later:
         """List the libraries."""
         return list_names(ctx.storage, "library", body)

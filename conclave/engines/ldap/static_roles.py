@@ -21,6 +21,9 @@ from conclave.sdk import (
     RequestError,
     Response,
     Step,
+    common,
+    hints,
+    keeps_omitted,
     list_names,
     needs,
     operation,
@@ -39,6 +42,8 @@ class StaticRole(Struct, frozen=True, array_like=True):
     username: str
 
 
+@common("username", "dn", "rotation_period")
+@keeps_omitted
 class WriteStaticRole(Struct):
     """The fields of a static role; those that are not sent stay as they are."""
 
@@ -113,6 +118,7 @@ class StaticRoleOperations(Engine):
         return list_names(ctx.storage, f"static-role/{path.lower()}", body)
 
     @operation("static-cred/{name...}", read=True)
+    @hints(title="Show the credentials", belongs_to="static-role")
     def read_static_credentials(self, ctx: Context, name: str) -> Response:
         """Return the current password of a static role, and how long it is valid."""
         account = _account(ctx, checked(name))
@@ -131,6 +137,9 @@ class StaticRoleOperations(Engine):
         )
 
     @operation("rotate-role/{name...}", update=True)
+    @hints(
+        title="Rotate the password", belongs_to="static-role", destroys="The account's current password stops working."
+    )
     async def rotate_static_role(self, ctx: MountContext, name: str) -> Step:
         """Rotate the password of a static role now."""
         account = _account(ctx, checked(name))

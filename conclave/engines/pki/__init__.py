@@ -51,6 +51,7 @@ class Pki(
     """A certificate authority for X.509 certificates."""
 
     type = "pki"
+    unlisted = ("certs/",)
 
     @override
     def run_task(self, ctx: MountContext, task: str) -> JobResult:

@@ -8,7 +8,18 @@ from conclave.engines.pki.acme import cleanup
 from conclave.engines.pki.encoding.fields import merged
 from conclave.engines.pki.encoding.settings import duration_seconds
 from conclave.engines.pki.tidy_runs import State, TidyOptions, last_run, start
-from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, ignored, operation
+from conclave.sdk import (
+    Context,
+    Engine,
+    Feature,
+    InvalidRequest,
+    MountContext,
+    Response,
+    common,
+    hints,
+    ignored,
+    operation,
+)
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 AUTOMATIC_TASK: Final = "auto-tidy"
@@ -43,6 +54,7 @@ _NULL_BY_DEFAULT: Final = (
 )
 
 
+@common("enabled", "interval_duration", "tidy_cert_store", "tidy_revoked_certs", "safety_buffer")
 class AutoTidy(TidyOptions):
     """The fields of `config/auto-tidy`."""
 
@@ -56,6 +68,7 @@ class AutoTidy(TidyOptions):
 
 class TidyOperations(Engine):
     @operation("tidy", update=TidyOptions)
+    @hints(destroys="The selected kinds of expired records are deleted.")
     def start_tidy(self, ctx: MountContext, body: TidyOptions) -> Response:
         """Start removing expired certificates, revocations or issuers."""
         duration_seconds(body.pause_duration, "pause_duration")
@@ -66,6 +79,7 @@ class TidyOperations(Engine):
         return Response(status=202, warnings=["Tidy operation successfully started. tidy-status shows its progress."])
 
     @operation("tidy-status", read=True)
+    @hints(is_viewable=True)
     def read_tidy_status(self, ctx: Context) -> Response:
         """Return the options and the progress of the current or last run."""
         data: dict[str, Any] = dict.fromkeys([*_shown(TidyOptions()), *COUNTS, *_NULL_BY_DEFAULT])
@@ -82,6 +96,7 @@ class TidyOperations(Engine):
         return Response(data)
 
     @operation("tidy-cancel", update=True)
+    @hints(title="Cancel the tidy", destroys="")
     def cancel_tidy(self, ctx: Context) -> Response:
         """Stop the current run."""
         run = last_run(ctx.storage)

@@ -15,6 +15,7 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
     """Certificates and one-time passwords for SSH."""
 
     type = "ssh"
+    unlisted = ("tidy/",)
 
 
 __all__ = ["Ssh"]

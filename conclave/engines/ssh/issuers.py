@@ -14,7 +14,19 @@ from msgspec.structs import replace
 from conclave.engines.ssh import keys
 from conclave.engines.ssh.certificates import Signer
 from conclave.engines.ssh.keys import TEXT_CHARACTERS_MAX, PrivateKey
-from conclave.sdk import Context, Engine, InvalidRequest, NotFound, Page, Response, Step, operation
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    common,
+    confidential,
+    hints,
+    operation,
+)
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 
@@ -99,6 +111,7 @@ class Name(Struct):
     issuer_name: Annotated[str, Meta(description="A unique name, by which roles can refer to the issuer.")] = ""
 
 
+@common("generate_signing_key", "key_type", "issuer_name")
 class NewAuthority(Name):
     """A key pair, or the kind of key to generate."""
 
@@ -106,7 +119,7 @@ class NewAuthority(Name):
     key_type: Annotated[str, Meta(description="rsa, ec, ed25519, or OpenSSH's name of a type.")] = "ssh-rsa"
     key_bits: Annotated[int, Meta(description="The size of the key; 0: 4096 for rsa, 256 for ec.")] = 0
     private_key: Annotated[
-        str, Meta(description="An existing key without a passphrase.", max_length=TEXT_CHARACTERS_MAX)
+        str, Meta(description="An existing key without a passphrase.", max_length=TEXT_CHARACTERS_MAX), confidential()
     ] = ""
     public_key: Annotated[str, Meta(description="Its public key.", max_length=TEXT_CHARACTERS_MAX)] = ""
     managed_key_name: ManagedKey = ""
@@ -135,6 +148,7 @@ class IssuerOperations(Engine):
     type = "ssh-issuers"
 
     @operation("config/ca", update=NewAuthority)
+    @hints(title="Certificate authority", edits=False)
     async def configure_authority(self, ctx: Context, body: NewAuthority) -> Step:
         """Generate or import the default issuer, unless there is one."""
         _reject_replacement(ctx)
@@ -148,6 +162,7 @@ class IssuerOperations(Engine):
 
     @operation("issuers/import", update=NewIssuer)
     @operation("issuers/import/{issuer_name}", update=NewIssuer)
+    @hints(title="Add an issuer")
     async def import_issuer(self, ctx: Context, body: NewIssuer, issuer_name: str = "") -> Step:
         """Generate or import a further issuer."""
         private = await ctx.in_thread(lambda: _private_key(body))
@@ -185,6 +200,7 @@ class IssuerOperations(Engine):
         return Response({"key_info": info, "keys": ids})
 
     @operation("issuer/{issuer_ref}", update=Name, patch=Name)
+    @hints(creates=False)
     def rename_issuer(self, ctx: Context, issuer_ref: str, body: Name) -> Response:
         """Rename an issuer."""
         issuers = issuers_of(ctx)
@@ -212,6 +228,7 @@ class IssuerOperations(Engine):
         return Response()
 
     @operation("config/ca", delete=True)
+    @hints(destroys="All issuers and their private keys are lost.")
     def delete_issuers(self, ctx: Context) -> Response:
         """Delete all issuers."""
         count = len(issuers_of(ctx).by_id)
@@ -221,6 +238,7 @@ class IssuerOperations(Engine):
         return Response()
 
     @operation("config/issuers", read=True)
+    @hints(title="Default issuer")
     def read_default(self, ctx: Context) -> Response:
         """Show the id of the default issuer."""
         return Response({"default": issuers_of(ctx).resolve(DEFAULT).id})

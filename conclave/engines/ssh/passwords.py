@@ -11,7 +11,18 @@ from msgspec import Meta, Struct
 from typing_extensions import override
 
 from conclave.engines.ssh.roles import BODY_BYTES_MAX, Role, each_role, entries, find_role, zero_address_roles
-from conclave.sdk import Context, Engine, HeldLease, InvalidRequest, Later, MountContext, Page, Response, operation
+from conclave.sdk import (
+    Context,
+    Engine,
+    HeldLease,
+    InvalidRequest,
+    Later,
+    MountContext,
+    Page,
+    Response,
+    hints,
+    operation,
+)
 from conclave.sdk.crypto import hash_text, new_uuid
 from conclave.sdk.fields import cidrs
 from conclave.sdk.formats import clean_value
@@ -54,6 +65,7 @@ class PasswordOperations(Engine):
     type = "ssh-passwords"
 
     @operation("creds/{name}", update=Account)
+    @hints(title="Generate a one-time password")
     def create_password(self, ctx: MountContext, name: str, body: Account) -> Response:
         """Create a one-time password for a user at a host."""
         ip = _address(body.ip)
@@ -84,6 +96,7 @@ class PasswordOperations(Engine):
         return Response({"ip": password.ip, "role_name": password.role_name, "username": password.username})
 
     @operation("lookup", update=Host, writes=False)
+    @hints(title="Find the roles of an address")
     def lookup(self, ctx: Context, body: Host) -> Later:
         """List the roles that have passwords for a host."""
         return _roles_for(ctx, _address(body.ip))

@@ -11,7 +11,19 @@ from msgspec.structs import asdict, replace
 
 from conclave.engines.ssh.certificates import RSA_HASHES, encode_options
 from conclave.engines.ssh.issuers import DEFAULT
-from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Page, Response, list_names, operation
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Page,
+    Response,
+    common,
+    hints,
+    list_names,
+    operation,
+)
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.formats import Seconds, clean_value
 
@@ -23,6 +35,7 @@ _COMMON_FIELDS: Final = frozenset({"key_type", "default_user", "allowed_users"})
 _OTP_FIELDS: Final = frozenset({"cidr_list", "exclude_cidr_list", "port"})
 
 
+@common("key_type", "allow_user_certificates", "allow_host_certificates", "allowed_users", "default_user", "ttl")
 class WriteRole(Struct, frozen=True):
     """The fields of a role. Lists are separated by commas."""
 
@@ -177,6 +190,7 @@ class RoleOperations(Engine):
         return Response()
 
     @operation("config/zeroaddress", read=True)
+    @hints(title="Roles for any address")
     def read_zero_address(self, ctx: Context) -> Response:
         """Show the roles for any address."""
         if not ctx.storage.exists(_ZERO_ADDRESS):

@@ -10,15 +10,17 @@ from conclave.engines.ssh.issuers import issuers_of
 from conclave.engines.ssh.keys import PublicKey
 from conclave.engines.ssh.roles import BODY_BYTES_MAX, Role, find_role
 from conclave.engines.ssh.rules import CertificateRequest
-from conclave.sdk import Engine, InvalidRequest, Later, MountContext, Response, operation
+from conclave.sdk import Engine, InvalidRequest, Later, MountContext, Response, common, operation
 
 
+@common("public_key", "valid_principals", "cert_type", "ttl")
 class Sign(CertificateRequest):
     """The key to sign, and the content of its certificate."""
 
     public_key: Annotated[str, Meta(description="The line of a .pub file.")] = ""
 
 
+@common("valid_principals", "cert_type", "key_type", "ttl")
 class Issue(CertificateRequest):
     """The key to generate, and the content of its certificate."""
 

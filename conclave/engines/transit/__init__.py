@@ -32,6 +32,7 @@ class Transit(
     """Encryption, signatures and hashes with keys that never leave the server."""
 
     type = "transit"
+    unlisted = ("restore/",)
 
 
 __all__ = ["Transit"]

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 
 from conclave.engines.transit import keyset, primitives
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, Key, KeyVersion
-from conclave.sdk import Context, Engine, InvalidRequest, Response, operation
+from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, Response, hints, operation
 
 
 class DeriveKey(Struct):
@@ -19,7 +19,9 @@ class DeriveKey(Struct):
 
     base_key_name: Annotated[str, Meta(description="An ECDSA key of this mount.")] = ""
     base_key_version: Annotated[int, Meta(description="Its version; 0 for the latest.")] = 0
-    peer_public_key: Annotated[str, Meta(description="The peer's key on the same curve, PEM.", max_length=16384)] = ""
+    peer_public_key: Annotated[
+        str, Meta(description="The peer's key on the same curve, PEM.", max_length=16384), MULTILINE
+    ] = ""
     derived_key_type: Annotated[str, Meta(description="The type of the new key, a symmetric cipher.")] = "aes256-gcm96"
     key_derivation_algorithm: Annotated[str, Meta(description="Only ecdh.")] = "ecdh"
 
@@ -30,6 +32,7 @@ class AgreementOperations(Engine):
     type = "transit-agreement"
 
     @operation("derive-key/{name}", update=DeriveKey)
+    @hints(title="Derive a key", belongs_to="")
     def derive_key(self, ctx: Context, name: str, body: DeriveKey) -> Response:
         """Create a symmetric key by ECDH with a peer's public key."""
         keyset.reject_outdated(ctx, "an agreed key")

@@ -15,7 +15,20 @@ from conclave.engines.transit import keyset, primitives, vault_backups
 from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.engines.transit.primitives import KEY_TYPES
 from conclave.engines.transit.rotation import check_period, keep
-from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, NotFound, Response, Step, operation
+from conclave.sdk import (
+    MULTILINE,
+    Context,
+    Engine,
+    Feature,
+    InvalidRequest,
+    MountContext,
+    NotFound,
+    Response,
+    Step,
+    confidential,
+    hints,
+    operation,
+)
 from conclave.sdk.formats import Data, Seconds, clean_value
 
 BACKUP_VERSION: Final = 1
@@ -28,7 +41,9 @@ _JSON_START: Final = "ey"  # in base64
 
 
 class Backup(Struct):
-    backup: Annotated[Data, Meta(description="The result of `backup`, also of Vault or OpenBao.")] = ""
+    backup: Annotated[
+        Data, Meta(description="The result of `backup`, also of Vault or OpenBao."), confidential(), MULTILINE
+    ] = ""
     name: Annotated[str, Meta(description="Another name for the key.")] = ""
     force: Annotated[bool, Meta(description="Replace an existing key.")] = False
     auto_rotate_period: Annotated[Seconds | None, Meta(description="The rotation period, instead of the backup's.")] = (
@@ -55,6 +70,7 @@ class BackupOperations(Engine):
         return Response({"backup": base64.b64encode(packed).decode()})
 
     @operation("restore", update=Backup, body_bytes_max=BODY_BYTES_MAX)
+    @hints(title="Restore a backup", destroys="With `force`, a key of the same name is lost.")
     async def restore(self, ctx: Context, body: Backup) -> Step:
         """Restore a key from a backup, under its own name or another one."""
         return await _restore(ctx, body, body.name)

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import HASHES
-from conclave.sdk import Context, Engine, InvalidRequest, Later, MountContext, Response, Step, operation
+from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, Later, MountContext, Response, Step, operation
 from conclave.sdk.formats import pem
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate, Request, read_certificates
 
@@ -27,6 +27,7 @@ class SigningRequest(Struct):
     csr: Annotated[
         str,
         Meta(description="A request in PEM whose subject and extensions are copied.", max_length=PEM_CHARACTERS_MAX),
+        MULTILINE,
     ] = ""
     version: Annotated[int, Meta(description="The version of the key; 0 for the latest.")] = 0
 
@@ -35,7 +36,7 @@ class Chain(Struct):
     """The certificates of a key."""
 
     certificate_chain: Annotated[
-        str, Meta(description="The key's certificate, then its issuers; PEM.", max_length=PEM_CHARACTERS_MAX)
+        str, Meta(description="The key's certificate, then its issuers; PEM.", max_length=PEM_CHARACTERS_MAX), MULTILINE
     ]
     version: Annotated[int, Meta(description="The version of the key; 0 for the latest.")] = 0
 

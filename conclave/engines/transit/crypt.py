@@ -16,13 +16,13 @@ from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keys import mount_config
 from conclave.engines.transit.keyset import Key
-from conclave.sdk import Context, Engine, Feature, InvalidRequest, Later, Response, ignored, operation
+from conclave.sdk import HIDDEN, Context, Engine, Feature, InvalidRequest, Later, Response, common, ignored, operation
 
 DATA_KEY_BITS: Final = (128, 256, 512)
 Padding: TypeAlias = Annotated[
     str, Meta(description="For an RSA key: oaep (the default), or pkcs1v15 for old systems.")
 ]
-Nonce: TypeAlias = Annotated[str, Meta(description="Must be empty: the server chooses each nonce.")]
+Nonce: TypeAlias = Annotated[str, Meta(description="Must be empty: the server chooses each nonce."), HIDDEN]
 
 
 class Item(Struct):
@@ -40,6 +40,7 @@ class Item(Struct):
     nonce: str = ""
 
 
+@common("plaintext", "context")
 class Encrypt(Struct):
     plaintext: Annotated[str, Meta(description="The value, base64.")] = MISSING
     context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
@@ -54,6 +55,7 @@ class Encrypt(Struct):
     iv: Annotated[str, ignored("no key type uses CBC")] = ""
 
 
+@common("ciphertext", "context")
 class Decrypt(Struct):
     ciphertext: Annotated[str, Meta(description="The result of `encrypt`.")] = MISSING
     context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
@@ -64,6 +66,7 @@ class Decrypt(Struct):
     nonce: Annotated[str, ignored("a ciphertext contains its nonce")] = ""
 
 
+@common("ciphertext", "context")
 class Rewrap(Struct):
     """The value to encrypt again with a newer version of the key."""
 

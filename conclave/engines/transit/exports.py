@@ -14,7 +14,7 @@ from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.imports import oaep_hash
 from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.engines.transit.primitives import MlDsaPrivateKey, encode_base64
-from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Response, operation
+from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Response, hints, operation
 from conclave.sdk.crypto import seed_and_public, wrap_key
 
 EXPORT_MICROSECONDS: Final = 100
@@ -58,6 +58,7 @@ class ExportOperations(Engine):
 
     @operation("byok-export/{destination}/{source}", read=WrappedExport)
     @operation("byok-export/{destination}/{source}/{version}", read=WrappedExport)
+    @hints(title="Export a wrapped key")
     def export_wrapped(
         self, ctx: Context, destination: str, source: str, body: WrappedExport, version: str = ""
     ) -> Response | Later:

@@ -20,7 +20,18 @@ from conclave.engines.transit import batches, keyset, primitives
 from conclave.engines.transit.keyset import HMAC_KEY_BYTES, Key, KeyVersion
 from conclave.engines.transit.primitives import KEY_TYPES, KeyType
 from conclave.engines.transit.rotation import check_period, keep
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk import (
+    MULTILINE,
+    Context,
+    Engine,
+    InvalidRequest,
+    MountContext,
+    Response,
+    Step,
+    common,
+    hints,
+    operation,
+)
 from conclave.sdk.crypto import EPHEMERAL_BYTES
 from conclave.sdk.formats import Seconds
 
@@ -52,7 +63,7 @@ class KeyMaterial(Struct):
         Meta(description="An AES-256 key, encrypted with the wrapping key, then the key, wrapped with that; base64."),
     ] = ""
     hash_function: Annotated[str, Meta(description="For OAEP: SHA1, SHA224, SHA256, SHA384 or SHA512.")] = "SHA256"
-    public_key: Annotated[str, Meta(description="Instead of ciphertext: only the public half, PEM.")] = ""
+    public_key: Annotated[str, Meta(description="Instead of ciphertext: only the public half, PEM."), MULTILINE] = ""
 
 
 class ImportVersion(KeyMaterial):
@@ -61,6 +72,7 @@ class ImportVersion(KeyMaterial):
     version: Annotated[int, Meta(description="The version whose private half is imported.")] = 0
 
 
+@common("type", "ciphertext", "public_key")
 class Import(KeyMaterial):
     """An external key and its settings."""
 
@@ -102,6 +114,7 @@ class ImportOperations(Engine):
         return show
 
     @operation("keys/{name}/import", update=Import)
+    @hints(title="Import a key", belongs_to="")
     async def import_key(self, ctx: Context, name: str, body: Import) -> Step:
         """Import a key."""
         keyset.reject_outdated(ctx, "an imported key")

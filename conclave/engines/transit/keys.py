@@ -20,7 +20,10 @@ from conclave.sdk import (
     Page,
     Response,
     Step,
+    common,
+    hints,
     ignored,
+    keeps_omitted,
     list_names,
     operation,
 )
@@ -30,6 +33,7 @@ from conclave.sdk.formats import Seconds
 CACHE_SIZE_MIN: Final = 10
 
 
+@common("type", "auto_rotate_period", "exportable")
 class CreateKey(Struct):
     type: Annotated[str, Meta(description="Its type, such as aes256-gcm96, ed25519, ecdsa-p256, rsa-2048.")] = (
         "aes256-gcm96"
@@ -58,6 +62,7 @@ class ReadKey(Struct):
     context: Annotated[str, Meta(description="For a derived ed25519 key: shows the public keys of this context.")] = ""
 
 
+@keeps_omitted
 class Config(Struct):
     """The changed settings; missing fields stay unchanged."""
 
@@ -77,6 +82,7 @@ class Trim(Struct):
     min_available_version: Annotated[int | None, Meta(description="The oldest version to keep.")] = None
 
 
+@keeps_omitted
 class KeysConfig(Struct):
     """The settings for all keys of this mount."""
 
@@ -121,6 +127,7 @@ class KeyOperations(Engine):
         return described(ctx, key, batches.decoded(body.context))
 
     @operation("keys/{name}", update=CreateKey)
+    @hints(edits=False)
     async def create_key(self, ctx: Context, name: str, body: CreateKey) -> Step:
         """Create a key; an existing one stays as it is."""
         kind = _checked(ctx, body)
@@ -154,6 +161,7 @@ class KeyOperations(Engine):
         return create
 
     @operation("keys/{name}", delete=True)
+    @hints(destroys="All versions of the key are lost, and data encrypted with them cannot be decrypted.")
     def delete_key(self, ctx: MountContext, name: str) -> Response:
         """Delete a key permanently; data encrypted with it is lost."""
         key = keyset.find(ctx, name)
@@ -176,6 +184,7 @@ class KeyOperations(Engine):
         return described(ctx, key)
 
     @operation("keys/{name}/trim", update=Trim)
+    @hints(destroys="The older versions are lost, and data encrypted with them cannot be decrypted.")
     def trim(self, ctx: MountContext, name: str, body: Trim) -> Response:
         """Remove old versions permanently."""
         key = keyset.find(ctx, name)
@@ -188,16 +197,19 @@ class KeyOperations(Engine):
         return described(ctx, key)
 
     @operation("keys/{name}/soft-delete", delete=True)
+    @hints(destroys="The key cannot be used until it is restored.")
     def soft_delete(self, ctx: MountContext, name: str) -> Response:
         """Delete a key softly: it cannot be used until it is restored."""
         return _mark(ctx, name, is_soft_deleted=True)
 
     @operation("keys/{name}/soft-delete-restore", update=True)
+    @hints(destroys="")
     def restore_soft_deleted(self, ctx: MountContext, name: str) -> Response:
         """Restore a softly deleted key."""
         return _mark(ctx, name, is_soft_deleted=False)
 
     @operation("config/keys", read=True)
+    @hints(title="Creation of keys")
     def read_config(self, ctx: Context) -> Response:
         """Show the configuration of this mount."""
         return Response({"disable_upsert": mount_config(ctx).disables_upsert})
@@ -210,6 +222,7 @@ class KeyOperations(Engine):
         return self.read_config(ctx)
 
     @operation("cache-config", read=True)
+    @hints(title="Cache")
     def read_cache_config(self, ctx: Context) -> Response:
         """Show the cache size that was set."""
         return Response({"size": mount_config(ctx).cache_size})

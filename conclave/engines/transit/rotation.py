@@ -12,7 +12,7 @@ from typing_extensions import override
 
 from conclave.engines.transit import keyset
 from conclave.engines.transit.keyset import Key
-from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, Step, hints, operation
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.formats import NANOSECONDS
 
@@ -33,6 +33,7 @@ class RotationOperations(Engine):
     type = "transit-rotation"
 
     @operation("keys/{name}/rotate", update=Rotate)
+    @hints(destroys="")
     async def rotate(self, ctx: Context, name: str, body: Rotate) -> Step:
         """Add a new version to a key, which is used from now on."""
         reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)

@@ -13,7 +13,7 @@ from conclave.engines.transit.batches import MISSING
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import HASHES
 from conclave.engines.transit.signatures import MU, NO_HASH, SALT_AS_HASH, SALT_AUTO, SignatureRules
-from conclave.sdk import Context, Engine, InvalidRequest, Later, Response, ignored, operation
+from conclave.sdk import HIDDEN, Context, Engine, InvalidRequest, Later, Response, common, ignored, operation
 from conclave.sdk.formats import Data
 
 RANDOM_BYTES_MAX: Final = 131_072
@@ -37,6 +37,7 @@ class Item(Struct):
     signature_context: str = ""
 
 
+@common("input", "hash_algorithm")
 class Sign(Struct):
     """The message to sign, and the options."""
 
@@ -44,7 +45,7 @@ class Sign(Struct):
     context: Annotated[str, Meta(description="For a derived key: its context, base64.")] = ""
     key_version: Annotated[int, Meta(description="The version to use; 0 for the latest.")] = 0
     hash_algorithm: Annotated[str, Meta(description="Hash function: sha2-256 by default; none: see prehashed.")] = ""
-    algorithm: Annotated[str, Meta(description="The older name of hash_algorithm.")] = ""
+    algorithm: Annotated[str, Meta(description="The older name of hash_algorithm."), HIDDEN] = ""
     prehashed: Annotated[
         bool,
         Meta(
@@ -58,15 +59,18 @@ class Sign(Struct):
         "auto"
     )
     batch_input: Annotated[Raw, Meta(description="Several messages at once, each with input and context.")] = Raw(b"")
-    signature_context: Annotated[str, Meta(description="Must be empty: no signature scheme here has a context.")] = ""
+    signature_context: Annotated[
+        str, Meta(description="Must be empty: no signature scheme here has a context."), HIDDEN
+    ] = ""
 
 
+@common("input", "signature", "hmac", "hash_algorithm")
 class Verify(Sign):
     """The message to verify, and the options of its signature."""
 
     signature: Annotated[str, Meta(description="The result of `sign`.")] = ""
     hmac: Annotated[str, Meta(description="The result of `hmac`.")] = ""
-    cmac: Annotated[str, Meta(description="Must be empty: there are no CMAC keys.")] = ""
+    cmac: Annotated[str, Meta(description="Must be empty: there are no CMAC keys."), HIDDEN] = ""
 
 
 class Hmac(Struct):

@@ -38,6 +38,8 @@ from conclave.sdk import (
     Storage,
     TokenParameters,
     Unavailable,
+    hints,
+    keeps_omitted,
     list_names,
     operation,
 )
@@ -65,6 +67,7 @@ class Config(Struct, frozen=True, array_like=True):
     has_default_cache: bool = False  # A read shows `ocsp_cache_size` as 0, which older nodes must not find stored.
 
 
+@keeps_omitted
 class WriteConfig(Struct):
     """The fields of `config`; missing ones stay unchanged."""
 
@@ -179,6 +182,7 @@ class Cert(RevocationListOperations):
         return Response()
 
     @operation("certs", list=Page)
+    @hints(title="Trusted certificates")
     def list_roles(self, ctx: Context, body: Page) -> Response | Later:
         """List the roles."""
         return list_names(ctx.storage, "cert", body)

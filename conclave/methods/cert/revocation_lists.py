@@ -16,6 +16,7 @@ from msgspec import Meta, Struct
 
 from conclave.methods.cert.certificates import UNREADABLE
 from conclave.sdk import (
+    MULTILINE,
     Context,
     Engine,
     InvalidRequest,
@@ -26,6 +27,7 @@ from conclave.sdk import (
     Step,
     Storage,
     Unavailable,
+    hints,
     list_names,
     operation,
 )
@@ -66,7 +68,7 @@ class RevocationList(Struct, frozen=True, array_like=True):
 class WriteList(Struct):
     """The fields of a list; one of them is required."""
 
-    crl: Annotated[str, Meta(description="The list, as PEM.")] = ""
+    crl: Annotated[str, Meta(description="The list, as PEM."), MULTILINE] = ""
     url: Annotated[str, Meta(description="Address from which the list is fetched, now and regularly.")] = ""
 
 
@@ -74,6 +76,7 @@ class RevocationListOperations(Engine):
     """The paths below `crls/`."""
 
     @operation("crls/{name}", update=WriteList)
+    @hints(edits=False)
     async def write_list(self, ctx: MountContext, name: str, body: WriteList) -> Step:
         """Set a certificate revocation list."""
         if bool(body.crl) == bool(body.url):

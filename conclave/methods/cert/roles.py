@@ -6,7 +6,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.methods.cert.certificates import UNREADABLE, allows_clients, is_authority, read_bundle
-from conclave.sdk import InvalidRequest, TokenParameters
+from conclave.sdk import HIDDEN, MULTILINE, InvalidRequest, TokenParameters, common, keeps_omitted
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.token_fields import TokenFields
@@ -47,10 +47,14 @@ class Role(Struct, frozen=True, array_like=True):
     ocsp_max_retries: int = 4
 
 
+@common("certificate", "allowed_common_names", "token_policies", "token_ttl", "token_max_ttl")
+@keeps_omitted
 class WriteRole(TokenFields):
     """The fields of a role; missing ones stay unchanged."""
 
-    certificate: Annotated[str | None, Meta(description="Trusted CAs, or one client's certificate, as PEM.")] = None
+    certificate: Annotated[
+        str | None, Meta(description="Trusted CAs, or one client's certificate, as PEM."), MULTILINE
+    ] = None
     display_name: Annotated[str | None, Meta(description="Display name of tokens; by default the role's name.")] = None
     allowed_names: Annotated[
         list[str] | None, Meta(description="Patterns for the common name, a DNS name or an email address.")
@@ -69,7 +73,7 @@ class WriteRole(TokenFields):
     ] = None
     ocsp_enabled: Annotated[bool | None, Meta(description="Whether logins check the certificate by OCSP.")] = None
     ocsp_ca_certificates: Annotated[
-        str | None, Meta(description="Further certificates that may sign OCSP responses, as PEM.")
+        str | None, Meta(description="Further certificates that may sign OCSP responses, as PEM."), MULTILINE
     ] = None
     ocsp_servers_override: Annotated[
         list[str] | None, Meta(description="Addresses of OCSP responders, instead of those in the certificate.")
@@ -84,7 +88,7 @@ class WriteRole(TokenFields):
         Seconds | None, Meta(description="Maximum age of an OCSP response; 0: no limit.")
     ] = None
     ocsp_max_retries: Annotated[int | None, Meta(description="Retries of a failed OCSP request; 4 by default.")] = None
-    lease: Annotated[Seconds | None, Meta(description="The oldest name of token_ttl.")] = None
+    lease: Annotated[Seconds | None, Meta(description="The oldest name of token_ttl."), HIDDEN] = None
 
 
 def changed(before: Role, sent: WriteRole, name: str) -> Role:

@@ -48,6 +48,7 @@ from conclave.sdk import (
     Step,
     Storage,
     TokenParameters,
+    hints,
     operation,
     unsupported_operation,
 )
@@ -124,6 +125,7 @@ class Jwt(RoleMethod):
         return write
 
     @operation("config", read=True, writes=True)
+    @hints(is_viewable=True)
     async def read_config(self, ctx: MountContext) -> Response:
         """Return the configuration, with the provider's status."""
         config = ctx.storage.get("config", Config)

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.methods.jwt.claims import bound_values, check_bindable
-from conclave.sdk import InvalidRequest, TokenParameters
+from conclave.sdk import HIDDEN, InvalidRequest, TokenParameters, common
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.formats import Seconds, SignedSeconds
@@ -62,6 +62,9 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
         return sum(value.count("*") for value in bound_values(self.bound_claims)) if self.has_globs else 0
 
 
+@common(
+    "role_type", "user_claim", "allowed_redirect_uris", "bound_audiences", "bound_claims", "token_policies", "token_ttl"
+)
 class WriteRole(TokenFields):
     role_type: Annotated[str, Meta(description="`jwt` for login with a token, `oidc` for login through a browser.")] = (
         BROWSER
@@ -103,7 +106,7 @@ class WriteRole(TokenFields):
     max_age: Annotated[
         Seconds | None, Meta(description="Maximum time since the user authenticated at the provider.")
     ] = None
-    num_uses: Annotated[int | None, Meta(description="The older name of token_num_uses.")] = None
+    num_uses: Annotated[int | None, Meta(description="The older name of token_num_uses."), HIDDEN] = None
     verbose_oidc_logging: Annotated[
         bool | None, Meta(description="Whether logins through a browser log their claims, at the level `debug`.")
     ] = None

@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 from conclave.methods.jwt.google_credentials import check_credentials
 from conclave.methods.jwt.provider import ProviderSettings
 from conclave.methods.jwt.provider_config import GSUITE, ProviderConfig, read_provider_config, without_secrets
-from conclave.sdk import Feature, InvalidRequest, needs
+from conclave.sdk import HIDDEN, MULTILINE, Feature, InvalidRequest, common, confidential, needs, redacted_in_reads
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address
 from conclave.sdk.jwt import ALGORITHMS, KEYS_MAX, read_public_key
 
@@ -73,10 +73,13 @@ class Config(Struct, frozen=True, array_like=True, dict=True):
         return "id_token" in self.response_types
 
 
+@common("oidc_discovery_url", "oidc_client_id", "oidc_client_secret", "jwks_url", "default_role")
 class WriteConfig(Struct):
-    jwt_validation_pubkeys: Annotated[list[str], Meta(description="Static public keys or certificates, as PEM.")] = []
+    jwt_validation_pubkeys: Annotated[
+        list[str], Meta(description="Static public keys or certificates, as PEM."), MULTILINE
+    ] = []
     jwks_url: Annotated[str, Meta(description="Address of a JSON Web Key Set.")] = ""
-    jwks_ca_pem: Annotated[str, Meta(description="CA certificates for `jwks_url`, as PEM.")] = ""
+    jwks_ca_pem: Annotated[str, Meta(description="CA certificates for `jwks_url`, as PEM."), MULTILINE] = ""
     jwks_pairs: Annotated[
         list[dict[str, str]],
         Meta(description="Several key sets, each an object with `jwks_url` and perhaps `jwks_ca_pem`."),
@@ -85,9 +88,11 @@ class WriteConfig(Struct):
     oidc_discovery_url: Annotated[
         str, Meta(description="Address of an OpenID provider, without `/.well-known/openid-configuration`.")
     ] = ""
-    oidc_discovery_ca_pem: Annotated[str, Meta(description="CA certificates for the provider, as PEM.")] = ""
+    oidc_discovery_ca_pem: Annotated[str, Meta(description="CA certificates for the provider, as PEM."), MULTILINE] = ""
     oidc_client_id: Annotated[str, Meta(description="Client id at the provider.")] = ""
-    oidc_client_secret: Annotated[str, Meta(description="Client secret at the provider.")] = ""
+    oidc_client_secret: Annotated[
+        str, Meta(description="Client secret at the provider."), confidential(set_if="oidc_client_id")
+    ] = ""
     oidc_response_mode: Annotated[str, Meta(description="`query` (the default) or `form_post`.")] = ""
     oidc_response_types: Annotated[
         list[str], Meta(description="`code` (the default), or `id_token` with `form_post`.")
@@ -105,6 +110,7 @@ class WriteConfig(Struct):
         dict[str, Any],
         Meta(description="Settings for one `provider`: `azure`, `gsuite`, `ibmisam` or `secureauth`."),
         needs(Feature.VAULT_FIELDS),
+        redacted_in_reads(),
     ] = {}
     namespace_in_state: Annotated[
         bool | None,
@@ -116,7 +122,9 @@ class WriteConfig(Struct):
         needs(Feature.VAULT_FIELDS),
     ] = []
     override_allowed_server_names: Annotated[
-        list[str], Meta(description="Must be empty: the provider's certificate must name the host of its address.")
+        list[str],
+        Meta(description="Must be empty: the provider's certificate must name the host of its address."),
+        HIDDEN,
     ] = []
 
 

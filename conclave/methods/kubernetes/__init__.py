@@ -20,6 +20,7 @@ from conclave.methods.kubernetes.accounts import Account, account_of
 from conclave.methods.kubernetes.reviewer import ANNOTATION, DENIED, OTHER_NAMESPACE, PROVIDERS, Reviewer
 from conclave.methods.kubernetes.roles import BY_NAME, Role, WriteRole, changed, described, parsed_selector
 from conclave.sdk import (
+    MULTILINE,
     Context,
     InvalidRequest,
     IssuedToken,
@@ -32,6 +33,8 @@ from conclave.sdk import (
     Storage,
     TokenParameters,
     Unavailable,
+    common,
+    confidential,
     operation,
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
@@ -79,6 +82,7 @@ class Config(Struct, frozen=True, array_like=True):
     written_host: str = ""  # `kubernetes_host` as the client wrote it
 
 
+@common("kubernetes_host", "kubernetes_ca_cert", "token_reviewer_jwt")
 class WriteConfig(Struct):
     """The fields of `config`. A write replaces the whole configuration."""
 
@@ -86,15 +90,17 @@ class WriteConfig(Struct):
     kubernetes_ca_cert: Annotated[
         str,
         Meta(description="CA certificates for the API server, as PEM; by default those of the node's pod."),
+        MULTILINE,
     ] = ""
     token_reviewer_jwt: Annotated[
         str,
         Meta(
             description="Token for TokenReview requests; by default that of the node's pod, or the token of the login."
         ),
+        confidential(set_if="token_reviewer_jwt_set"),
     ] = ""
     pem_keys: Annotated[
-        list[str], Meta(description="Public keys or certificates for the signatures of tokens, as PEM.")
+        list[str], Meta(description="Public keys or certificates for the signatures of tokens, as PEM."), MULTILINE
     ] = []
     disable_local_ca_jwt: Annotated[
         bool,

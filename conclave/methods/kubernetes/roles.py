@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.sdk import InvalidRequest, TokenParameters
+from conclave.sdk import HIDDEN, MULTILINE, InvalidRequest, TokenParameters, common, keeps_omitted
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.connectors.kubernetes_objects import Parsed, Selector, invalid_text, read_selector
@@ -45,6 +45,8 @@ def _fits(patterns: Sequence[str], name: str) -> bool:
     return bool(name) and any(matches_glob(pattern, name) for pattern in patterns)
 
 
+@common("bound_service_account_names", "bound_service_account_namespaces", "audience", "token_policies", "token_ttl")
+@keeps_omitted
 class WriteRole(TokenFields):
     """The fields of a role. Fields that are left out keep their values."""
 
@@ -55,14 +57,14 @@ class WriteRole(TokenFields):
         list[str] | None, Meta(description="Accepted namespaces; `*` is a wildcard.")
     ] = None
     bound_service_account_namespace_selector: Annotated[
-        str | None, Meta(description="Label selector for additional namespaces, as JSON or YAML.")
+        str | None, Meta(description="Label selector for additional namespaces, as JSON or YAML."), MULTILINE
     ] = None
     audience: Annotated[str | None, Meta(description="The required audience (`aud`); any if not set.")] = None
     alias_name_source: Annotated[
         str | None,
         Meta(description="Name of the alias: `serviceaccount_uid`, or `serviceaccount_name` for NAMESPACE/NAME."),
     ] = None
-    num_uses: Annotated[int | None, Meta(description="The older name of token_num_uses.")] = None
+    num_uses: Annotated[int | None, Meta(description="The older name of token_num_uses."), HIDDEN] = None
 
 
 def parsed_selector(text: str) -> Parsed[Selector]:

@@ -37,6 +37,7 @@ from conclave.sdk import (
     Step,
     Storage,
     Unavailable,
+    confidential,
     operation,
 )
 from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, with_policies
@@ -52,7 +53,7 @@ _NO_RESPONSE: Final = "ldap operation failed: the directory gave no valid respon
 class Credentials(Struct):
     """The fields of a login."""
 
-    password: Annotated[str, Meta(description="The user's password in the directory.")] = ""
+    password: Annotated[str, Meta(description="The user's password in the directory."), confidential()] = ""
 
 
 class Ldap(MappingOperations, RotationOperations):

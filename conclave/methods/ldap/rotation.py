@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from conclave.methods.ldap.settings import Config
-from conclave.sdk import Engine, Feature, InvalidRequest, MountContext, Response, Step, Unavailable, operation
+from conclave.sdk import Engine, Feature, InvalidRequest, MountContext, Response, Step, Unavailable, hints, operation
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, check_urls, connected, password_changes
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS
@@ -39,6 +39,10 @@ class RotationOperations(Engine):
     """The path `config/rotate-root`."""
 
     @operation("config/rotate-root", update=True)
+    @hints(
+        title="Rotate the root password",
+        destroys="The current password stops working. Only this mount knows the new one, and nobody can read it.",
+    )
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Change the password of `binddn`; nobody else knows the new one."""
         ctx.require(Feature.VAULT_FIELDS)

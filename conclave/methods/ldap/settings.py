@@ -8,7 +8,17 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta, Struct, structs
 
 from conclave.methods.ldap.messages import Codec, Search
-from conclave.sdk import Feature, InvalidRequest, TokenParameters, needs
+from conclave.sdk import (
+    HIDDEN,
+    MULTILINE,
+    Feature,
+    InvalidRequest,
+    TokenParameters,
+    common,
+    confidential,
+    keeps_omitted,
+    needs,
+)
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten, shown_fields
 from conclave.sdk.auth.token_fields import TokenFields
@@ -121,12 +131,14 @@ class Config(Struct, frozen=True, array_like=True):
         return _rendered(self.groupfilter, Username=name, UserDN=dn)
 
 
+@common("url", "binddn", "bindpass", "userdn", "userattr", "groupdn")
+@keeps_omitted
 class WriteConfig(TokenFields):
     """The fields of `config`; missing ones stay unchanged."""
 
     url: Annotated[str | None, Meta(description="Addresses, separated by commas; they are tried in order.")] = None
     binddn: Annotated[str | None, Meta(description="The account that searches for users and groups.")] = None
-    bindpass: Annotated[str | None, Meta(description="Its password.")] = None
+    bindpass: Annotated[str | None, Meta(description="Its password."), confidential()] = None
     discoverdn: Annotated[bool | None, Meta(description="Whether to search for users anonymously.")] = None
     userdn: Annotated[str | None, Meta(description="The base of searches for users.")] = None
     userattr: Annotated[str | None, Meta(description="The attribute with a user's name; `cn` by default.")] = None
@@ -165,13 +177,17 @@ class WriteConfig(TokenFields):
     request_timeout: Annotated[
         Seconds | None, Meta(description="Time limit for one response; a login never takes more than 8 seconds.")
     ] = None
-    certificate: Annotated[str | None, Meta(description="CA certificates for the directory, as PEM.")] = None
+    certificate: Annotated[str | None, Meta(description="CA certificates for the directory, as PEM."), MULTILINE] = None
     starttls: Annotated[bool | None, Meta(description="Whether ldap:// connections use StartTLS.")] = None
     insecure_tls: Annotated[bool | None, Meta(description="Whether to accept any certificate.")] = None
     tls_min_version: Annotated[str | None, Meta(description="The oldest version: tls10 to tls13.")] = None
     tls_max_version: Annotated[str | None, Meta(description="The newest version; both are tls12 by default.")] = None
-    client_tls_cert: Annotated[str | None, Meta(description="A client certificate for the directory, as PEM.")] = None
-    client_tls_key: Annotated[str | None, Meta(description="Its private key, as PEM.")] = None
+    client_tls_cert: Annotated[
+        str | None, Meta(description="A client certificate for the directory, as PEM."), MULTILINE
+    ] = None
+    client_tls_key: Annotated[str | None, Meta(description="Its private key, as PEM."), confidential(), MULTILINE] = (
+        None
+    )
     use_pre111_group_cn_behavior: Annotated[
         bool | None,
         Meta(description="Whether only `CN=` in capitals shortens the DN of a group to its name."),
@@ -182,11 +198,13 @@ class WriteConfig(TokenFields):
         str | None, Meta(description="How `config/rotate-root` sets a password: openldap (the default), ad or racf.")
     ] = None
     rotation_url: Annotated[str | None, Meta(description="Addresses for `config/rotate-root`, instead of url.")] = None
-    rotation_period: Annotated[Seconds | None, _NO_SCHEDULE] = None
-    rotation_schedule: Annotated[str | None, _NO_SCHEDULE] = None
-    rotation_window: Annotated[Seconds | None, _NO_SCHEDULE] = None
-    rotation_policy: Annotated[str | None, _NO_SCHEDULE] = None
-    disable_automated_rotation: Annotated[bool | None, Meta(description="Only stored: there is no schedule.")] = None
+    rotation_period: Annotated[Seconds | None, _NO_SCHEDULE, HIDDEN] = None
+    rotation_schedule: Annotated[str | None, _NO_SCHEDULE, HIDDEN] = None
+    rotation_window: Annotated[Seconds | None, _NO_SCHEDULE, HIDDEN] = None
+    rotation_policy: Annotated[str | None, _NO_SCHEDULE, HIDDEN] = None
+    disable_automated_rotation: Annotated[
+        bool | None, Meta(description="Only stored: there is no schedule."), HIDDEN
+    ] = None
 
 
 def changed(before: Config, sent: WriteConfig) -> Config:

@@ -30,6 +30,9 @@ from conclave.sdk import (
     Storage,
     TokenParameters,
     Unavailable,
+    common,
+    confidential,
+    keeps_omitted,
     list_names,
     operation,
 )
@@ -62,12 +65,14 @@ class WriteUser(Struct):
     policies: Annotated[list[str], Meta(description="The user's policies.")] = []
 
 
+@common("host", "port", "secret", "unregistered_user_policies")
+@keeps_omitted
 class WriteConfig(TokenFields):
     """The fields of `config`; missing ones stay unchanged."""
 
     host: Annotated[str | None, Meta(description="Name or address of the RADIUS server.")] = None
     port: Annotated[int | None, Meta(description="Its UDP port; 1812 by default.")] = None
-    secret: Annotated[str | None, Meta(description="The shared secret.")] = None
+    secret: Annotated[str | None, Meta(description="The shared secret."), confidential()] = None
     unregistered_user_policies: Annotated[
         list[str] | None, Meta(description="Policies of users who have no entry below `users/`.")
     ] = None
@@ -86,7 +91,7 @@ class Credentials(Struct):
     """The fields of a login."""
 
     username: Annotated[str, Meta(description="The user's name, if it is not in the path.")] = ""
-    password: Annotated[str, Meta(description="The password.")] = ""
+    password: Annotated[str, Meta(description="The password."), confidential()] = ""
 
 
 class Radius(Engine):

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Meta, Struct, inspect, structs
 
 from conclave.formats.duration_fields import SECONDS_KIND
-from conclave.sdk.fields.marks import IGNORED
+from conclave.sdk.fields.marks import COMMON_NAMES, FORM, IGNORED, KEEPS_OMITTED
 
 _KINDS: Final[dict[type[inspect.Type], str]] = {
     inspect.StrType: "string",
@@ -27,6 +27,10 @@ class Field(Struct, frozen=True):
         kind: its type in JSON Schema: "string", "integer", "boolean", "number", "array", "object".
         item_kind: the type of an array's items.
         choices: all valid values; empty if the declaration does not list them.
+        is_data: whether it takes clients' own JSON, which the engine stores without reading it.
+        common_place: its place among the common fields, from 1; 0 if it is not one.
+        is_kept: whether a write without it leaves it unchanged.
+        is_confidential: None if the declaration does not say. `marks.py` explains this and the attributes after it.
     """
 
     name: str
@@ -38,12 +42,26 @@ class Field(Struct, frozen=True):
     is_ignored: bool = False
     default: Any = None
     choices: tuple[str, ...] = ()
+    is_data: bool = False
+    common_place: int = 0
+    is_kept: bool = False
+    is_confidential: bool | None = None
+    set_if: str = ""
+    redaction: str | None = None
+    read_name: str = ""
+    is_multiline: bool = False
+    is_hidden: bool = False
+    is_requested: bool = False
 
 
 @cache
 def fields_of(described: type[Struct]) -> tuple[Field, ...]:
     """Return the fields of a declared Struct, in the order of the source."""
-    return tuple(map(_describe, structs.fields(described)))
+    places = {name: place for place, name in enumerate(getattr(described, COMMON_NAMES, ()), 1)}
+    return tuple(
+        structs.replace(field, common_place=places.get(field.name, 0), is_kept=KEEPS_OMITTED in vars(described))
+        for field in map(_describe, structs.fields(described))
+    )
 
 
 def _describe(field: structs.FieldInfo) -> Field:
@@ -60,6 +78,8 @@ def _describe(field: structs.FieldInfo) -> Field:
         is_ignored=IGNORED in marks,
         default=None if field.default is msgspec.NODEFAULT else field.default,
         choices=tuple(map(str, info.values)) if isinstance(info, inspect.LiteralType) else (),
+        is_data=isinstance(info, inspect.RawType),
+        **{name.removeprefix(FORM): value for name, value in marks.items() if name.startswith(FORM)},
     )
 
 

@@ -9,8 +9,9 @@ from typing import Annotated, TypeAlias
 from msgspec import Meta
 
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import HIDDEN
 
-ManagedKey: TypeAlias = Annotated[str, Meta(description="Must be empty: external keys are not supported.")]
+ManagedKey: TypeAlias = Annotated[str, Meta(description="Must be empty: external keys are not supported."), HIDDEN]
 
 
 def reject_managed_key(*references: str) -> None:

@@ -9,6 +9,7 @@ from msgspec import Meta, Struct
 
 from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import HIDDEN
 
 _ONLY_EMPTY = Meta(description="Must be empty: the mount's own password is not changed on a schedule.")
 
@@ -16,12 +17,14 @@ _ONLY_EMPTY = Meta(description="Must be empty: the mount's own password is not c
 class RootRotation(Struct):
     """The base of a configuration's fields."""
 
-    rotation_period: Annotated[Seconds | None, _ONLY_EMPTY] = None
-    rotation_schedule: Annotated[str | None, _ONLY_EMPTY] = None
-    rotation_window: Annotated[Seconds | None, _ONLY_EMPTY] = None
-    rotation_policy: Annotated[str | None, _ONLY_EMPTY] = None
+    rotation_period: Annotated[Seconds | None, _ONLY_EMPTY, HIDDEN] = None
+    rotation_schedule: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
+    rotation_window: Annotated[Seconds | None, _ONLY_EMPTY, HIDDEN] = None
+    rotation_policy: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
     disable_automated_rotation: Annotated[
-        bool | None, Meta(description="The mount's own password is never changed on a schedule, whatever this says.")
+        bool | None,
+        Meta(description="The mount's own password is never changed on a schedule, whatever this says."),
+        HIDDEN,
     ] = None
 
 

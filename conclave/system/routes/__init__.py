@@ -89,6 +89,45 @@ class System(
     """
 
     type = "system"
+    unlisted = (
+        "activation-flags",
+        "auth",
+        "billing/",
+        "capabilities",
+        "experiments",
+        "generate-root",
+        "ha-status",
+        "internal/",
+        "leases",
+        "metrics",
+        "monitor",
+        "mounts",
+        "namespaces",
+        "plugins/",
+        "policies/acl",
+        "policies/detailed/",
+        "policies/explain",
+        "policy",
+        "raw",
+        "rekey",
+        "remount/",
+        "renew",
+        "revoke",
+        "rotate/recovery",
+        "rotate/root",
+        "seal",
+        "search",
+        "step-down",
+        "storage/raft/autopilot/state",
+        "storage/raft/configuration",
+        "storage/raft/demote",
+        "storage/raft/promote",
+        "storage/raft/remove-peer",
+        "storage/raft/snapshot",
+        "tools/",
+        "well-known",
+        "wrapping/",
+    )
     prefers_specific_patterns = True  # So the order of the bases does not matter.
 
     def __init__(

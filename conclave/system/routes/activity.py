@@ -18,7 +18,7 @@ from conclave.core.request.namespace_routing import ONLY_IN_ROOT
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.fields.marks import needs
+from conclave.sdk.fields.marks import keeps_omitted, needs
 from conclave.sdk.listing import all_paths
 
 AT_ONCE: Final = 128
@@ -26,6 +26,7 @@ AT_ONCE: Final = 128
 DISABLED: Final = "Clients are not being counted; write enabled=enable to sys/internal/counters/config."
 
 
+@keeps_omitted
 class Counting(Struct):
     """The settings of counting; missing fields stay unchanged."""
 

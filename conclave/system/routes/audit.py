@@ -17,6 +17,8 @@ from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.view import AREA_AUDIT
 from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import common
+from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
 
 CREATION_REJECTED: Final = (
@@ -30,6 +32,7 @@ DECLARED: Final = (
 """Both start with the words that clients know."""
 
 
+@common("type", "options", "description")
 class EnableAudit(Struct):
     """The new device."""
 
@@ -57,12 +60,14 @@ class AuditOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("audit", read=True, sudo=True)
+    @hints(title="Audit devices", lists="data")
     def list_devices(self, ctx: RequestContext) -> Response:
         """List the audit devices."""
         devices = {device.path: _describe(device) for device in _table(ctx).all()}
         return Response(devices, is_doubled=True)
 
     @operation("audit/{path...}", update=EnableAudit, sudo=True)
+    @hints(edits=False)
     async def enable(self, ctx: RequestContext, path: str, body: EnableAudit) -> Step:
         """Add an audit device after a test record was written to it."""
         if not self.lifecycle.unsafe_options.audit_creation:
@@ -96,6 +101,7 @@ class AuditOperations(Engine):
         return put
 
     @operation("audit/{path...}", delete=True, sudo=True)
+    @hints(destroys="The device stops recording, and the key of its hashes is lost.")
     def disable(self, ctx: RequestContext, path: str) -> Response:
         """Remove an audit device; its log remains."""
         name = path.strip("/") + "/"
@@ -106,6 +112,7 @@ class AuditOperations(Engine):
         return Response()
 
     @operation("audit-hash/{path...}", update=HashInput, writes=False)
+    @hints(title="Hash a value", belongs_to="audit")
     def hash_input(self, ctx: RequestContext, path: str, body: HashInput) -> Response:
         """Return the hash of a value as an audit device records it."""
         if not body.input:

@@ -15,6 +15,8 @@ from conclave.core.state.cluster_settings import CORS_HEADERS, Cors, HeaderNames
 from conclave.core.state.view import AREA_SETTINGS
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.marks import HIDDEN, REQUESTED
+from conclave.sdk.hints import hints
 
 _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,256}")
 """A token of RFC 9110, section 5.6.2."""
@@ -29,7 +31,7 @@ async def no_configuration(_subsystem: str) -> None:
 class CorsFields(Struct):
     """The web pages that may send requests."""
 
-    enable: Annotated[bool, Meta(description="Whether to allow cross-origin requests.")] = True
+    enable: Annotated[bool, Meta(description="Whether to allow cross-origin requests."), HIDDEN] = True
     allowed_origins: Annotated[list[str], Meta(description='Origins such as "https://a.example", or "*" alone.')] = []
     allowed_headers: Annotated[
         list[str], Meta(description="Request headers to allow in addition to the usual ones.")
@@ -45,13 +47,13 @@ class AuditedHeader(Struct):
 
 class HeaderValues(Struct):
     values: Annotated[list[str], Meta(description="The values.")] = []
-    multivalue: Annotated[bool, Meta(description="No effect: all values are always stored.")] = False
+    multivalue: Annotated[bool, Meta(description="No effect: all values are always stored."), HIDDEN] = False
 
 
 class HeaderQuery(Struct):
     """Options for reading a header."""
 
-    multivalue: Annotated[bool, Meta(description="Show all values instead of the first.")] = False
+    multivalue: Annotated[bool, Meta(description="Show all values instead of the first."), REQUESTED] = False
 
 
 class ConfigurationOperations(Engine):
@@ -61,6 +63,7 @@ class ConfigurationOperations(Engine):
     reload_configuration: Callable[[str], Awaitable[None]]
 
     @operation("config/reload/{subsystem}", update=True, sudo=True, is_local=True)
+    @hints(title="Reload the configuration")
     async def reload(self, ctx: Context, subsystem: str) -> Response:
         """Reload a part of this node's configuration."""
         del ctx
@@ -101,6 +104,7 @@ class ConfigurationOperations(Engine):
         return Response()
 
     @operation("config/cors", delete=True, sudo=True)
+    @hints(destroys="Pages of other origins can no longer call the API.")
     def delete_cors(self, ctx: RequestContext) -> Response:
         """Reject all cross-origin requests."""
         _settings(ctx).cors = Cors()
@@ -109,6 +113,7 @@ class ConfigurationOperations(Engine):
     # headers in audit records
 
     @operation("config/auditing/request-headers", read=True, sudo=True)
+    @hints(title="Audited request headers", lists="data.headers")
     def list_audited_headers(self, ctx: RequestContext) -> Response:
         """List the request headers in audit records."""
         hashed = _settings(ctx).audited_headers.hashed
@@ -141,6 +146,7 @@ class ConfigurationOperations(Engine):
     # headers of the interface
 
     @operation("config/ui/headers", list=True, sudo=True)
+    @hints(title="Response headers")
     def list_ui_headers(self, ctx: RequestContext) -> Response:
         """List the headers of responses below /ui/."""
         names = sorted(_settings(ctx).ui_headers.values)

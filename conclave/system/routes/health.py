@@ -17,6 +17,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.hints import hints
 from conclave.storage.errors import Corrupt
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.redaction import redacted
@@ -136,6 +137,7 @@ class HealthOperations(Engine):
         return Response(redacted(data, ctx.request, vault), is_bare=True)
 
     @operation("host-info", read=True, is_local=True)
+    @hints(is_viewable=True)
     def host_info(self, ctx: Context) -> Response:
         """Describe the machine that this node runs on."""
         return Response(
@@ -155,6 +157,7 @@ class HealthOperations(Engine):
         )
 
     @operation("config/state/sanitized", read=True, is_local=True)
+    @hints(title="Configuration of this node", is_viewable=True)
     def sanitized(self, ctx: Context) -> Response:
         """Return this node's configuration without secrets."""
         del ctx

@@ -31,6 +31,7 @@ from conclave.core.state.view import (
 )
 from conclave.sdk.engine import Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
+from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
 from conclave.sdk.records import Records
 
@@ -111,6 +112,7 @@ class InspectionOperations(Engine):
         return Response({"data": request.query, "req": shown})
 
     @operation("raw/{path...}", read=RawRead, sudo=True)
+    @hints(is_viewable=False)
     def read_raw(self, ctx: RequestContext, path: str, body: RawRead) -> Response:
         """Show a record as it is stored, decrypted."""
         records, name = self._located(ctx, path)

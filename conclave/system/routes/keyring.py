@@ -16,9 +16,12 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import keeps_omitted
+from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
 
 
+@keeps_omitted
 class Rotation(Struct):
     """The settings of automatic rotation."""
 
@@ -34,6 +37,7 @@ class KeyringOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("key-status", read=True, writes=True)
+    @hints(title="Encryption key status", is_viewable=True)
     def key_status(self, ctx: RequestContext) -> Response:
         """Show the term of the encryption key, its time of installation, and the number of encryptions."""
         del ctx
@@ -48,6 +52,7 @@ class KeyringOperations(Engine):
 
     @operation("rotate", update=True, sudo=True)
     @operation("rotate/keyring", update=True, sudo=True)
+    @hints(title="Rotate the encryption key", destroys="")
     def rotate(self, ctx: RequestContext) -> Response:
         """Rotate the encryption key; existing data keeps its old key."""
         rotation.rotate(ctx.view, self._keys())
@@ -55,6 +60,7 @@ class KeyringOperations(Engine):
 
     @operation("rotate/config", read=True, sudo=True)
     @operation("rotate/keyring/config", read=True, sudo=True)
+    @hints(title="Encryption key rotation")
     def read_rotation_config(self, ctx: RequestContext) -> Response:
         """Show the configuration of automatic key rotation."""
         config = rotation.read_config(ctx.view)

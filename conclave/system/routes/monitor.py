@@ -18,6 +18,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Request, Response, operation
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
 
 LINES_MAX: Final = 4096
@@ -115,6 +116,7 @@ class MonitorOperations(Engine):
     watchers: int
 
     @operation("in-flight-req", read=True, is_local=True)
+    @hints(title="Requests in progress", is_viewable=True)
     async def in_flight_requests(self, ctx: Context) -> Response:
         """List this node's requests in progress; clients are identified by a hash."""
         rules = self.lifecycle.vault.http_rules

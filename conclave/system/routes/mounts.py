@@ -46,7 +46,8 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
-from conclave.sdk.fields.marks import check_marks, ignored, needs
+from conclave.sdk.fields.marks import check_marks, common, ignored, keeps_omitted, needs
+from conclave.sdk.hints import hints
 from conclave.sdk.names import table_path_of
 from conclave.system.lifecycle import Lifecycle
 
@@ -113,6 +114,8 @@ class Enable(Struct):
     plugin_version: Annotated[str, Meta(description=_VERSION)] = ""
 
 
+@common("description", "default_lease_ttl", "max_lease_ttl")
+@keeps_omitted
 class Tune(Settings):
     """The changes of a mount."""
 
@@ -217,6 +220,7 @@ class MountOperations(Engine):
         return _disable(ctx, _named(path, is_auth=True))
 
     @operation("remount", update=Remount, sudo=True)
+    @hints(title="Move a mount", destroys="The mount's leases are revoked, and its old path stops working.")
     def remount(self, ctx: RequestContext, body: Remount) -> Response:
         """Move a mount to another path, also into or out of a namespace below; its leases are revoked."""
         source, target = body.from_.strip("/"), body.to.strip("/")

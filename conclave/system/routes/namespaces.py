@@ -21,6 +21,7 @@ from conclave.formats.text import clean_value
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
+from conclave.sdk.fields.marks import HIDDEN
 from conclave.system.routes.namespace_seals import ABSENT, IN_PROGRESS, child_named, new_seal
 from conclave.system.unseal.pgp_keys import encrypt_shares
 
@@ -45,8 +46,8 @@ class NamespacePatch(Struct):
     """Changes of a namespace's metadata."""
 
     custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes one.")] = None
-    seal: Annotated[str, Meta(description="Must be empty: only a new namespace can get a seal.")] = ""
-    pgp_keys: Annotated[list[str] | None, Meta(description="Must be empty, like `seal`.")] = None
+    seal: Annotated[str, Meta(description="Must be empty: only a new namespace can get a seal."), HIDDEN] = ""
+    pgp_keys: Annotated[list[str] | None, Meta(description="Must be empty, like `seal`."), HIDDEN] = None
 
 
 class Lock(Struct):

@@ -12,14 +12,17 @@ from conclave.core.policy.passwords import DIRECTORY, StoredPasswordPolicy, gene
 from conclave.core.policy.policies import decode_text
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.marks import MULTILINE, common
+from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
 
 POLICY_CHARACTERS_MAX: Final = 64 * 1024
 """The longest accepted document."""
 
 
+@common("policy")
 class PasswordPolicyWrite(Struct):
-    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64.")] = ""
+    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64."), MULTILINE] = ""
     entropy_source: Annotated[str, Meta(description="Only `platform`: the operating system's source.")] = ""
 
 
@@ -35,6 +38,7 @@ class PasswordOperations(Engine):
     type = "system-passwords"
 
     @operation("policies/password", list=Page)
+    @hints(title="Password policies")
     def list_password_policies(self, ctx: Context, body: Page) -> Response:
         """List the names of all password policies."""
         return list_page(ctx.storage, DIRECTORY, body)
@@ -69,6 +73,7 @@ class PasswordOperations(Engine):
         return Response()
 
     @operation("policies/password/{name}/generate", read=True)
+    @hints(title="Generate a password")
     def generate(self, ctx: Context, name: str) -> Response:
         """Generate a password; it is not stored."""
         return Response({"password": generate_password(parse_password_policy(_read(ctx, name).text), ctx.random)})

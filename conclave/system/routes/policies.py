@@ -33,6 +33,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.marks import MULTILINE
 from conclave.sdk.names import ROOT
 
 EXPIRATION: Final = "When the policy expires: RFC 3339, or seconds since 1970."
@@ -57,7 +58,7 @@ class PolicyRead(Struct):
 class PolicyWrite(Struct):
     """A policy's document."""
 
-    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64.")] = ""
+    policy: Annotated[str, Meta(description="The document: HCL or JSON, possibly in base64."), MULTILINE] = ""
     cas: Annotated[int | None, Meta(description="The version to replace; -1: the policy must not exist.")] = None
     cas_required: Annotated[bool | None, Meta(description="Whether later writes need `cas`.")] = None
     ttl: Annotated[Seconds | None, Meta(description="Lifetime of the policy; unlimited by default.")] = None
@@ -67,7 +68,7 @@ class PolicyWrite(Struct):
 class PolicyPatch(Struct):
     """The changes of a policy; missing fields stay unchanged."""
 
-    policy: Annotated[str | None, Meta(description="The document: HCL or JSON, possibly in base64.")] = None
+    policy: Annotated[str | None, Meta(description="The document: HCL or JSON, possibly in base64."), MULTILINE] = None
     cas: Annotated[int | None, Meta(description="The version to replace.")] = None
     cas_required: Annotated[bool | None, Meta(description="Whether later writes need `cas`.")] = None
     ttl: Annotated[Seconds | None, Meta(description="New lifetime of the policy, from now on.")] = None

@@ -21,7 +21,8 @@ from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
-from conclave.sdk.fields.marks import needs
+from conclave.sdk.fields.marks import HIDDEN, common, needs
+from conclave.sdk.hints import hints
 
 RATE_MAX: Final = 1e9
 """More requests in an interval than any client can send."""
@@ -56,6 +57,7 @@ class QuotaConfig(Struct):
     ] = None
 
 
+@common("rate", "interval", "path", "block_interval")
 class RateLimitWrite(Struct):
     """A limit to create or change."""
 
@@ -67,9 +69,10 @@ class RateLimitWrite(Struct):
     role: Annotated[str, _ROLE] = ""
     inheritable: Annotated[bool | None, _INHERITABLE] = None
     group_by: Annotated[str, Meta(description="Only `ip`: requests are counted by client address.")] = ""
-    secondary_rate: Annotated[float, Meta(description="Rejected unless 0: it needs counting by entity.")] = 0.0
+    secondary_rate: Annotated[float, Meta(description="Rejected unless 0: it needs counting by entity."), HIDDEN] = 0.0
 
 
+@common("max_leases", "path")
 class LeaseQuotaWrite(Struct):
     """A lease-count quota to create or change."""
 
@@ -86,6 +89,7 @@ class QuotaOperations(Engine):
     type = "system-quotas"
 
     @operation("quotas/config", read=True)
+    @hints(title="Quota settings")
     def read_quota_config(self, ctx: RequestContext) -> Response:
         """Show the configuration of all rate limits."""
         settings = Settings(ctx.view.area(AREA_SETTINGS)).quotas
@@ -110,6 +114,7 @@ class QuotaOperations(Engine):
         return Response()
 
     @operation("quotas/rate-limit", list=True)
+    @hints(title="Rate limits")
     def list_rate_limits(self, ctx: RequestContext) -> Response:
         """List the names of all limits."""
         names = _table(ctx).names()
@@ -163,6 +168,7 @@ class QuotaOperations(Engine):
         return Response()
 
     @operation("quotas/lease-count", list=True)
+    @hints(title="Lease quotas")
     def list_lease_quotas(self, ctx: RequestContext) -> Response:
         """List the names of all lease-count quotas."""
         names = [quota.name for quota in leases_of(ctx.view).quotas.all()]

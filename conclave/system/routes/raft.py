@@ -25,6 +25,8 @@ from conclave.formats.text import TextError, clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.sdk.fields.marks import HIDDEN, MULTILINE, keeps_omitted
+from conclave.sdk.hints import hints
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 
@@ -39,13 +41,13 @@ STATEMENT_CHARACTERS_MAX: Final = 128 * 1024
 
 class Join(Struct):
     leader_api_addr: Annotated[str, Meta(description="API address of a node of the cluster.")] = ""
-    leader_ca_cert: Annotated[str, Meta(description="PEM of the CA that signed its API certificate.")] = ""
-    leader_client_cert: Annotated[str, Meta(description="PEM of a client certificate for that API.")] = ""
-    leader_client_key: Annotated[str, Meta(description="PEM of that certificate's key.")] = ""
+    leader_ca_cert: Annotated[str, Meta(description="PEM of the CA that signed its API certificate."), MULTILINE] = ""
+    leader_client_cert: Annotated[str, Meta(description="PEM of a client certificate for that API."), MULTILINE] = ""
+    leader_client_key: Annotated[str, Meta(description="PEM of that certificate's key."), MULTILINE] = ""
     leader_tls_servername: Annotated[str, Meta(description="Name to expect in its certificate.")] = ""
     retry: Annotated[bool, Meta(description="Keep trying in the background if the cluster does not respond.")] = False
     non_voter: Annotated[bool, Meta(description="Join as a non-voter.")] = False
-    auto_join: Annotated[str, Meta(description="Not supported: must be empty.")] = ""
+    auto_join: Annotated[str, Meta(description="Not supported: must be empty."), HIDDEN] = ""
 
 
 class StepDown(Struct):
@@ -69,7 +71,9 @@ class ChallengeResponse(Struct):
     ] = ""
     cluster_addr: Annotated[str, Meta(description="Where peers reach the joining node.")] = ""
     non_voter: Annotated[bool, Meta(description="Stay a non-voter.")] = False
-    certificate_request: Annotated[str, Meta(description="PEM of a certificate request of the node's own key.")] = ""
+    certificate_request: Annotated[
+        str, Meta(description="PEM of a certificate request of the node's own key."), MULTILINE
+    ] = ""
     incarnation: Annotated[str, Meta(description="Id of the node's data directory, base64.")] = ""
     protocol: Annotated[int, Meta(description="The node's version of the protocol between nodes.")] = 0
 
@@ -87,6 +91,7 @@ class ServerId(Struct):
     server_id: Annotated[str, Meta(description="Its node id.")] = ""
 
 
+@keeps_omitted
 class Autopilot(Struct):
     """The changed rules; missing fields stay unchanged."""
 
@@ -319,6 +324,7 @@ class RaftOperations(Engine):
         return contact is not None and contact <= self.lifecycle.autopilot.last_contact_threshold_seconds
 
     @operation("storage/raft/autopilot/configuration", read=True)
+    @hints(title="Autopilot")
     def autopilot_configuration(self, ctx: RequestContext) -> Response:
         """Show the rules of autopilot."""
         rules = read_rules(ctx.view)

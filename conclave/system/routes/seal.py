@@ -11,6 +11,7 @@ from msgspec import Meta, Struct
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import ignored
+from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.redaction import redacted
 
@@ -93,6 +94,7 @@ class SealOperations(Engine):
         return self.seal_status(ctx)
 
     @operation("seal", update=True, sudo=True, is_local=True, needs_quorum=False)
+    @hints(destroys="The node serves no requests until it is unsealed.")
     async def seal(self, ctx: Context) -> Response:
         """Seal this node; leadership goes to another node first."""
         del ctx

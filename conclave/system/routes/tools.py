@@ -22,6 +22,7 @@ from conclave.formats.base64_text import Data
 from conclave.sdk.engine import Context, Engine, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.bodies import canonical_object
+from conclave.sdk.hints import hints
 
 RANDOM_BYTES_DEFAULT: Final = 32
 RANDOM_BYTES_MAX: Final = 128 * 1024
@@ -187,12 +188,14 @@ class ToolOperations(Engine):
         return Response()
 
     @operation("loggers/{name}", read=True, is_local=True)
+    @hints(title="Level of one logger")
     def read_logger(self, ctx: Context, name: str) -> Response:
         """Show the level of a logger."""
         del ctx
         return Response({name: _level_of(name)} if name in _logger_names() else {})
 
     @operation("loggers/{name}", update=Level, is_local=True)
+    @hints(title="Set the level")
     def set_level(self, ctx: Context, name: str, body: Level) -> Response:
         """Set the level of a logger, until this node restarts."""
         del ctx
@@ -203,6 +206,7 @@ class ToolOperations(Engine):
         return Response()
 
     @operation("loggers", delete=True, is_local=True)
+    @hints(destroys="All loggers return to the configured level.")
     def reset_levels(self, ctx: Context) -> Response:
         """Reset the level of all loggers to that of the configuration."""
         del ctx
@@ -210,6 +214,7 @@ class ToolOperations(Engine):
         return Response()
 
     @operation("loggers/{name}", delete=True, is_local=True)
+    @hints(title="Reset the level", destroys="")
     def reset_level(self, ctx: Context, name: str) -> Response:
         """Reset the level of a logger to that of the configuration."""
         del ctx

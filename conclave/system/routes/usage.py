@@ -18,6 +18,7 @@ from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, is_listed_accessor
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Response, operation
 from conclave.sdk.errors import NotFound
+from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
 
 COUNTED_MAX: Final = 1000
@@ -37,6 +38,7 @@ class UsageOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("version-history", list=True)
+    @hints(title="Version history")
     def version_history(self, ctx: RequestContext) -> Response:
         """List the versions that have led this cluster."""
         found = versions.history(ctx.view.root)
@@ -53,6 +55,7 @@ class UsageOperations(Engine):
         return Response({"key_info": shown, "keys": list(shown)})
 
     @operation("locked-users", read=WhichLocked, writes=True)
+    @hints(is_viewable=True)
     def locked_users(self, ctx: RequestContext, body: WhichLocked) -> Response:
         """List the locked users."""
         locked = self.lifecycle.vault.pipeline.lockouts.locked_names(ctx.view)
@@ -72,6 +75,7 @@ class UsageOperations(Engine):
         return Response({"by_namespace": [namespace] if total else [], "total": total})
 
     @operation("locked-users/{mount_accessor}/unlock/{alias_identifier...}", update=True)
+    @hints(title="Unlock a user")
     def unlock(self, ctx: RequestContext, mount_accessor: str, alias_identifier: str) -> Response:
         """Unlock a user."""
         if mount_accessor in ctx.view.router.auth_mounts:

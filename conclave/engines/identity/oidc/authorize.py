@@ -15,7 +15,7 @@ from conclave.core.login import tickets
 from conclave.engines.identity.oidc import oauth
 from conclave.engines.identity.oidc.oauth import INVALID_REQUEST, Grant, OAuthError
 from conclave.engines.identity.oidc.records import PUBLIC, Client, Provider, allows
-from conclave.sdk import Context, Engine, Response, operation
+from conclave.sdk import HIDDEN, Context, Engine, Response, operation
 from conclave.sdk.auth import redirect_uris
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS
@@ -41,8 +41,8 @@ class Authorize(Application):
     max_age: Annotated[int | None, Meta(description="The maximum age of the caller's token, in seconds.")] = None
     code_challenge: Annotated[Parameter, Meta(description="For PKCE, which public clients must use.")] = ""
     code_challenge_method: Annotated[Parameter, Meta(description="`plain` (default) or `S256`.")] = ""
-    request: Annotated[str, Meta(description="Rejected: request objects are not supported.")] = ""
-    request_uri: Annotated[str, Meta(description="Rejected, like `request`.")] = ""
+    request: Annotated[str, Meta(description="Rejected: request objects are not supported."), HIDDEN] = ""
+    request_uri: Annotated[str, Meta(description="Rejected, like `request`."), HIDDEN] = ""
 
 
 class AuthorizeOperations(Engine):

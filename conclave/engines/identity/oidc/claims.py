@@ -20,7 +20,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.entities import Entity
 from conclave.core.identity.templates import TemplateEntity
-from conclave.sdk import InvalidRequest
+from conclave.sdk import MULTILINE, InvalidRequest
 from conclave.sdk.body_check import decode_object
 from conclave.sdk.formats import NANOSECONDS, TextError, base64_text, clean_value, decode_text, one_word, parse_seconds
 
@@ -32,6 +32,7 @@ CLAIMS_BYTES_MAX: Final = 44 * 1024
 Template: TypeAlias = Annotated[
     Annotated[str, Meta(max_length=TEMPLATE_CHARACTERS_MAX)] | None,
     Meta(description="Claims: JSON with placeholders, plain or in Base64; or `claim={{placeholder}}`, with commas."),
+    MULTILINE,
 ]
 
 _PLACEHOLDER: Final = re.compile(r"\{\{([^{}]*)\}\}")

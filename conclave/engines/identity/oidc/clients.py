@@ -9,17 +9,30 @@ from conclave.engines.identity.oidc.keys import save_with_key
 from conclave.engines.identity.oidc.records import ALLOW_ALL, CONFIDENTIAL, PUBLIC, Assignment, Client, Key
 from conclave.engines.identity.records import in_pieces, listed
 from conclave.engines.identity.settings import Duration, Name, Names, shown, updated
-from conclave.sdk import Context, Engine, InvalidRequest, Later, Page, Response, Step, operation
+from conclave.sdk import (
+    NOT_SECRET,
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    Page,
+    Response,
+    Step,
+    common,
+    keeps_omitted,
+    operation,
+)
 from conclave.sdk.crypto import new_base62
 
 _REDIRECT_URI: Final = re.compile(r"(?!javascript:|data:)[a-z][a-z0-9+.-]*:\S+", re.IGNORECASE)
 
 
+@common("redirect_uris", "assignments", "client_type", "key")
 class WriteClient(Struct):
     """The settings of a client; missing ones stay unchanged."""
 
     client_type: Annotated[Name, Meta(description="`confidential` (default) or `public`; cannot be changed.")] = ""
-    key: Annotated[Name, Meta(description="The signing key, by default `default`; cannot be changed.")] = ""
+    key: Annotated[Name, Meta(description="The signing key, by default `default`; cannot be changed."), NOT_SECRET] = ""
     redirect_uris: Annotated[Names | None, Meta(description="Addresses to which browsers may return.")] = None
     assignments: Annotated[Names | None, Meta(description="Assignments of its users; `allow_all`: everyone.")] = None
     id_token_ttl_seconds: Annotated[Duration, Meta(description="Lifetime of ID tokens; 24h by default.")] = field(
@@ -32,6 +45,7 @@ class WriteClient(Struct):
     client_credentials: Annotated[bool | None, Meta(description="It may get signed tokens about itself.")] = None
 
 
+@keeps_omitted
 class WriteAssignment(Struct):
     """The users of applications; missing fields stay unchanged."""
 

@@ -15,12 +15,13 @@ from conclave.core.context.request_context import RequestContext
 from conclave.engines.identity.oidc.records import ANY, OPENID, Client, Key, Provider, Role
 from conclave.engines.identity.oidc.signing import ALGORITHMS
 from conclave.engines.identity.settings import Name
-from conclave.sdk import Context, Engine, InvalidRequest, Response, operation
+from conclave.sdk import Context, Engine, InvalidRequest, Response, hints, keeps_omitted, operation
 from conclave.sdk.formats import clean_value
 
 _ORIGIN: Final = re.compile(r"https?://(?:[\w.-]+|\[[0-9A-Fa-f:.]+\])(?::\d{1,5})?", re.ASCII)
 
 
+@keeps_omitted
 class WriteIssuer(Struct):
     """The address at which applications reach the cluster."""
 
@@ -31,6 +32,7 @@ class DiscoveryOperations(Engine):
     """The operations on issuers and public documents."""
 
     @operation("oidc/config", read=True)
+    @hints(title="OIDC issuer")
     def read_issuer(self, ctx: Context) -> Response:
         """Show the issuer of identity tokens."""
         return Response({"issuer": _configured_origin(ctx)})

@@ -23,6 +23,7 @@ from conclave.sdk import (
     Response,
     Step,
     Unavailable,
+    hints,
     operation,
 )
 from conclave.sdk.crypto import new_uuid
@@ -76,6 +77,7 @@ class KeyOperations(Engine):
         return Key.delete(ctx, name)
 
     @operation("oidc/key/{name}/rotate", update=Rotate)
+    @hints(destroys="Tokens signed with the current key fail verification after `verification_ttl`.")
     async def rotate_key(self, ctx: Context, name: str, body: Rotate) -> Step:
         """Replace the key pair that signs."""
 

@@ -11,9 +11,10 @@ from conclave.engines.identity.oidc.discovery import WriteIssuer, checked_origin
 from conclave.engines.identity.oidc.records import OPENID, Provider, Scope, allows
 from conclave.engines.identity.records import in_pieces, listed
 from conclave.engines.identity.settings import Name, Names, shown, updated
-from conclave.sdk import Context, Engine, InvalidRequest, Later, Page, Response, operation
+from conclave.sdk import Context, Engine, InvalidRequest, Later, Page, Response, keeps_omitted, operation
 
 
+@keeps_omitted
 class WriteProvider(WriteIssuer):
     """The settings of a provider; missing ones stay unchanged."""
 
@@ -27,6 +28,7 @@ class ListProviders(Page):
     allowed_client_id: Annotated[str, Meta(description="Only providers that this client may use.")] = ""
 
 
+@keeps_omitted
 class WriteScope(Struct):
     """The settings of a scope; missing ones stay unchanged."""
 

@@ -12,7 +12,7 @@ from conclave.engines.identity.oidc.records import Key, Role, allows
 from conclave.engines.identity.oidc.signing import ALGORITHMS, public_key
 from conclave.engines.identity.records import caller, identities, template_entity
 from conclave.engines.identity.settings import Duration, Name, shown, updated
-from conclave.sdk import Context, Engine, InvalidRequest, Page, Response, Step, operation
+from conclave.sdk import NOT_SECRET, Context, Engine, InvalidRequest, Page, Response, Step, hints, operation
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS, clean_value
 from conclave.sdk.jwt import BadToken, read_token, verified_claims
@@ -21,7 +21,7 @@ from conclave.sdk.jwt import BadToken, read_token, verified_claims
 class WriteRole(Struct):
     """The settings of a role; missing ones stay unchanged."""
 
-    key: Annotated[Name, Meta(description="The name of the signing key.")] = ""
+    key: Annotated[Name, Meta(description="The name of the signing key."), NOT_SECRET] = ""
     template: Template = None
     ttl_seconds: Annotated[Duration, Meta(description="Lifetime of its tokens; 24h by default.")] = field(
         default=0, name="ttl"
@@ -60,6 +60,7 @@ class TokenOperations(Engine):
         return Role.delete(ctx, name)
 
     @operation("oidc/token/{name}", read=True)
+    @hints(title="Generate a token", belongs_to="oidc/role")
     def sign_token(self, ctx: RequestContext, name: str) -> Response:
         """Return a signed token about the caller's entity."""
         entity, role = caller(ctx), Role.find(ctx, name)
@@ -75,6 +76,7 @@ class TokenOperations(Engine):
         return Response({"client_id": role.client_id, "token": key.pairs[0].sign(claims), "ttl": role.ttl_seconds})
 
     @operation("oidc/introspect", update=Introspect, writes=False)
+    @hints(title="Verify an identity token")
     def introspect(self, ctx: RequestContext, body: Introspect) -> Response:
         """Tell whether an identity token is valid and its entity is enabled."""
         try:

@@ -16,6 +16,7 @@ from conclave.sdk import (
     NotFound,
     Page,
     Response,
+    hints,
     list_names,
     operation,
 )
@@ -32,6 +33,7 @@ class ManagementOperations(Engine):
     """The operations on ACME accounts that need a token."""
 
     @operation("acme/mgmt/account/keyid", list=Page)
+    @hints(title="ACME accounts")
     def list_acme_accounts(self, ctx: Context, body: Page) -> Response | Later:
         """List the ACME accounts of all directories."""
         return list_names(ctx.storage, ACCOUNTS, body)
@@ -47,6 +49,7 @@ class ManagementOperations(Engine):
         )
 
     @operation("acme/mgmt/account/keyid/{keyid}", update=WriteStatus)
+    @hints(creates=False)
     def write_acme_account(self, ctx: MountContext, keyid: str, body: WriteStatus) -> Response:
         """Revoke or restore an ACME account; its unfinished orders are cancelled, and its certificates stay valid."""
         account = find(ctx.storage, ACCOUNTS, keyid, Account)

@@ -22,7 +22,19 @@ from conclave.engines.pki.acme.jws import Signed
 from conclave.engines.pki.acme.management import ManagementOperations
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import BINDINGS
-from conclave.sdk import Context, Handler, JobResult, Later, MountContext, Page, Response, Step, list_names, operation
+from conclave.sdk import (
+    Context,
+    Handler,
+    JobResult,
+    Later,
+    MountContext,
+    Page,
+    Response,
+    Step,
+    hints,
+    list_names,
+    operation,
+)
 
 T = TypeVar("T")
 
@@ -62,11 +74,13 @@ class AcmeOperations(ManagementOperations):
         return settings.shown(ctx)
 
     @_in_directories("new-eab", update=True)
+    @hints(title="Create an ACME account binding")
     def create_binding(self, ctx: Context, issuer_ref: str = "", role: str = "") -> Response:
         """Create a key that registers one ACME account in this directory."""
         return bindings.create(ctx, directory.path_of(issuer_ref, role))
 
     @operation("eab", list=Page)
+    @hints(title="ACME account bindings")
     def list_bindings(self, ctx: Context, body: Page) -> Response | Later:
         """List the unused external account bindings."""
         return list_names(ctx.storage, BINDINGS, body, lambda ids: bindings.listed(ctx, ids))

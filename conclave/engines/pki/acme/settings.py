@@ -10,7 +10,7 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.engines.pki.acme import authority
-from conclave.sdk import Context, Feature, InvalidRequest, Response, needs
+from conclave.sdk import Context, Feature, InvalidRequest, Response, common, keeps_omitted, needs
 from conclave.sdk.fields import cidrs
 from conclave.sdk.formats import Seconds, variable
 
@@ -58,6 +58,8 @@ class Settings(Struct, frozen=True, array_like=True):
         return not is_excluded and cidrs.contains(self.challenge_permitted_ip_ranges or (), address)
 
 
+@common("enabled", "default_directory_policy", "allowed_roles", "eab_policy")
+@keeps_omitted
 class WriteSettings(Struct):
     """The fields of `config/acme`."""
 

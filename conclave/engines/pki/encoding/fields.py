@@ -4,7 +4,7 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 
 from msgspec import Meta, Struct, structs
 
-from conclave.sdk import Context, InvalidRequest, Operation
+from conclave.sdk import MULTILINE, Context, InvalidRequest, Operation
 from conclave.sdk.formats import Seconds
 
 S = TypeVar("S", bound=Struct)
@@ -18,7 +18,7 @@ KEYSTORE_PASSWORD: Final = "changeit"  # noqa: S105  # Java's well-known default
 
 String: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
 Strings: TypeAlias = Annotated[list[String], Meta(max_length=NAMES_MAX)]
-Csr: TypeAlias = Annotated[str, Meta(description="The certificate signing request, in PEM form.")]
+Csr: TypeAlias = Annotated[str, Meta(description="The certificate signing request, in PEM form."), MULTILINE]
 IssuerRef: TypeAlias = Annotated[String, Meta(description="The name or id of the issuer, or `default`.")]
 IssuerName: TypeAlias = Annotated[str, Meta(description="A name for the issuer, unique in the mount.")]
 KeyName: TypeAlias = Annotated[str, Meta(description="A name for the key, unique in the mount.")]

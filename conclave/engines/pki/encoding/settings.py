@@ -10,7 +10,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct
 
 from conclave.engines.pki.encoding.fields import String
-from conclave.sdk import Feature, InvalidRequest, Storage, ignored, needs
+from conclave.sdk import Feature, InvalidRequest, Storage, common, ignored, needs
 from conclave.sdk.formats import parse_seconds
 
 CLUSTER: Final = "config/cluster"
@@ -88,6 +88,7 @@ class Urls(Locations):
     ] = False
 
 
+@common("expiry", "auto_rebuild", "disable")
 class CrlSettings(Struct):
     """The options of CRLs and OCSP. Durations keep the form in which they were written."""
 

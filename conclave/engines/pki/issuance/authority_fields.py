@@ -13,7 +13,7 @@ from conclave.engines.pki.encoding.fields import String, Strings
 from conclave.engines.pki.encoding.names import names_in, organization_parts
 from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.store.catalog import DEFAULT
-from conclave.sdk import Context, InvalidRequest, ignored
+from conclave.sdk import Context, InvalidRequest, common, ignored
 from conclave.sdk.fields.managed_keys import ManagedKey
 from conclave.sdk.formats import Seconds
 
@@ -41,6 +41,7 @@ class AuthorityFields(fields.CertificateFields):
         return subject, names.alternatives(subject)
 
 
+@common("common_name", "key_name", "key_type")
 class GenerateCsr(AuthorityFields):
     """The fields of an intermediate's signing request."""
 
@@ -110,6 +111,7 @@ class ConstrainedFields(AuthorityFields):
         return found
 
 
+@common("common_name", "issuer_name", "ttl", "key_type")
 class GenerateRoot(ConstrainedFields):
     """The fields of a new root."""
 
@@ -123,6 +125,7 @@ class GenerateRoot(ConstrainedFields):
     external_key_ref: ManagedKey = ""
 
 
+@common("csr", "common_name", "ttl")
 class SignIntermediate(ConstrainedFields):
     csr: fields.Csr = ""
     issuer_ref: fields.IssuerRef = DEFAULT

@@ -26,6 +26,7 @@ from conclave.sdk import (
     Page,
     Response,
     Storage,
+    common,
     list_names,
     operation,
 )
@@ -51,6 +52,7 @@ class Domains(Struct, frozen=True):
         return cls(names, [name for name in names if "*" in name])
 
 
+@common("allowed_domains", "allow_subdomains", "allow_bare_domains", "ttl", "max_ttl", "key_type")
 class Role(Struct, dict=True):
     issuer_ref: fields.IssuerRef = DEFAULT
     ttl: Annotated[Seconds, Meta(description="The default lifetime; 0: the mount's.")] = 0

@@ -46,14 +46,16 @@ from conclave.engines.pki.store.catalog import (
     locations_of,
     private_key_of,
 )
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, MountContext, Response, Step, hints, operation
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.managed_keys import reject_managed_key
 from conclave.sdk.x509 import Certificate
 
 
 class SignSelfIssued(Struct):
-    certificate: Annotated[str, Meta(description="The self-issued certificate of an authority, in PEM form.")] = ""
+    certificate: Annotated[
+        str, Meta(description="The self-issued certificate of an authority, in PEM form."), MULTILINE
+    ] = ""
     issuer_ref: IssuerRef = DEFAULT
     require_matching_certificate_algorithms: Annotated[
         bool, Meta(description="Reject a key of another type than the issuer's.")
@@ -65,6 +67,7 @@ class AuthorityOperations(Engine):
 
     @operation("issuers/generate/root/{exported}", update=GenerateRoot)
     @operation("root/generate/{exported}", update=GenerateRoot)
+    @hints(title="Generate a root")
     async def generate_root(self, ctx: Context, exported: str, body: GenerateRoot) -> Step:
         """Create a self-signed issuer; its key is `internal`, `exported` or `existing`."""
         check_name(catalog_of(ctx.storage).issuers, "issuer", body.issuer_name)
@@ -95,6 +98,7 @@ class AuthorityOperations(Engine):
         return store
 
     @operation("root/rotate/{exported}", update=GenerateRoot)
+    @hints(title="Generate the next root", destroys="")
     async def rotate_root(self, ctx: Context, exported: str, body: GenerateRoot) -> Step:
         """Create another root, named `next` by default; `root/replace` makes it the default issuer."""
         if not body.issuer_name and catalog_of(ctx.storage).find_issuer("next") is None:
@@ -104,6 +108,7 @@ class AuthorityOperations(Engine):
     @operation("intermediate/cross-sign", update=GenerateCsr)
     @operation("issuers/generate/intermediate/{exported}", update=GenerateCsr)
     @operation("intermediate/generate/{exported}", update=GenerateCsr)
+    @hints(title="Generate an intermediate's CSR")
     async def generate_csr(self, ctx: Context, body: GenerateCsr, exported: str = "existing") -> Step:
         """Create the signing request of an intermediate; its key is `internal`, `exported` or `existing`."""
         if body.format in KEYSTORE_FORMATS:
@@ -133,6 +138,7 @@ class AuthorityOperations(Engine):
 
     @operation("issuer/{issuer_ref}/sign-intermediate", update=SignIntermediate)
     @operation("root/sign-intermediate", update=SignIntermediate)
+    @hints(title="Sign an intermediate")
     async def sign_intermediate(self, ctx: Context, body: SignIntermediate, issuer_ref: str = "") -> Step:
         """Issue the certificate of an intermediate authority."""
         body.check_formats()
@@ -156,6 +162,7 @@ class AuthorityOperations(Engine):
 
     @operation("issuer/{issuer_ref}/sign-self-issued", update=SignSelfIssued)
     @operation("root/sign-self-issued", update=SignSelfIssued, sudo=True)
+    @hints(title="Sign a self-issued certificate")
     async def sign_self_issued(self, ctx: Context, body: SignSelfIssued, issuer_ref: str = "") -> Response:
         """Cross-sign another root, keeping its serial number, validity and extensions."""
         issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)

@@ -9,7 +9,7 @@ from conclave.engines.pki.encoding.fields import String, merged
 from conclave.engines.pki.encoding.settings import Cluster, CrlSettings, Urls
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import DEFAULT, catalog_of, editable_catalog
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, operation
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, hints, operation
 from conclave.sdk.formats import clean_value
 
 
@@ -29,6 +29,7 @@ class SetDefaultIssuer(SetDefault):
 
 class ConfigOperations(Engine):
     @operation("config/cluster", read=True)
+    @hints(title="Cluster addresses")
     def read_cluster(self, ctx: Context) -> Response:
         """Return the addresses of this mount."""
         return Response(structs.asdict(settings.cluster_of(ctx.storage)))
@@ -76,6 +77,7 @@ class ConfigOperations(Engine):
         return self.read_crl_settings(ctx)
 
     @operation("config/issuers", read=True)
+    @hints(title="Default issuer")
     def read_default_issuer(self, ctx: Context) -> Response:
         """Return the default issuer."""
         catalog = catalog_of(ctx.storage)
@@ -98,11 +100,13 @@ class ConfigOperations(Engine):
         return self.read_default_issuer(ctx)
 
     @operation("root/replace", update=SetDefault)
+    @hints(title="Replace the default issuer", destroys="")
     def replace_root(self, ctx: Context, body: SetDefault) -> Response:
         """Set the default issuer; without a field, to the one named `next`."""
         return self.write_default_issuer(ctx, SetDefaultIssuer(body.default or "next"))
 
     @operation("config/keys", read=True)
+    @hints(title="Default key")
     def read_default_key(self, ctx: Context) -> Response:
         """Return the default key."""
         return Response({"default": catalog_of(ctx.storage).default_key})

@@ -15,7 +15,7 @@ from conclave.engines.pki.encoding.formats import first_object, parse_oid, parse
 from conclave.engines.pki.operations.downloads import crl_pem
 from conclave.engines.pki.store.catalog import CRL_SIGNING, Issuer, catalog_of, private_key_of
 from conclave.engines.pki.store.crl import crl_extensions
-from conclave.sdk import Context, Engine, InvalidRequest, Response, cooperatively, operation
+from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, Response, cooperatively, operation
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.formats import NANOSECONDS, Seconds
 from conclave.sdk.x509 import LIBRARY_ERRORS
@@ -37,7 +37,9 @@ class CrlFields(Struct):
 
 
 class ResignCrls(CrlFields):
-    crls: Annotated[list[str], Meta(description="CRLs of this issuer, in PEM form.", max_length=CRLS_MAX)] = []
+    crls: Annotated[
+        list[str], Meta(description="CRLs of this issuer, in PEM form.", max_length=CRLS_MAX), MULTILINE
+    ] = []
 
 
 class SignRevocationList(CrlFields):

@@ -13,7 +13,7 @@ from conclave.engines.pki.issuance.rules import check_key
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import ISSUING, Catalog, Issuer, Key, editable_catalog
 from conclave.engines.pki.store.inventory import REVOCATIONS, require_readable
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, MountContext, Response, Step, hints, operation
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.x509 import Certificate
 
@@ -25,30 +25,33 @@ BUNDLE_CHARACTERS_MAX: Final = 256 * 1024
 class Bundle(Struct):
     """The fields of an import."""
 
-    pem_bundle: Annotated[str, Meta(description="Certificates and unencrypted keys, in PEM form.")] = ""
+    pem_bundle: Annotated[str, Meta(description="Certificates and unencrypted keys, in PEM form."), MULTILINE] = ""
 
 
 class SetSigned(Struct):
     """The fields of `intermediate/set-signed`."""
 
-    certificate: Annotated[str, Meta(description="The signed certificate, optionally with its chain, in PEM form.")] = (
-        ""
-    )
+    certificate: Annotated[
+        str, Meta(description="The signed certificate, optionally with its chain, in PEM form."), MULTILINE
+    ] = ""
 
 
 class ImportOperations(Engine):
     @operation("config/ca", update=Bundle)
     @operation("issuers/import/bundle", update=Bundle)
+    @hints(title="Import certificates and keys")
     async def import_bundle(self, ctx: Context, body: Bundle) -> Step:
         """Import certificates of authorities, and their keys."""
         return await _import(ctx, body.pem_bundle, "pem_bundle", accepts_keys=True)
 
     @operation("issuers/import/cert", update=Bundle)
+    @hints(title="Import certificates")
     async def import_certificates(self, ctx: Context, body: Bundle) -> Step:
         """Import certificates of authorities, without keys."""
         return await _import(ctx, body.pem_bundle, "pem_bundle", accepts_keys=False)
 
     @operation("intermediate/set-signed", update=SetSigned)
+    @hints(title="Import a signed intermediate")
     async def set_signed(self, ctx: Context, body: SetSigned) -> Step:
         """Import the certificate for a signing request of this mount."""
         return await _import(ctx, body.certificate, "certificate", accepts_keys=False)

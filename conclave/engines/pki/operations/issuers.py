@@ -22,7 +22,7 @@ from conclave.engines.pki.store.catalog import (
     check_name,
     editable_catalog,
 )
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, NotFound, Page, Response, operation
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, NotFound, Page, Response, hints, operation
 
 _BEHAVIORS: Final = ("err", "truncate", "permit", "always_enforce_err")
 
@@ -58,6 +58,7 @@ class IssuerOperations(Engine):
         return Response(data | revocation_times(issuer.revoked_ns) if issuer.revoked_ns else data)
 
     @operation("issuer/{issuer_ref}", update=IssuerSettings)
+    @hints(creates=False)
     def write_issuer(self, ctx: MountContext, issuer_ref: str, body: IssuerSettings) -> Response:
         """Replace the settings of an issuer; omitted fields, including its name, get their defaults."""
         catalog = editable_catalog(ctx.storage)
@@ -94,6 +95,7 @@ class IssuerOperations(Engine):
         return Response()
 
     @operation("issuer/{issuer_ref}/revoke", update=True)
+    @hints(destroys="Clients that check revocation reject the issuer and all its certificates.")
     def revoke_issuer(self, ctx: MountContext, issuer_ref: str) -> Response:
         """Revoke an issuer: it issues no more certificates, and appears on its parent's CRL in this mount."""
         catalog = editable_catalog(ctx.storage)
@@ -113,6 +115,7 @@ class IssuerOperations(Engine):
         return self.read_issuer(ctx, issuer.id)
 
     @operation("root", delete=True, sudo=True)
+    @hints(title="Delete all issuers and keys", destroys="All issuers and their private keys are lost.")
     def delete_root(self, ctx: MountContext) -> Response:
         """Delete all issuers and all keys."""
         catalog = editable_catalog(ctx.storage)

@@ -18,7 +18,7 @@ from conclave.engines.pki.issuance.leaves import draft_leaf, draft_verbatim, kee
 from conclave.engines.pki.issuance.roles import Role, role_of
 from conclave.engines.pki.operations.revocation import LeasedCertificate
 from conclave.engines.pki.store.catalog import Catalog, Issuer, catalog_of
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, Step, operation
+from conclave.sdk import HIDDEN, Context, Engine, InvalidRequest, MountContext, Response, Step, common, operation
 from conclave.sdk.formats import NANOSECONDS
 
 Result: TypeAlias = Response | Coroutine[Any, Any, Step]
@@ -33,18 +33,21 @@ class LeafFields(fields.CertificateFields):
         fields.String,
         Meta(description="The issuer for `sign-verbatim` without a role; else the path or the role names it."),
     ] = ""
-    cert_metadata: Annotated[str, Meta(description="Must be empty: certificates have no metadata.")] = ""
+    cert_metadata: Annotated[str, Meta(description="Must be empty: certificates have no metadata."), HIDDEN] = ""
 
 
+@common("common_name", "alt_names", "ip_sans", "ttl")
 class Issue(LeafFields):
     key_type: Annotated[str, Meta(description="`rsa`, `ec` or `ed25519`, if the role's type is `any`.")] = ""
     key_bits: fields.KeyBits = 0
 
 
+@common("csr", "common_name", "alt_names", "ttl")
 class Sign(LeafFields):
     csr: fields.Csr = ""
 
 
+@common("csr", "ttl")
 class SignVerbatim(Sign):
     """The fields of `sign-verbatim`. Usages in the CSR override those given here."""
 

@@ -12,7 +12,18 @@ from conclave.engines.pki.operations.imports import read_bundle
 from conclave.engines.pki.operations.issuers import detailed_page
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import Key, catalog_of, check_name, editable_catalog, private_key_of
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Page, Response, Step, operation
+from conclave.sdk import (
+    MULTILINE,
+    Context,
+    Engine,
+    InvalidRequest,
+    MountContext,
+    Page,
+    Response,
+    Step,
+    hints,
+    operation,
+)
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 
 
@@ -33,7 +44,7 @@ class GenerateKey(NameKey):
 class ImportKey(NameKey):
     """The fields of `keys/import`."""
 
-    pem_bundle: Annotated[str, Meta(description="One unencrypted private key, in PEM form.")] = ""
+    pem_bundle: Annotated[str, Meta(description="One unencrypted private key, in PEM form."), MULTILINE] = ""
 
 
 class KeyOperations(Engine):
@@ -47,6 +58,7 @@ class KeyOperations(Engine):
         return detailed_page(details, body)
 
     @operation("keys/generate/{exported}", update=GenerateKey)
+    @hints(title="Generate a key")
     async def generate_key(self, ctx: Context, exported: str, body: GenerateKey) -> Step:
         """Create a key, `internal` or `exported`."""
         reject_managed_key(body.managed_key_name, body.managed_key_id, body.external_key_ref)
@@ -58,6 +70,7 @@ class KeyOperations(Engine):
         return lambda step: Response(_add(step, private, body.key_name) | secret)
 
     @operation("keys/import", update=ImportKey)
+    @hints(title="Import a key")
     async def import_key(self, ctx: Context, body: ImportKey) -> Step:
         """Import a key; issuers with its public key can then sign."""
         certificates, keys = await ctx.in_thread(lambda: read_bundle(body.pem_bundle, "pem_bundle"))
@@ -73,6 +86,7 @@ class KeyOperations(Engine):
         return Response(_shown(key) | {"subject_key_id": identifier.digest.hex(":")})
 
     @operation("key/{key_ref}", update=NameKey)
+    @hints(creates=False)
     def rename_key(self, ctx: Context, key_ref: str, body: NameKey) -> Response:
         """Rename a key."""
         catalog = editable_catalog(ctx.storage)

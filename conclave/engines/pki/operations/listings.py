@@ -21,6 +21,7 @@ from conclave.sdk import (
     Page,
     Response,
     cooperatively,
+    hints,
     operation,
     raw_json,
 )
@@ -37,6 +38,7 @@ _AT_ONCE: Final = 32
 
 class ListingOperations(Engine):
     @operation("certs", list=Page)
+    @hints(title="Certificates")
     def list_certificates(self, ctx: Context, body: Page) -> Later:
         """List the serial numbers of the stored certificates."""
         return _listing(ctx, CERTIFICATES, body)

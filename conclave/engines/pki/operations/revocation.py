@@ -25,7 +25,19 @@ from conclave.engines.pki.store.inventory import (
     find_certificate,
     store_certificate,
 )
-from conclave.sdk import Context, Engine, Feature, HeldLease, InvalidRequest, MountContext, Response, operation
+from conclave.sdk import (
+    MULTILINE,
+    Context,
+    Engine,
+    Feature,
+    HeldLease,
+    InvalidRequest,
+    MountContext,
+    Response,
+    confidential,
+    hints,
+    operation,
+)
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 from conclave.sdk.x509 import Certificate
 
@@ -38,22 +50,28 @@ class LeasedCertificate(Struct, frozen=True, array_like=True):
 
 class Revoke(Struct):
     serial_number: Annotated[String, Meta(description="The serial number, in hexadecimal with colons or dashes.")] = ""
-    certificate: Annotated[str, Meta(description="Or the certificate in PEM form; it need not be stored.")] = ""
+    certificate: Annotated[
+        str, Meta(description="Or the certificate in PEM form; it need not be stored."), MULTILINE
+    ] = ""
 
 
 class RevokeWithKey(Revoke):
-    private_key: Annotated[str, Meta(description="The certificate's private key, in PEM form.")] = ""
+    private_key: Annotated[
+        str, Meta(description="The certificate's private key, in PEM form."), confidential(), MULTILINE
+    ] = ""
 
 
 class RevocationOperations(Engine):
     """The operations that revoke certificates and rebuild CRLs."""
 
     @operation("revoke", update=Revoke)
+    @hints(title="Revoke a certificate", destroys="A revoked certificate cannot become valid again.")
     def revoke_certificate(self, ctx: MountContext, body: Revoke) -> Response:
         """Revoke a certificate."""
         return _respond(revoke(ctx, _named(ctx, body)))
 
     @operation("revoke-with-key", update=RevokeWithKey)
+    @hints(destroys="A revoked certificate cannot become valid again.")
     def revoke_with_key(self, ctx: MountContext, body: RevokeWithKey) -> Response:
         """Revoke a certificate whose private key the client has."""
         certificate = _named(ctx, body)
@@ -63,11 +81,13 @@ class RevocationOperations(Engine):
         return _respond(revoke(ctx, certificate))
 
     @operation("crl/rotate", read=True, writes=True)
+    @hints(title="Rebuild the CRLs", destroys="")
     async def rotate_crls(self, ctx: MountContext) -> Response:
         """Rebuild the CRLs of all issuers."""
         return await _rotate(ctx, FULL)
 
     @operation("crl/rotate-delta", read=True, writes=True)
+    @hints(title="Rebuild the delta CRLs", destroys="")
     async def rotate_delta_crls(self, ctx: MountContext) -> Response:
         """Rebuild the delta CRLs of all issuers."""
         return await _rotate(ctx, DELTA)

@@ -36,7 +36,7 @@ from conclave.engines.pki.encoding.formats import expiry_of, written_der
 from conclave.engines.pki.encoding.name_constraints import Budget, Constraints, constrained_names
 from conclave.engines.pki.encoding.new_keys import SpareKeys
 from conclave.engines.pki.encoding.settings import Locations, cluster_of, urls_of
-from conclave.sdk import Context, InvalidRequest, Storage
+from conclave.sdk import Context, InvalidRequest, Storage, common
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.x509 import Certificate
@@ -54,6 +54,7 @@ NAME: Final = re.compile(r"\w([\w.-]{0,254}\w)?", re.ASCII)
 _CATALOG: Final = "catalog"
 
 
+@common("issuer_name", "usage", "leaf_not_after_behavior")
 class IssuerSettings(Locations):
     """The part of an issuer that operators change."""
 

@@ -1,0 +1,66 @@
+"""What the web interface cannot derive from an operation's declaration. Hints change nothing in the API. Pure.
+
+    @operation("rotate-root/{name}", update=True)
+    @hints(belongs_to="config", destroys="The current password stops working.")
+    async def rotate_root(self, ctx: MountContext, name: str) -> Step: ...
+
+An engine without hints has usable and safe pages. `fields/marks.py` has the marks of fields.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.sdk.engine import Declaration, Engine, Handler
+
+_HINTS: Final = "__conclave_hints__"
+
+
+class Hints(Struct, frozen=True):
+    """The hints of one handler; `hints` explains them."""
+
+    title: str = ""
+    is_viewable: bool | None = None
+    destroys: str | None = None
+    belongs_to: str | None = None
+    lists: str = ""
+    creates: bool = True
+    edits: bool = True
+
+
+def hints(
+    *,
+    title: str = "",
+    is_viewable: bool | None = None,
+    destroys: str | None = None,
+    belongs_to: str | None = None,
+    lists: str = "",
+    creates: bool = True,
+    edits: bool = True,
+) -> Callable[[Handler], Handler]:
+    """Describe all operations of a handler for the web interface.
+
+    Args:
+        title: of its list, setting or operation; by default it comes from the path.
+        is_viewable: whether opening a page may send this read, because it has no side effect and is not a secret. By
+            default, that is true for the reads of records and settings that do not declare `writes`.
+        destroys: a sentence that says what is lost; people confirm it first. By default they confirm a DELETE, and a path
+            with a word such as "revoke". Empty: nothing is lost.
+        belongs_to: the path of the list whose items it works on; empty for none. By default, it is the only list whose
+            items have the same start or the same placeholder.
+        lists: for a read that lists items, its object with their names: "data", or one within it, such as "data.headers".
+        creates: False for a write that only changes existing items.
+        edits: False for a write that only creates, or that replaces a record with a new secret.
+    """
+
+    def mark(handler: Handler) -> Handler:
+        handler.__dict__[_HINTS] = Hints(title, is_viewable, destroys, belongs_to, lists, creates, edits)
+        return handler
+
+    return mark
+
+
+def hints_of(engine: type[Engine], declared: Declaration) -> Hints:
+    """Return the hints of an operation."""
+    return getattr(getattr(engine, declared.handler_name), _HINTS, Hints())

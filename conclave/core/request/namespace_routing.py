@@ -117,8 +117,13 @@ def check_open(view: StateView, path: str = "") -> None:
             )
     if view.is_sealed:
         raise Sealed(NAMESPACE_SEALED)
-    if is_system_path(path) and not _IN_NAMESPACES.match(path):
+    if is_only_in_root(path):
         raise InvalidRequest(ONLY_IN_ROOT)
+
+
+def is_only_in_root(path: str) -> bool:
+    """Whether only the root namespace has a path."""
+    return is_system_path(path) and not _IN_NAMESPACES.match(path)
 
 
 def open_namespaces(view: StateView) -> Iterator[StateView]:

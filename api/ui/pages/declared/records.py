@@ -1,0 +1,105 @@
+"""The page of a record, which is an item of a collection or a setting, with its edit form and its deletion."""
+
+from typing import Any, NamedTuple
+
+from starlette.responses import PlainTextResponse, Response
+
+from conclave.api.ui.forms import Form
+from conclave.api.ui.pages.declared.outline import Collection, Endpoint
+from conclave.api.ui.pages.declared.places import Place
+from conclave.api.ui.pages.declared.values import rows_of
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import NotFound
+from conclave.sdk.fields.descriptions import Field
+
+
+class Record(NamedTuple):
+    """The record at an address. A setting has no collection and no name."""
+
+    place: Place
+    endpoint: Endpoint
+    collection: Collection | None = None
+    name: str = ""
+
+    @property
+    def title(self) -> str:
+        return self.name or self.endpoint.title()
+
+    @property
+    def fields(self) -> tuple[Field, ...]:
+        return self.endpoint.fields
+
+    async def load(self) -> dict[str, Any]:
+        """Return its values; a setting that does not exist yet has none."""
+        if self.collection is None:
+            return await self.place.read_if_set(self.endpoint, self.place.path)
+        if self.endpoint.is_record:
+            return await self.place.read(self.endpoint, self.place.path)
+        listed = await self.place.listed(self.collection, self.name)
+        if listed is None:
+            raise NotFound
+        return listed
+
+
+async def record_page(record: Record) -> Response:
+    place, endpoint, collection, name = record
+    values = await record.load()
+    paths = {each: each.path({key: name}) for each, key in (collection.operations.items() if collection else ())}
+    await place.load_permissions([place.path, *paths.values(), *(f"{path}/" for path in paths.values())], collection)
+    is_unset = collection is None and not values
+    can_edit = (endpoint.is_editable or is_unset) and place.allows(
+        endpoint.update, place.path, *(() if is_unset else ("update",))
+    )
+    deletion = endpoint.calls.get(Operation.DELETE)
+    is_read_on_request = not endpoint.is_record and place.allows(endpoint.read, place.path)
+    shown_by = endpoint.read or (collection.listing if collection else endpoint.first)
+    return place.render(
+        "record",
+        title=record.title,
+        name=name,
+        trail=place.trail(collection),
+        rows=rows_of(values, record.fields),
+        is_unset=is_unset,
+        summary=endpoint.update.declared.summary if endpoint.update else "",
+        edit_address=place.url(place.path, view="edit") if can_edit else "",
+        read_address=place.url(place.path, view="operation") if is_read_on_request else "",
+        loss=deletion.loss if deletion and not is_unset and place.allows(deletion, place.path) else "",
+        operations=place.operation_links(paths, endpoint.pattern.partition("{")[0] if collection else ""),
+        command=place.command(shown_by, place.path if shown_by is endpoint.read else shown_by.declared.pattern),
+    )
+
+
+async def edit_page(record: Record) -> Response:
+    """Show the edit form, or take it."""
+    place, endpoint, collection, name = record
+    saved = await record.load()
+    if not endpoint.is_editable and (collection or saved):
+        raise NotFound("this record cannot be edited")
+    form = Form((field for field in record.fields if field.name not in endpoint.placeholders), saved=saved)
+    values = form.take(place.ctx) if place.ctx.is_post else None
+    if values is not None:
+        if saved and not any(control.is_changed or control.is_waived for control in form.controls.values()):
+            return place.ctx.redirect(place.url(place.path), "Nothing has changed.")
+        if reply := await form.send(place.ctx, place.whole(place.path), values):
+            return place.ctx.redirect(place.url(place.path), "Saved.", reply.warnings)
+    await place.load_permissions([], collection)
+    back = place.url(place.path)
+    trail = [*place.trail(collection), (record.title, back)]
+    title = f"Edit {name}" if name else record.title
+    return place.render("form", status=form.status, title=title, trail=trail, form=form, is_new=False, back=back)
+
+
+async def delete(record: Record) -> Response:
+    place, _, collection, name = record
+    reply = await place.ctx.api.delete(place.whole(place.path))
+    await place.load_permissions([], collection)
+    address = next(address for _, address in reversed(place.trail(collection)) if address)
+    return place.ctx.redirect(address, f"Deleted {name}." if name else f"{record.title}: reset.", reply.warnings)
+
+
+async def reveal(record: Record) -> Response:
+    """Respond with one secret of the record."""
+    for row in rows_of(await record.load(), record.fields):
+        if row.is_secret and row.name == record.place.ctx.form.get("name"):
+            return PlainTextResponse(row.shown)
+    raise NotFound("the record no longer has this value")

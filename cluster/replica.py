@@ -24,6 +24,15 @@ class NodeState(Enum):
     REMOVED = "removed"
 
 
+class SnapshotStatus(Struct, array_like=True, frozen=True):
+    """The snapshot files that one node has saved. Times are seconds since 1970; 0: never. Sent: new fields go last."""
+
+    downloaded_seconds: int = 0  # the last complete download since the node's start
+    scheduled_seconds: int = 0  # the newest file of its schedule
+    interval_seconds: float = 0.0  # 0: it has no schedule
+    is_failing: bool = False  # the last scheduled attempt has failed
+
+
 class Peer(Struct, frozen=True):
     """One member of the cluster."""
 
@@ -44,6 +53,8 @@ class Peer(Struct, frozen=True):
     may_vote: bool = True  # False: remains a non-voter until an operator promotes it
     protocol: int | None = None  # its protocol version (`features.PROTOCOL`); None: not reported yet
     unsealing: int = 0  # random, generated at each unsealing; known only to members
+    lag: int = 0  # entries that another member had applied and this one had not, at its last announcement
+    snapshots: SnapshotStatus = SnapshotStatus()
 
 
 class AutopilotRules(Struct, array_like=True, frozen=True):
@@ -175,6 +186,9 @@ class Peers(Protocol):
 
         A sealed leader hands over to an unsealed peer, a corrupt one to a healthy, unsealed peer.
         """
+
+    def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
+        """Set the status of this node's snapshot files, for its next announcements."""
 
 
 class JoinRequest(Struct, frozen=True):

@@ -10,7 +10,7 @@ from typing import Final
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.autopilot import Observation, is_healthy
 from conclave.cluster.membership.records import Member, MembershipRecord
-from conclave.cluster.replica import AutopilotRules, Peer
+from conclave.cluster.replica import AutopilotRules, Peer, SnapshotStatus
 from conclave.cluster.transport.frames import Announce
 
 WATCH_GAP_SECONDS_MAX: Final = 5.0
@@ -34,6 +34,7 @@ class _Known:
         "held_index",
         "is_healthy",
         "is_older_copy",
+        "lag",
         "match",
         "stable_since_ns",
     )
@@ -45,6 +46,7 @@ class _Known:
         self.heard_at: float | None = None
         self.held_index = 0  # committed and durable, according to its own report
         self.is_older_copy = False
+        self.lag = 0  # fixed when an announcement arrives, so that the announcement's age does not count as lag
         self.match = 0
         self.is_healthy = False
         self.healthy_since = 0.0
@@ -94,6 +96,7 @@ class Roster:
         if is_new and announce.began_with_index < known.held_index:
             known.is_older_copy = True
         known.held_index = max(known.held_index, announce.applied_index)
+        known.lag = max(each.held_index for each in self._known.values()) - announce.applied_index
         self.is_at(raft_id, announce.cluster_address)
 
     def is_at(self, raft_id: int, address: str) -> None:
@@ -290,4 +293,6 @@ class Roster:
             may_vote=member.may_vote,
             protocol=said.protocol if said is not None else None,
             unsealing=said.unsealing if said is not None else 0,
+            lag=known.lag,
+            snapshots=said.snapshots if said is not None else SnapshotStatus(),
         )

@@ -60,6 +60,7 @@ from conclave.cluster.replica import (
     Peer,
     Peers,
     Replica,
+    SnapshotStatus,
     StateMachine,
 )
 from conclave.cluster.replication.compaction import TRAILING_ENTRIES
@@ -355,6 +356,10 @@ class Node(Replica, Peers, Membership):
         )
         if self._part is not None:
             self._part.links.announce()
+
+    @override
+    def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
+        self._announce = structs.replace(self._announce, snapshots=snapshots)
 
     def _new_unsealing(self) -> int:
         return int.from_bytes(self._runtime.random_bytes(UNSEALING_BYTES)) | 1  # never 0

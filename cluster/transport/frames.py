@@ -17,6 +17,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.cluster.raft import Message
+from conclave.cluster.replica import SnapshotStatus
 
 VERSION: Final = 1
 HEADER_BYTES: Final = 6
@@ -143,6 +144,7 @@ class Announce(Struct, array_like=True, frozen=True):
     is_corrupt: bool = False
     protocol: int = 0
     unsealing: int = 0
+    snapshots: SnapshotStatus = SnapshotStatus()
 
 
 class ChunkRequest(Struct, array_like=True, frozen=True):

@@ -523,6 +523,15 @@ class Lifecycle:
         self._joiner.retry(targets, is_voter=is_voter)
         self._discovery.look(targets)
 
+    @property
+    def join_stage(self) -> str:
+        """How far this node has come in joining a cluster, for `sys/storage/raft/join-status`."""
+        if self.vault.replica.node_state is not NodeState.DETACHED:
+            return "catching-up" if self._opening.awaits_state else "member"
+        if self._joiner.contacted is not None:
+            return "contacted"
+        return "contacting" if self._joiner.is_contacting else "none"
+
     def _may_join(self) -> bool:
         return self.vault.replica.node_state is NodeState.DETACHED and not self._is_initializing
 

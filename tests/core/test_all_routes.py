@@ -100,6 +100,7 @@ OPEN: Final = {
     "sys/storage/raft/bootstrap/answer",
     "sys/storage/raft/bootstrap/challenge",
     "sys/storage/raft/join",
+    "sys/storage/raft/join-status",
     "sys/unseal",
     "sys/wrapping/lookup",
 }

@@ -25,6 +25,7 @@ from conclave.cluster.replica import (
     NewMember,
     NodeState,
     Peer,
+    SnapshotStatus,
     StateMachine,
 )
 from conclave.core.node.vault import Vault
@@ -90,6 +91,7 @@ class FakeReplica:
         self.handler: Callable[[bytes, str], Awaitable[bytes]] | None = None
         self.member_handler: Callable[[bytes, str], Awaitable[bytes]] | None = None
         self.announced: dict[str, Any] = {}
+        self.snapshots = SnapshotStatus()
         self.unsealing = 0
         self.protocol: int | None = PROTOCOL
         self.is_reachable = True  # for `call_member`
@@ -221,6 +223,9 @@ class FakeReplica:
             "hostname": hostname,
             "is_corrupt": is_corrupt,
         }
+
+    def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
+        self.snapshots = snapshots
 
     # -- Membership --
 

@@ -99,29 +99,37 @@ class ScheduledSnapshots:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
             raise OSError(f"the directory for snapshots, {directory}, cannot be created: {error.strerror}") from error
+        self._snapshots.report(interval_seconds=self._schedule.interval_seconds)
         self._vault.spawn(self._run())
 
     async def _run(self) -> None:
         while True:
-            pause_seconds = LOOK_SECONDS
+            has_failed = False
             try:
-                is_ready = not self._vault.is_sealed and self._vault.scrubber.rounds
-                if is_ready and await self._vault.store.in_thread(self.is_due):
-                    await self.save()
+                await self._save_if_due()
             except (RequestError, ClusterError, StorageError, OSError) as error:
                 log.error("scheduled snapshot failed", extra={"reason": str(error)})  # noqa: TRY400  (its text says it)
-                pause_seconds = RETRY_SECONDS
+                has_failed = True
             except Exception:  # the edge of the loop: one failure must not end all backups
                 log.exception("scheduled snapshot failed")
-                pause_seconds = RETRY_SECONDS
-            await asyncio.sleep(pause_seconds)
+                has_failed = True
+            self._snapshots.report(is_failing=has_failed)
+            await asyncio.sleep(RETRY_SECONDS if has_failed else LOOK_SECONDS)
+
+    async def _save_if_due(self) -> None:
+        if self._vault.is_sealed:
+            return
+        in_thread = self._vault.store.in_thread
+        newest = await in_thread(self._newest)
+        self._snapshots.report(scheduled_seconds=int(newest.timestamp()) if newest else 0)
+        if self._vault.scrubber.rounds and await in_thread(self.is_due):
+            await self.save()
 
     def is_due(self) -> bool:
         """Tell whether the newest file is older than the interval, or missing."""
-        names = self._names()
-        if not names:
+        newest = self._newest()
+        if newest is None:
             return True
-        newest = dt.datetime.strptime(names[-1], NAME_FORMAT).replace(tzinfo=dt.UTC)
         age_seconds = (self._utc_now() - newest).total_seconds()
         return not 0 <= age_seconds < self._schedule.interval_seconds  # a date in the future comes from a wrong clock
 
@@ -168,6 +176,10 @@ class ScheduledSnapshots:
         """
         names = self._names()
         require_space(self._schedule.directory, (self._schedule.directory / names[-1]).stat().st_size if names else 0)
+
+    def _newest(self) -> dt.datetime | None:
+        names = self._names()
+        return dt.datetime.strptime(names[-1], NAME_FORMAT).replace(tzinfo=dt.UTC) if names else None
 
     def _names(self) -> list[str]:
         """Return the names of the existing snapshots, oldest first; other files in the directory are ignored."""

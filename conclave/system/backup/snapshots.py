@@ -38,8 +38,11 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, TypeVar
 
+from msgspec import structs
+
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.features import Feature
+from conclave.cluster.replica import SnapshotStatus
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.keys import Keys
@@ -47,6 +50,7 @@ from conclave.core.seal.rekey_results import REKEY_RESULT
 from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
 from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState
 from conclave.core.state.view import AREA_CLUSTER, area_id
+from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, TooLarge, Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring, wrap_keyring
@@ -124,8 +128,21 @@ class Snapshots:
         self._spool_directory = spool_directory or Path(tempfile.gettempdir())
         self._is_receiving = False
         self._open_files: set[SavedFile] = set()
+        self._status = SnapshotStatus()
 
     # -- saving --
+
+    def report(self, **changes: float) -> None:
+        """Change fields of this node's `SnapshotStatus`, and tell the other members."""
+        self._status = structs.replace(self._status, **changes)
+        self._vault.peers.announce_snapshots(self._status)
+
+    async def download(self) -> "SavedFile":
+        """Like `save`, for a client; the file is reported once it has been read to its end."""
+        began_seconds = self._vault.store.now_ns() // NANOSECONDS
+        file = await self.save()
+        file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
+        return file
 
     async def save(self) -> "SavedFile":
         """Return the current state as a file, to be read piece by piece and closed.
@@ -326,6 +343,7 @@ class SavedFile:
         self._reader = reader
         self._content = content
         self._closed = closed
+        self.on_complete: Callable[[], None] = lambda: None
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """Yield the file's bytes, in pieces of about a chunk; empty ones while the state is measured.
@@ -338,6 +356,7 @@ class SavedFile:
                 yield piece
         except StorageError as error:
             raise InternalError(f"the snapshot cannot be read: {error}") from error
+        self.on_complete()
 
     def close(self) -> None:
         """Release the state, after the current read."""

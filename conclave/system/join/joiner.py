@@ -77,6 +77,11 @@ class Joiner:
         self._spawn = spawn
         self._retrying: asyncio.Task[None] | None = None
 
+    @property
+    def is_contacting(self) -> bool:
+        """Whether this node keeps trying to reach a cluster."""
+        return self._retrying is not None and not self._retrying.done()
+
     async def begin(self, target: JoinTarget, *, is_voter: bool, keep_trying: bool) -> None:
         """Contact a cluster; see `Lifecycle.begin_join`."""
         try:

@@ -19,7 +19,7 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.state.autopilot_rules import change_rules, read_rules
 from conclave.formats.duration_fields import Seconds
-from conclave.formats.durations import format_duration
+from conclave.formats.durations import NANOSECONDS, format_duration
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, clean_value
 from conclave.formats.timestamps import rfc3339
@@ -180,6 +180,16 @@ class RaftOperations(Engine):
         await self.lifecycle.begin_join(target, is_voter=not body.non_voter, keep_trying=body.retry)
         return Response({"joined": True}, is_bare=True)
 
+    @operation("storage/raft/join-status", read=True, authenticated=False, while_sealed=True)
+    def join_status(self, ctx: Context) -> Response:
+        """Show how far this node has come in joining a cluster.
+
+        `stage` is `none`, `contacting` (no node has responded yet), `contacted` (it needs the unseal key), `catching-up` (it
+        has the key, and waits for the state) or `member`.
+        """
+        del ctx
+        return Response({"stage": self.lifecycle.join_stage}, is_bare=True)
+
     @operation("storage/raft/bootstrap/challenge", update=Challenge, authenticated=False, writes=True)
     def challenge(self, ctx: Context, body: Challenge) -> Response:
         """Give a joining node a challenge that only a holder of the unseal key can open."""
@@ -259,6 +269,34 @@ class RaftOperations(Engine):
             for peer in self.lifecycle.vault.membership.peers()
         ]
         return Response({"config": {"servers": servers, "index": 0}})
+
+    @operation("storage/raft/members", read=True, is_local=True)
+    def members(self, ctx: Context) -> Response:
+        """List the members as this node sees them, with their seal state, lag, version and snapshots."""
+        del ctx
+        members = [self._member(peer) for peer in self.lifecycle.vault.membership.peers()]
+        return Response({"node_id": self.lifecycle.node.node_id, "members": members})
+
+    def _member(self, peer: Peer) -> dict[str, Any]:
+        contact, saved = peer.last_contact_seconds, peer.snapshots
+        return {
+            "node_id": peer.node_id,
+            "api_address": peer.api_address,
+            "leader": peer.is_leader,
+            "voter": peer.is_voter,
+            "sealed": peer.is_sealed,
+            "reachable": self._is_heard(peer),
+            "last_contact_ms": None if contact is None else round(contact * 1000),
+            "lag": peer.lag,
+            "lagging": peer.lag > self.lifecycle.autopilot.max_trailing_logs,
+            "version": peer.version,
+            "snapshots": {
+                "last_downloaded": _time(saved.downloaded_seconds),
+                "last_scheduled": _time(saved.scheduled_seconds),
+                "interval": saved.interval_seconds,
+                "failing": saved.is_failing,
+            },
+        }
 
     @operation("storage/raft/remove-peer", update=ServerId)
     async def remove_peer(self, ctx: Context, body: ServerId) -> Response:
@@ -370,6 +408,10 @@ def _pem(read: Callable[[bytes, str], str], text: str, field: str) -> str:
         return read(text.encode(), field) if clean_value(text) else ""
     except TextError as error:
         raise InvalidRequest(str(error)) from None
+
+
+def _time(seconds: int) -> str | None:
+    return rfc3339(seconds * NANOSECONDS) if seconds else None
 
 
 def _check_is_named(body: ServerId) -> None:

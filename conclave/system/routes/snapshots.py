@@ -31,7 +31,7 @@ class SnapshotOperations(Engine):
     async def save_snapshot(self, ctx: Context) -> Response:
         """Save the whole state, encrypted, to a file."""
         del ctx
-        return Response(download=await self.snapshots.save())
+        return Response(download=await self.snapshots.download())
 
     @operation("storage/raft/snapshot", update=True, is_local=True)
     async def restore_snapshot(self, ctx: Context) -> Response:

@@ -55,6 +55,11 @@ class Opening:
         self._keeping: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
 
+    @property
+    def awaits_state(self) -> bool:
+        """Whether this node has the unseal key, and unseals when its state arrives."""
+        return self._vault.is_sealed and self._keeping is not None and not self._keeping.done()
+
     async def catch_up(self) -> None:
         """Apply all committed entries, if possible within a short time: only then are the current shares known."""
         replica = self._vault.replica

@@ -261,3 +261,12 @@ def test_only_what_a_member_says_over_its_connection_is_recorded() -> None:
     found.may_be_at(3, "10.2.0.3:8201")
 
     assert found.changed_member() is None
+
+
+def test_the_age_of_an_announcement_does_not_count_as_lag() -> None:
+    found = roster()
+
+    for raft_id, applied_index in ((2, 100), (1, 5000), (3, 4000)):
+        found.announced(raft_id, Announce("n", "", "", "", "", False, applied_index, applied_index, 3))
+
+    assert {peer.raft_id: peer.lag for peer in found.peers(1, 0.0)} == {1: 0, 2: 0, 3: 1000, 4: 0}

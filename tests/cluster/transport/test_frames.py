@@ -41,7 +41,7 @@ GOLDEN: list[tuple[Frame, str]] = [
     (ForwardReply(1, Outcome.NOT_LEADER, b"b"), "000000080105" + "930101c40162"),
     (
         Announce("n", "c:1", "http://a", "v", "h", None, 1, 2, 3),
-        "0000001f0106" + "9ea16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000",
+        "0000002c0106" + "9fa16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c2",
     ),
     (ChunkRequest(b"s", b"p"), "000000090107" + "92c40173c40170"),
     (ChunkReply(b"s", b"p", b"c"), "0000000c0108" + "93c40173c40170c40163"),
@@ -55,6 +55,7 @@ OLDER = [
     "0000001c0106" + "9ba16ea3633a31a8687474703a2f2f61a176a168c00102030000",
     "0000001d0106" + "9ca16ea3633a31a8687474703a2f2f61a176a168c00102030000c2",
     "0000001e0106" + "9da16ea3633a31a8687474703a2f2f61a176a168c00102030000c200",
+    "0000001f0106" + "9ea16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000",
 ]
 """Announcements without the fields that came later."""
 
@@ -65,7 +66,9 @@ def test_a_frame_of_an_older_version_has_the_defaults_of_what_it_does_not_say(wr
 
 
 def test_a_frame_of_a_newer_version_may_have_fields_that_are_not_known_here() -> None:
-    newer = "000000200106" + "9fa16ea3633a31a8687474703a2f2f61a176a168c00102030000c2000007"
+    newer = (
+        "0000002f0106" + "dc0010a16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c207"
+    )
 
     assert decoded(bytes.fromhex(newer)) == Announce("n", "c:1", "http://a", "v", "h", None, 1, 2, 3)
 

@@ -492,7 +492,9 @@ async def test_a_node_that_is_cut_off_can_still_be_sealed() -> None:
         assert fake.vault.is_sealed
 
 
-@pytest.mark.parametrize("path", ["sys/host-info", "sys/loggers", "sys/config/state/sanitized", "sys/metrics"])
+@pytest.mark.parametrize(
+    "path", ["sys/host-info", "sys/loggers", "sys/config/state/sanitized", "sys/metrics", "sys/storage/raft/members"]
+)
 @on_loop
 async def test_a_node_that_is_cut_off_tells_nothing_of_itself_for_the_token_may_be_revoked(path: str) -> None:
     async with started_vault() as fake:

@@ -4,12 +4,11 @@ The direct path (`connection.py`) serves all other requests. Both use the same f
 responses (`protocol/translate.py`, `protocol/envelope.py`, `protocol/cors.py`); this module only adapts them to ASGI.
 
 Streamed bodies (snapshot files) are passed on piece by piece in both directions, and never held as a whole. They have no time
-limit, but a client that reads nothing for `SEND_SECONDS_MAX` is disconnected.
+limit, but a client that stops reading is disconnected (`downloads.py`).
 """
 
 import asyncio
 import importlib
-import logging
 import re
 from collections.abc import AsyncIterator, Iterable
 from types import ModuleType
@@ -22,19 +21,15 @@ from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
 from starlette.types import Message, Receive, Scope, Send
 
+from conclave.api.downloads import send_download
 from conclave.api.handler import new_request_id, outcome_of
 from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.envelope import HttpResponse
 from conclave.api.protocol.translate import METRICS_PATH, PREFIX, UI_PREFIX, request_headers_of, request_of
-from conclave.sdk.engine import Download, Operation, Request, Response
+from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.telemetry import prometheus
-
-log = logging.getLogger(__name__)
-
-SEND_SECONDS_MAX: Final = 60.0
-"""Time limit for one piece of a download, because the state must not stay open for a slow client."""
 
 _REMOTE_UNKNOWN: Final = ("", 0)
 _UI_PATHS: Final = re.compile(rb"/ui/|/(?:ui|favicon\.ico)?\Z")
@@ -65,7 +60,9 @@ class Endpoint:
             await send({"type": "http.response.body", "body": b"" if http_request.method == "HEAD" else response.body})
         else:
             assert response.download is not None, "see `_respond`"
-            await self._send_download(response.download, response.content_type, http_request, send)
+            head = envelope.download(response.content_type)
+            headers = envelope.headers_of(head, self._context.response_headers(head.status))
+            await send_download(response.download, headers, http_request, send)
 
     async def _serve_page(self, http_request: HttpRequest, send: Send) -> None:
         """Pass a request to the web interface, which is imported when it is first used."""
@@ -129,30 +126,6 @@ class Endpoint:
         if not context.has_prometheus:
             return HttpResponse(400, b"prometheus is not enabled", b"text/plain")
         return HttpResponse(200, await context.metrics_page(is_prometheus=True), prometheus.PROMETHEUS_TYPE.encode())
-
-    async def _send_download(
-        self, download: Download, content_type: str, http_request: HttpRequest, send: Send
-    ) -> None:
-        """Send a file. A client recognizes an interrupted one by its missing last, empty chunk."""
-        try:
-            async with asyncio.timeout(SEND_SECONDS_MAX):
-                response = envelope.download(content_type)
-                headers = envelope.headers_of(response, self._context.response_headers(response.status))
-                await send({"type": "http.response.start", "status": response.status, "headers": list(headers)})
-            async for piece in download:
-                if await http_request.is_disconnected():
-                    return
-                async with asyncio.timeout(SEND_SECONDS_MAX):
-                    await send({"type": "http.response.body", "body": piece, "more_body": True})
-            await send({"type": "http.response.body", "body": b""})
-        except TimeoutError:
-            log.warning("disconnected a client that reads a download too slowly")
-        except asyncio.CancelledError:  # only a stopping listener cancels, and uvicorn would log a traceback
-            log.info("a download was interrupted", extra={"reason": "this node is stopping"})
-        except RequestError as error:
-            log.warning("a download was interrupted", extra={"reason": str(error)})
-        finally:
-            download.close()
 
     def _configured(self, status: int, raw_path: bytes) -> envelope.HeaderList:
         """Return the operator's headers; those of the listener override those of `sys/config/ui/headers`."""

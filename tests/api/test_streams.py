@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from conclave.api import app
+from conclave.api import downloads
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied, RequestError
 from tests.api.conftest import Served
@@ -108,7 +108,7 @@ def test_a_download_ends_when_its_client_is_gone(serve: Callable[..., Any], piec
 
 
 def test_a_client_that_does_not_read_is_left(serve: Callable[..., Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(app, "SEND_SECONDS_MAX", 0.05)
+    monkeypatch.setattr(downloads, "SEND_SECONDS_MAX", 0.05)
     download = FakeDownload(1_000_000)
 
     async def scenario(served: Served) -> None:

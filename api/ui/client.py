@@ -165,6 +165,8 @@ class ApiClient:
             raise Denied(request.operation.value, path, self.namespace)
         if isinstance(outcome, RequestError):
             raise outcome
+        if request.path == translate.METRICS_PATH:  # the core only permits it, and the listener has the figures
+            return Reply(decode_json(await self._listener.metrics_page(is_prometheus=False)))
         return _reply(request, outcome)
 
     def _request(self, method: str, path: str, query: Mapping[str, str | int], wrap_ttl_seconds: int) -> Request:

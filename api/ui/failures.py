@@ -69,6 +69,7 @@ def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Respons
     is_kept = _CREDENTIALS.isdisjoint(ctx.form)
     typed = [(name, value) for name, value in ctx.form.multi_items() if is_kept and name != csrf.FIELD]
     empty = {"error": None, "remedy": None, "denied": None, "why": None, "may_be_missing": False}
+    values["is_unavailable"] = status == 503
     return ctx.render("failure.html", status=status, title=title, typed=typed, **(empty | values))
 
 

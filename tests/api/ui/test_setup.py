@@ -2,6 +2,7 @@
 
 import json
 import re
+from contextlib import contextmanager
 from html import unescape
 
 import pytest
@@ -22,13 +23,14 @@ def cluster(tmp_path):
     new.stop()
 
 
+@contextmanager
 def visitor(node, more_config=""):
-    """Start a node, and return somebody who has opened its pages."""
+    """Start a node, and yield somebody who has opened its pages."""
     node.config.write_text(node.config.read_text() + more_config)
     node.start()
-    person = Person(node.address)
-    person.get("sys/init?view=new")
-    return person
+    with Person(node.address) as person:
+        person.get("sys/init?view=new")
+        yield person
 
 
 def keys_of(response):

@@ -1,0 +1,82 @@
+"""The cluster page, and the part of it that a script refreshes.
+
+It also works without a quorum, when no session can be checked or begun. So it is declared without authentication, and resumes
+the session itself. Without a quorum, it shows only what the API tells every client.
+
+A refresh makes two audited calls at most: the members and the metrics. The page passes the token's rights on in the query's
+`may`, so that they are not queried again; they only select what is tried and offered. A refresh does not extend the
+session.
+"""
+
+import time
+from contextlib import suppress
+from typing import Any, Final
+
+from starlette.responses import HTMLResponse, Response
+
+from conclave.api.ui import navigation, rendering, session
+from conclave.api.ui.addresses import address_of
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.failures import SignedOut
+from conclave.api.ui.pages.cluster.picture import picture_of
+from conclave.api.ui.pages.cluster.problems import problems_of
+from conclave.api.ui.pages.cluster.reading import public_status, rights_of, with_details
+from conclave.api.ui.pages.cluster.status import Status
+from conclave.api.ui.routing import page
+from conclave.sdk.errors import PermissionDenied, Sealed, Unavailable
+
+CLUSTER_PATH: Final = "sys/cluster"
+UNCHECKED: Final = "unchecked"
+"""Among the rights: the page was rendered without a quorum, and is loaded again when there is one."""
+
+_LONE_SIDEBAR: Final = {"System": [entry for entry in navigation.SECTIONS["System"] if entry.path == CLUSTER_PATH]}
+"""No other page works without a quorum."""
+
+
+@page(CLUSTER_PATH, authenticated=False)
+async def cluster_page(ctx: PageContext) -> Response:
+    api = ctx.api.using(namespace="")
+    status = await public_status(api)
+    rights: set[str] | None = None
+    if status.has_leader:
+        if ctx.session is None:
+            raise SignedOut
+        if not ctx.session.reaches(ctx.namespace):
+            return ctx.redirect(address_of(CLUSTER_PATH, ctx.session.namespace))
+        with suppress(Unavailable):  # the quorum was lost a moment ago
+            await ctx.load_mounts()
+            ctx.session = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)
+            rights = await rights_of(api)
+    if rights is None:
+        rights = {UNCHECKED}
+        ctx.sidebar = _LONE_SIDEBAR if ctx.session else {}
+    status = await with_details(api, status, rights)
+    return ctx.render("cluster/page.html", **_values(ctx, status, rights))
+
+
+@page(CLUSTER_PATH, view="live", authenticated=False, while_sealed=True)
+async def live_part(ctx: PageContext) -> Response:
+    """Return the changing part; or lead to the whole page, which deals with a sealed node and an ended session."""
+    api, rights = ctx.api.using(namespace=""), set(ctx.query.get("may", "").split())
+    whole_page = ctx.url(CLUSTER_PATH)
+    try:
+        status = await public_status(api)
+        if ctx.is_sealed or (status.has_leader and (UNCHECKED in rights or ctx.session is None)):
+            return ctx.redirect(whole_page)
+        status = await with_details(api, status, rights)
+    except (PermissionDenied, Sealed):
+        return ctx.redirect(whole_page)
+    return HTMLResponse(rendering.render("cluster/live.html", {"ctx": ctx, **_values(ctx, status, rights)}))
+
+
+def _values(ctx: PageContext, status: Status, rights: set[str]) -> dict[str, Any]:
+    refreshed = rights - {"audit"} if status.has_audit_device else rights  # asking again would be audited
+    now_seconds = time.time()
+    return {
+        "cluster": status,
+        "problems": problems_of(status, now_seconds),
+        "picture": picture_of(status.members) if status.members else None,
+        "may": rights,
+        "now_seconds": now_seconds,
+        "live_address": ctx.url(CLUSTER_PATH, view="live", may=" ".join(sorted(refreshed))),
+    }

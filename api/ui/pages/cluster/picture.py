@@ -1,0 +1,38 @@
+"""Places the members on a ring, in the order of their names, so that none moves when the leader changes. Pure."""
+
+import math
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from conclave.api.ui.pages.cluster.status import Member
+
+RING_RADIUS: Final = 88
+"""For up to five members; the ring grows with each further one."""
+MARGIN: Final = 56
+"""Around the centres of the members, for their circles and names."""
+
+
+class Place(NamedTuple):
+    member: Member
+    x: int
+    y: int
+
+
+class Picture(NamedTuple):
+    places: list[Place]
+    view_box: str
+
+
+def picture_of(members: Sequence[Member]) -> Picture:
+    """Return the places of at least one member."""
+    count = len(members)
+    radius = RING_RADIUS * max(1, count / 5) if count > 1 else 0
+    first = -math.pi / 2 if count > 2 else math.pi
+    angles = (first + 2 * math.pi * number / count for number in range(count))
+    places = [
+        Place(member, round(radius * math.cos(angle)), round(radius * math.sin(angle)))
+        for member, angle in zip(members, angles, strict=True)
+    ]
+    top, bottom = min(place.y for place in places) - MARGIN, max(place.y for place in places) + MARGIN
+    half_width = round(max(radius, RING_RADIUS)) + MARGIN
+    return Picture(places, f"{-half_width} {top} {2 * half_width} {bottom - top}")

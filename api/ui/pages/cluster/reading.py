@@ -1,0 +1,88 @@
+"""Reads the cluster's status from the API, with as few audited calls as possible."""
+
+import asyncio
+from collections.abc import Collection
+from typing import Any, Final
+
+import msgspec
+from msgspec import structs
+
+from conclave.api.ui import session
+from conclave.api.ui.client import ApiClient
+from conclave.api.ui.pages.cluster.status import Member, Requests, Status
+from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests, Unavailable
+
+MEMBERS_PATH: Final = "sys/storage/raft/members"
+RIGHTS: Final = {
+    "members": (MEMBERS_PATH, ("read",)),
+    "metrics": ("sys/metrics", ("read",)),
+    "audit": ("sys/audit", ("read", "sudo")),
+    "snapshot": ("sys/storage/raft/snapshot", ("read",)),
+    "remove": ("sys/storage/raft/remove-peer", ("update",)),
+    "step-down": ("sys/step-down", ("update", "sudo")),
+    "seal": ("sys/seal", ("update", "sudo")),
+}
+"""The parts and buttons of the page, each with its path and all capabilities that it needs."""
+
+
+async def rights_of(api: ApiClient) -> set[str]:
+    """Return the names of the token's rights. One that cannot query them gets buttons only if it may list the members."""
+    permissions = await api.permissions(path for path, _ in RIGHTS.values())
+    if not permissions.is_known and not await _try_read(api, MEMBERS_PATH):
+        return set()
+    return {name for name, (path, needed) in RIGHTS.items() if all(permissions.allows(path, each) for each in needed)}
+
+
+async def public_status(api: ApiClient) -> Status:
+    """Return what every client may know. These calls need no quorum, and are not audited."""
+    seal, health = await api.read("sys/seal-status"), await api.read("sys/health")
+    leader = await _try_read(api, "sys/leader") or {}
+    is_leader = bool(leader.get("is_self"))
+    return Status(
+        # The listener may hide the leader's address.
+        has_leader=is_leader or bool(leader.get("leader_address") or health.get("ha_connection_healthy")),
+        is_leader=is_leader,
+        leader_address=leader.get("leader_address", ""),
+        applied_index=leader.get("raft_applied_index", 0),
+        name=seal.get("cluster_name", ""),
+        version=seal["version"],
+        is_in_memory=seal["storage_type"] == "inmem",
+        is_removed=seal["removed_from_cluster"],
+        fault=health.get("fault", ""),
+        seal_warnings=tuple(seal.get("warnings", ())),
+    )
+
+
+async def with_details(api: ApiClient, status: Status, rights: Collection[str]) -> Status:
+    """Add what these rights show. Without a leader, the API accepts no token, because it may have been revoked.
+
+    Raises:
+        RequestError: the token is invalid, or this node is sealed.
+    """
+
+    async def read(name: str) -> dict[str, Any] | None:
+        return await _try_read(api, RIGHTS[name][0]) if name in rights and status.has_leader else None
+
+    listed, metrics, devices = await asyncio.gather(read("members"), read("metrics"), read("audit"))
+    return structs.replace(
+        status,
+        node_id=listed["node_id"] if listed else "",
+        members=msgspec.convert(listed["members"], tuple[Member, ...]) if listed else (),
+        requests=_requests(metrics) if metrics else None,
+        has_audit_device=None if devices is None else bool(devices),
+    )
+
+
+def _requests(metrics: dict[str, Any]) -> Requests:
+    summary = next(each for each in metrics["Samples"] if each["Name"] == "vault.core.handle_request")
+    return Requests(summary["Count"], float(summary["Sum"]))
+
+
+async def _try_read(api: ApiClient, path: str) -> dict[str, Any] | None:
+    """Return None for a part that is denied or unavailable, so that the page shows the others."""
+    try:
+        return await api.read(path)
+    except (NotFound, PermissionDenied, TooManyRequests, Unavailable) as error:
+        if session.is_invalid_token(error):
+            raise
+        return None

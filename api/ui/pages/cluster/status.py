@@ -1,0 +1,132 @@
+"""What this node knows about its cluster, as far as the API tells it to a token. Pure."""
+
+import datetime as dt
+from typing import NamedTuple
+
+from msgspec import Struct, field
+
+
+class SavedSnapshots(Struct, frozen=True):
+    """The snapshots of one member."""
+
+    last_downloaded: dt.datetime | None = None
+    last_scheduled: dt.datetime | None = None
+    interval_seconds: float = field(default=0.0, name="interval")
+    is_failing: bool = field(default=False, name="failing")
+
+
+class Member(Struct, frozen=True):
+    """One entry of `sys/storage/raft/members`."""
+
+    node_id: str
+    api_address: str = ""
+    is_leader: bool = field(default=False, name="leader")
+    is_voter: bool = field(default=True, name="voter")
+    is_sealed: bool | None = field(default=False, name="sealed")
+    is_reachable: bool = field(default=True, name="reachable")
+    last_contact_ms: int | None = 0
+    lag: int = 0
+    is_lagging: bool = field(default=False, name="lagging")
+    version: str = ""
+    snapshots: SavedSnapshots = SavedSnapshots()
+
+    @property
+    def state(self) -> str:
+        """The most important fact: unreachable, sealed, lagging, leader or standby."""
+        if not self.is_reachable:
+            return "unreachable"
+        if self.is_sealed:
+            return "sealed"
+        if self.is_lagging:
+            return "lagging"
+        return "leader" if self.is_leader else "standby"
+
+    @property
+    def release(self) -> str:
+        return release_of(self.version)
+
+
+class Snapshot(NamedTuple):
+    saved: dt.datetime
+    node_id: str
+    is_scheduled: bool
+
+
+class Requests(NamedTuple):
+    """The requests of this node since its start."""
+
+    total: int
+    milliseconds: float
+
+
+class Status(Struct, frozen=True):
+    """The state of a cluster.
+
+    Attributes:
+        node_id: of this node; empty, as are the members, if the token may not list them.
+        has_audit_device: None if that is unknown.
+        fault: why this node does not work properly.
+        seal_warnings: problems of an automatic seal.
+    """
+
+    has_leader: bool = True
+    is_leader: bool = False
+    leader_address: str = ""
+    applied_index: int = 0
+    name: str = ""
+    version: str = ""
+    is_in_memory: bool = False
+    is_removed: bool = False
+    fault: str = ""
+    seal_warnings: tuple[str, ...] = ()
+    node_id: str = ""
+    members: tuple[Member, ...] = ()
+    has_audit_device: bool | None = None
+    requests: Requests | None = None
+
+    @property
+    def release(self) -> str:
+        return release_of(self.version)
+
+    @property
+    def voters(self) -> list[Member]:
+        return [member for member in self.members if member.is_voter]
+
+    @property
+    def quorum(self) -> int:
+        return len(self.voters) // 2 + 1
+
+    @property
+    def failure_tolerance(self) -> int:
+        """The voters that may fail without an outage. A sealed one counts for the quorum, but cannot take over."""
+        voting = [voter for voter in self.voters if voter.is_reachable and not voter.is_lagging]
+        serving = [voter for voter in voting if not voter.is_sealed]
+        return max(0, min(len(voting) - self.quorum, len(serving) - 1))
+
+    @property
+    def has_successor(self) -> bool:
+        """Whether another member could lead, or the members are unknown."""
+        return not self.members or any(voter.state == "standby" for voter in self.voters)
+
+    @property
+    def last_snapshot(self) -> Snapshot | None:
+        found = [
+            Snapshot(saved, member.node_id, is_scheduled)
+            for member in self.members
+            for saved, is_scheduled in (
+                (member.snapshots.last_scheduled, True),
+                (member.snapshots.last_downloaded, False),
+            )
+            if saved is not None
+        ]
+        return max(found, default=None)
+
+    @property
+    def snapshot_interval_seconds(self) -> float:
+        """The shortest interval of any member's schedule; 0 without one."""
+        return min(filter(None, (member.snapshots.interval_seconds for member in self.members)), default=0.0)
+
+
+def release_of(version: str) -> str:
+    """Return the program's own version: "0.2.0" for "2.7.2+conclave.0.2.0"."""
+    return version.rpartition("+conclave.")[2]

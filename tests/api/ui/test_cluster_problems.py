@@ -1,0 +1,79 @@
+"""The warnings of the cluster page."""
+
+import datetime as dt
+
+import pytest
+from msgspec import structs
+
+from conclave.api.ui.pages.cluster.problems import problems_of
+from conclave.api.ui.pages.cluster.status import Member, SavedSnapshots, Status
+
+NOW = dt.datetime(2027, 1, 1, tzinfo=dt.UTC)
+HOUR, DAY = dt.timedelta(hours=1), dt.timedelta(days=1)
+RECENT = SavedSnapshots(last_downloaded=NOW - HOUR)
+
+
+def cluster(names="abc", snapshots=RECENT, changes=None, **facts):
+    """Return a healthy cluster that `a` leads, with changes to members by name."""
+    members = [Member(name, is_leader=name == "a", version="2.7.2+conclave.1.0") for name in names]
+    members[0] = structs.replace(members[0], snapshots=snapshots)
+    changed = tuple(structs.replace(each, **(changes or {}).get(each.node_id, {})) for each in members)
+    return Status(members=changed, **{"has_audit_device": True} | facts)
+
+
+def problems(status):
+    return problems_of(status, NOW.timestamp())
+
+
+def kinds(status):
+    return [f"{each.kind} {each.node_id}".strip() for each in problems(status)]
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [
+        (cluster(), []),
+        (Status(), []),
+        (cluster(changes={"b": {"is_sealed": True}}), ["sealed b"]),
+        (cluster(changes={"b": {"is_sealed": None, "version": ""}}), []),
+        (cluster(changes={name: {"is_sealed": True} for name in "bc"}), ["sealed b", "sealed c", "no-tolerance"]),
+        (cluster(changes={"c": {"is_reachable": False, "is_sealed": True}}), ["unreachable c", "no-tolerance"]),
+        (cluster("abcde", changes={"c": {"is_reachable": False}}), ["unreachable c"]),
+        (cluster("abcd", changes={"d": {"is_reachable": False, "is_voter": False}}), ["unreachable d"]),
+        (cluster(changes={"b": {"is_lagging": True, "lag": 5000}}), ["lagging b", "no-tolerance"]),
+        (cluster(changes={"c": {"is_voter": False}}), ["no-tolerance"]),
+        (cluster("a"), ["no-tolerance"]),
+        (cluster(changes={"c": {"version": "2.7.2+conclave.1.1"}}), ["versions"]),
+        (cluster(has_audit_device=False), ["no-audit"]),
+        (cluster(has_audit_device=None), []),
+        (cluster("a", SavedSnapshots(), is_in_memory=True), ["in-memory"]),
+        (Status(has_leader=False), ["no-leader"]),
+        (Status(has_leader=False, is_removed=True), ["removed"]),
+        (Status(fault="the disk is full"), ["fault"]),
+        (Status(seal_warnings=("the key service fails",)), ["seal"]),
+    ],
+)
+def test_each_condition_has_its_warnings(status, expected):
+    assert kinds(status) == expected
+
+
+@pytest.mark.parametrize(
+    ("snapshots", "expected"),
+    [
+        (SavedSnapshots(), ["no-snapshot"]),
+        (SavedSnapshots(last_downloaded=NOW - 6 * DAY), []),
+        (SavedSnapshots(last_downloaded=NOW - 8 * DAY), ["old-snapshot"]),
+        (SavedSnapshots(last_downloaded=NOW + DAY), []),
+        (SavedSnapshots(last_scheduled=NOW - DAY, interval_seconds=86_400), []),
+        (SavedSnapshots(last_scheduled=NOW - DAY, interval_seconds=3600), ["old-snapshot"]),
+        (SavedSnapshots(NOW - HOUR, NOW - DAY, 3600, is_failing=True), ["snapshot-failed a"]),
+    ],
+)
+def test_the_age_of_the_last_snapshot_is_compared_with_the_schedule(snapshots, expected):
+    assert kinds(cluster(snapshots=snapshots)) == expected
+
+
+def test_urgent_warnings_come_first():
+    status = cluster("abcde", changes={"b": {"is_sealed": True}, "e": {"is_reachable": False}}, has_audit_device=False)
+
+    assert kinds(status) == ["unreachable e", "sealed b", "no-audit"]

@@ -126,10 +126,10 @@ class Survey:
         ]
         if found.is_allowed:
             effect = "allow"
-        elif templated:
-            effect = "templated"
+        elif any("deny" in rule.capabilities for rule in found.deciding):
+            effect = "deny"
         else:
-            effect = "deny" if any("deny" in rule.capabilities for rule in found.deciding) else "insufficient"
+            effect = "templated" if templated else "insufficient"
         rules = [*found.deciding, *templated][:RULES_SHOWN_MAX]
         return Effect(policy.name, effect, rules) if rules else None
 

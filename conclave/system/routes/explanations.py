@@ -80,10 +80,10 @@ class ExplainOperations(Engine):
         )
         if not whole_path.startswith(owner.path):
             reason = f"the token belongs to the namespace {owner.path!r}, and works only there and below"
-            return _respond(query, path, Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[]))
+            return _respond(query, path, owner, Explanation(is_allowed=False, reason=reason, deciding=[], outranked=[]))
         if sum(len(policy.rules) for policy in acl_inputs.policies) > RULES_AT_ONCE_MAX:
-            return _respond_later(ctx, query, path)
-        return _respond(query, path, explain(query))
+            return _respond_later(ctx, query, path, owner)
+        return _respond(query, path, owner, explain(query))
 
     @operation("policies/access", update=Access, writes=False)
     def survey_access(self, ctx: RequestContext, body: Access) -> Later:
@@ -92,7 +92,9 @@ class ExplainOperations(Engine):
         if len(path) > SURVEYED_PATH_CHARACTERS_MAX:
             raise InvalidRequest(f"the path has more than {SURVEYED_PATH_CHARACTERS_MAX} characters")
         declared = self._declaration(ctx, path, requested)
-        query = Query((), path, requested, now_ns=ctx.now_ns, sudo_needed=declared is not None and declared.sudo)
+        query = Query((), path, requested, now_ns=ctx.now_ns)
+        if declared is not None:
+            query = msgspec.structs.replace(query, sudo_needed=declared.sudo, is_granted=declared.is_granted)
         if declared is not None and (declared.is_granted or not declared.authenticated):
             ctx.warn("this request needs no policy that allows it")
         return Survey(ctx, query, self.lifecycle.vault.pipeline.engine_of).respond()
@@ -104,11 +106,11 @@ class ExplainOperations(Engine):
         return plan.declaration
 
 
-async def _respond_later(ctx: RequestContext, query: Query, path: str) -> Response:
-    return _respond(query, path, await ctx.in_thread(partial(explain, query)))
+async def _respond_later(ctx: RequestContext, query: Query, path: str, owner: Namespace) -> Response:
+    return _respond(query, path, owner, await ctx.in_thread(partial(explain, query)))
 
 
-def _respond(query: Query, path: str, found: Explanation) -> Response:
+def _respond(query: Query, path: str, owner: Namespace, found: Explanation) -> Response:
     return Response(
         {
             "allowed": found.is_allowed,
@@ -118,6 +120,7 @@ def _respond(query: Query, path: str, found: Explanation) -> Response:
             "outranked_rules": msgspec.to_builtins(found.outranked),
             "path": path,
             "policies": [policy.name for policy in query.policies],
+            "policy_namespace": owner.path,
             "reason": found.reason,
         }
     )

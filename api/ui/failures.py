@@ -104,5 +104,5 @@ async def _why(ctx: PageContext, denied: Denied) -> Why | None:
         permissions = await api.permissions(paths.values())
     except RequestError:
         return None
-    is_here = denied.namespace == ctx.namespace == (ctx.session.namespace if ctx.session else "")
+    is_here = found.get("policy_namespace", "").strip("/") == ctx.namespace
     return Why(found, {name for name, path in paths.items() if is_here and permissions.allows(path, "read")})

@@ -223,3 +223,24 @@ def test_explanations_are_offered_as_far_as_the_token_may_ask(site, person):
     assert "Everybody" not in text_of(own)
     assert not any(LIST in link for link in links_of(own))
     assert person(site.token()).get(EXPLAIN).status_code == 403
+
+
+def test_policies_of_another_namespace_are_not_linked(site, admin):
+    namespace = site.name("team")
+    site.write(f"sys/namespaces/{namespace}")
+    query = {"namespace": namespace, "path": "cubbyhole/x"}
+
+    own, local = (admin.get(EXPLAIN, params=query | {"who": who, "name": "default"}) for who in ("me", "policies"))
+
+    assert "Policies that count root" in text_of(own)
+    assert not any("acl/root" in link for link in links_of(own))
+    assert f"/ui/{LIST}default?namespace={namespace}" in links_of(local)
+
+
+def test_a_token_that_may_write_some_names_is_offered_the_editor_with_its_checks(site, person):
+    author = person(site.token(rule(LIST, "list") + rule(LIST + "team-*", "update") + rule("secret/data/x")))
+
+    checked = author.submit(NEW, "check", policy="#" * 5000 + "\n" + rule("secret/app"))
+
+    assert f"/ui/{NEW}" in links_of(author.get(LIST))
+    assert "Line 2 Warning" in text_of(checked)

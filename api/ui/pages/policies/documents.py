@@ -34,9 +34,15 @@ async def list_policies(ctx: PageContext) -> Response:
         listing=listing,
         readable={name for name in listing.names if permissions.allows(POLICIES + name, "read")},
         built_in=BUILT_IN,
-        can_create=permissions.allows(POLICIES + "new", "update"),
+        can_create=permissions.allows(POLICIES + "new", "update") or await _may_write_some(ctx),
         can_explain=permissions.allows(ACCESS, "update") or permissions.allows(EXPLAIN, "update"),
     )
+
+
+async def _may_write_some(ctx: PageContext) -> bool:
+    """Whether the token may write policies with certain names, such as `team-*`."""
+    rules = (await ctx.api.try_read("sys/internal/ui/resultant-acl") or {}).get("glob_paths", {})
+    return any(path.startswith(POLICIES) and "update" in rule["capabilities"] for path, rule in rules.items())
 
 
 @page(POLICY)

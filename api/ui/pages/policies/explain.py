@@ -20,7 +20,7 @@ SUBJECTS: Final = {
     EVERYBODY: "Everybody",
     "me": "My token",
     "entity": "An entity",
-    "accessor": "A token",
+    "accessor": "An accessor",
     "policies": "Some policies",
 }
 
@@ -101,5 +101,8 @@ def _flags(subject: dict[str, Any]) -> list[str]:
 
 
 async def _readable_policies(ctx: PageContext, explained: dict[str, Any]) -> set[str]:
+    """Return the policies to link to; none for a token from another namespace, whose policies are there."""
+    if explained.get("policy_namespace", "").strip("/") != ctx.namespace:
+        return set()
     permissions = await ctx.api.permissions(POLICIES + name for name in explained["policies"])
     return {name for name in explained["policies"] if permissions.allows(POLICIES + name, "read")}

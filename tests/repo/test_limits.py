@@ -129,7 +129,7 @@ FIGURES: dict[str, list[float]] = {
     "subject of a CSR": [formats.SUBJECT_ATTRIBUTES_MAX],
     "matching of globs": [pki_rules.GLOB_STEPS_MAX],
     "PEM": [formats.OBJECT_CHARACTERS_MAX, imports.BUNDLE_CHARACTERS_MAX, imports.BUNDLE_OBJECTS_MAX],
-    "list of certificates": [listings.SERIALS_MAX, listings.DETAILED_MAX],
+    "list of certificates": [listings.SERIALS_MAX, listings.DETAILED_MAX, listings.EXAMINED_MAX],
     "CRL in a response": [downloads.JSON_CRL_BYTES_MAX],
     "OCSP request": [ocsp.REQUEST_CHARACTERS_MAX * 3 // 4 // 1024 * 1024],  # sent as Base64
     "ACME request": [acme_routes.BODY_BYTES_MAX],

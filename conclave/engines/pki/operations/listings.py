@@ -1,18 +1,25 @@
-"""Listings of certificates and revocations, sorted by serial number. A page costs what it contains."""
+"""Listings of certificates and revocations, sorted by serial number or by expiry.
 
+A page costs what it contains. With a filter, it examines a limited number of certificates, and tells where to continue.
+"""
+
+import re
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from cryptography import x509
 from cryptography.x509.oid import NameOID
+from msgspec import Meta
 
 from conclave.engines.pki.encoding.algorithms import kind_of, supported
 from conclave.engines.pki.encoding.extensions import find
-from conclave.engines.pki.encoding.formats import expiry_of
+from conclave.engines.pki.encoding.fields import String
+from conclave.engines.pki.encoding.formats import expiry_of, serial_text
 from conclave.engines.pki.encoding.names import attribute_of
-from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS, SerialStore, find_certificate
+from conclave.engines.pki.store.inventory import CERTIFICATES, PAUSE, REVOCATIONS, Place, SerialStore, find_certificate
 from conclave.sdk import (
+    PIECE_NAMES,
     Context,
     Engine,
     InvalidRequest,
@@ -25,22 +32,46 @@ from conclave.sdk import (
     operation,
     raw_json,
 )
-from conclave.sdk.formats import NANOSECONDS, rfc3339
+from conclave.sdk.formats import NANOSECONDS, clean_value, rfc3339
 from conclave.sdk.x509 import Certificate
 
 SERIALS_MAX: Final = 250_000
 """Serial numbers in one response (15 MB), which is encoded in one step."""
 DETAILED_MAX: Final = 25_000
 """The same for certificates with their details."""
+EXAMINED_MAX: Final = 10_000
+"""Certificates that one page in the order of expiry examines."""
 _SHOWN_HOSTS_MAX: Final = 5
 _AT_ONCE: Final = 32
+_PLACE: Final = re.compile(r"([0-9a-f]{1,10})-([0-9a-f]{1,128})")
+_LAST_SECOND: Final = 253_402_300_799  # of the year 9999
+
+
+class Selection(Page):
+    """The order and the filters of a listing."""
+
+    order: Annotated[
+        Literal["serial", "expiry"],
+        Meta(description="`expiry` lists the soonest first, with details; pass `next_after` as `after` to continue."),
+    ] = "serial"
+    state: Annotated[
+        Literal["all", "unexpired", "valid", "expired", "revoked"],
+        Meta(description="With `order=expiry`: only these certificates. `valid` is neither expired nor revoked."),
+    ] = "all"
+    name: Annotated[
+        String, Meta(description="With `order=expiry`: a part of the common name or of a host name, in any case.")
+    ] = ""
 
 
 class ListingOperations(Engine):
-    @operation("certs", list=Page)
+    @operation("certs", list=Selection)
     @hints(title="Certificates")
-    def list_certificates(self, ctx: Context, body: Page) -> Later:
+    def list_certificates(self, ctx: Context, body: Selection) -> Later:
         """List the serial numbers of the stored certificates."""
+        if body.order == "expiry":  # The details need no further capability: `cert/{serial}` is public.
+            return _listing_by_expiry(ctx, body)
+        if body.name or body.state != "all":
+            raise InvalidRequest("the filters name and state need order=expiry")
         return _listing(ctx, CERTIFICATES, body)
 
     @operation("certs/revoked", list=Page)
@@ -87,6 +118,54 @@ async def _first(run: Iterator[list[str]], count: int) -> list[str]:
         if len(found) == count:
             break
     return found
+
+
+async def _listing_by_expiry(ctx: Context, wanted: Selection) -> Response:
+    now, part = ctx.now_ns // NANOSECONDS, clean_value(wanted.name).lower()
+    last = max(_place_of(wanted.after), Place(now if wanted.state in ("unexpired", "valid") else 0, -1))
+    store = REVOCATIONS if wanted.state == "revoked" else CERTIFICATES
+    found: dict[str, Any] = {}
+    examined, next_after = 0, ""
+    async for place in cooperatively(store.by_expiry(ctx.storage, last), PIECE_NAMES):
+        if place == PAUSE:
+            continue
+        if wanted.state == "expired" and place.expires_at >= now:
+            break
+        if examined == EXAMINED_MAX or 0 < wanted.limit == len(found):
+            next_after = f"{last.expires_at:x}-{last.serial:x}"
+            break
+        last, examined = place, examined + 1
+        details = _details_if_named(ctx, place.serial, part)
+        if details and not (wanted.state == "valid" and details["revocation_time"]):
+            found[serial_text(place.serial)] = raw_json(msgspec.json.encode(details))
+    if not found and not next_after:
+        raise NotFound
+    return Response({"keys": list(found), "key_info": found, "next_after": next_after})
+
+
+def _place_of(after: str) -> Place:
+    if not after:
+        return Place(0, -1)
+    match = _PLACE.fullmatch(after)
+    if match is None or int(match[1], 16) > _LAST_SECOND:
+        raise InvalidRequest("with order=expiry, after must be the next_after of the previous page")
+    return Place(int(match[1], 16), int(match[2], 16))
+
+
+def _details_if_named(ctx: Context, serial: int, part: str) -> dict[str, Any] | None:
+    """Return the details and the state of a certificate, if one of its names contains a text in lower case."""
+    stored = CERTIFICATES.get(ctx.storage, serial)
+    # Most certificates need no parsing. Without their zero bytes, names in UTF-16 match as well.
+    if stored is None or (part.isascii() and part.encode() not in stored.der.replace(b"\0", b"").lower()):
+        return None
+    certificate = stored.certificate
+    details, names = _details(certificate), find(certificate, x509.SubjectAlternativeName)
+    hosts = names.get_values_for_type(x509.DNSName) if names else []
+    if not any(part in name.lower() for name in (details["common_name"], *hosts)):
+        return None
+    constraints, revocation = find(certificate, x509.BasicConstraints), REVOCATIONS.get(ctx.storage, serial)
+    revoked_ns = revocation.revoked_ns if revocation and revocation.authority == stored.authority else 0
+    return details | {"is_ca": bool(constraints and constraints.ca), "revocation_time": revoked_ns // NANOSECONDS}
 
 
 def _details(certificate: Certificate) -> dict[str, Any]:

@@ -1,16 +1,17 @@
 """The stored certificates and revocations of a mount, arranged so that no operation has to read them all.
 
-    certs-dated/40/6b/1f/c4/07/9a/<serial>  a certificate whose serial number starts with its expiry
-    (`engines/pki/encoding/serials.py`) certs/1a/2/<serial>                     any other certificate, below the first
-    digits of its serial number certs-by-time/006b/1f/c4/07/<serial>    empty, for such a certificate; the directories
-    spell the second of its expiry revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
+    certs-dated/40/6b/1f/c4/07/9a/<serial>  a certificate whose serial number starts with its expiry (`serials.py`)
+    certs/1a/2/<serial>                     any other certificate, below the first digits of its serial number
+    certs-by-time/006b/1f/c4/07/<serial>    empty, for such a certificate; the directories spell the second of its expiry
+    revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations
 
 The encrypted tree does not keep names in order. These directories do: a page of a listing opens only the directories that it
 covers, and tidy visits only expired records. The certificates of one second share a directory, so a flush writes few pages.
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final, Generic, TypeAlias, TypeVar
+from heapq import merge
+from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct
 
@@ -22,6 +23,17 @@ from conclave.sdk.x509 import Certificate, Request
 _DATED_CHARACTERS: Final = len("40/6b/1f/c4/07/9a/")
 _Run: TypeAlias = Iterator[list[str]]
 """Serial numbers as sorted strings, in pieces. Each piece takes bounded work, and may be empty."""
+
+
+class Place(NamedTuple):
+    """The place of a record in the order of expiry."""
+
+    expires_at: int  # seconds since 1970
+    serial: int
+
+
+PAUSE: Final = Place(-1, -1)
+"""Not a record. It follows each piece of a directory, so that each step of a walk takes bounded work."""
 
 
 class Expiring(Struct, frozen=True, array_like=True):
@@ -82,6 +94,17 @@ class IndexedSerialStore(Generic[R]):
         """Return up to `limit` serial numbers whose records expired before this second."""
         return _serials_before(storage, f"{self._directory}-by-time/", _time_directory(max(0, before)), limit)
 
+    def by_expiry(self, storage: Storage, after: Place) -> Iterator[Place]:
+        """Yield the places after a given one, in order, with pauses."""
+        top, start = f"{self._directory}-by-time/", _time_directory(after.expires_at)
+        for directory in _directories(storage, top, len(start), lambda below: below >= start[: len(below)]):
+            expires_at = int(directory.removeprefix(top).replace("/", ""), 16)
+            found: list[Place] = []
+            for names in _pieces(storage, directory, PIECE_NAMES):
+                found += (Place(expires_at, int(name, 16)) for name in names)
+                yield PAUSE
+            yield from sorted(place for place in found if place > after)
+
     def _path(self, serial: int) -> str:
         text = serial_text(serial)
         return f"{self._directory}/{text[:2]}/{text[3:4] or '0'}/{text}"
@@ -123,6 +146,19 @@ class SerialStore(Generic[R]):
         end = _dated_directory(serial_text(first_serial(max(0, before))))
         found = _serials_before(storage, self._dated, end, limit)
         return found + self._others.expired(storage, before, limit - len(found))
+
+    def by_expiry(self, storage: Storage, after: Place) -> Iterator[Place]:
+        """Yield the places after a given one, in order, with pauses."""
+        return merge(self._dated_by_expiry(storage, after), self._others.by_expiry(storage, after))
+
+    def _dated_by_expiry(self, storage: Storage, after: Place) -> Iterator[Place]:
+        # The given place may be that of an undated record, whose serial number is anywhere.
+        last = min(max(after.serial, first_serial(after.expires_at) - 1), first_serial(after.expires_at + 1) - 1)
+        for texts in _run(storage, self._dated, _DATED_CHARACTERS, serial_text(last)):
+            yield PAUSE
+            for text in texts:
+                serial = int(text.replace(":", ""), 16)
+                yield Place(expiry_in(serial), serial)
 
     def _path(self, serial: int) -> str:
         text = serial_text(serial)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from conclave.engines.pki.encoding.formats import serial_text
 from conclave.engines.pki.encoding.serials import new_serial
-from conclave.engines.pki.store.inventory import Expiring, IndexedSerialStore, SerialStore
+from conclave.engines.pki.store.inventory import PAUSE, Expiring, IndexedSerialStore, Place, SerialStore
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
@@ -50,6 +50,16 @@ def test_a_listing_has_each_later_serial_number_once(expiries, data):
 
     assert runs == list(map(sorted, runs))
     assert sorted(chain.from_iterable(runs)) == [text for text in texts if text > after]
+
+
+@given(inventories, st.data())
+def test_a_walk_by_expiry_has_each_later_record_once_and_in_order(expiries, data):
+    places = sorted(Place(end, serial) for serial, end in expiries.items())
+    after = data.draw(st.sampled_from([Place(0, -1), *places]) | st.builds(Place, times, st.integers(-1, 2**256)))
+
+    walked = [place for place in STORE.by_expiry(filled(expiries), after) if place != PAUSE]
+
+    assert walked == [place for place in places if place > after]
 
 
 @given(inventories, times, st.integers(1, 15))

@@ -1,0 +1,114 @@
+"""X.509 and SSH certificates in the terms of their pages. Pure."""
+
+import datetime as dt
+from hashlib import sha256
+from typing import Any, Final, NamedTuple
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.serialization import SSHCertificate, load_ssh_public_identity
+from cryptography.x509.oid import NameOID
+
+from conclave.sdk.x509 import Certificate, read_certificates
+
+SOON_SECONDS: Final = 30 * 86_400
+"""A certificate expires soon within this time, but only in the last third of its lifetime."""
+
+
+class Summary(NamedTuple):
+    """A row in a table of certificates. Times are seconds since 1970."""
+
+    serial: str
+    name: str
+    hosts: list[str]
+    not_before: float
+    not_after: float
+    revoked_at: int  # 0: never
+    is_ca: bool
+
+    @classmethod
+    def of_listed(cls, serial: str, details: dict[str, Any]) -> "Summary":
+        """Return the summary of an entry in `LIST certs?order=expiry`."""
+        hosts = details["dns_names"] or []
+        start, end = (dt.datetime.fromisoformat(details[name]).timestamp() for name in ("not_before", "not_after"))
+        name = details["common_name"] or next(iter(hosts), serial)
+        return cls(serial, name, hosts, start, end, details["revocation_time"], details["is_ca"])
+
+    def state(self, now: float) -> str:
+        """Return "revoked", "expired", "not yet valid", "expires soon" or "valid"."""
+        if self.revoked_at:
+            return "revoked"
+        if not self.not_before <= now <= self.not_after:
+            return "expired" if now > self.not_after else "not yet valid"
+        is_soon = self.not_after - now < min(SOON_SECONDS, (self.not_after - self.not_before) / 3)
+        return "expires soon" if is_soon else "valid"
+
+
+class Description(NamedTuple):
+    """All that a page shows of a certificate."""
+
+    summary: Summary
+    subject: str
+    issuer: str
+    key: str
+    fingerprint: str
+
+
+def describe(pem: str, revoked_at: int = 0) -> Description:
+    """Describe the first certificate in a response of the API; `hosts` has its alternative names of every kind."""
+    certificate = read_certificates(pem.encode(), "certificate")[0]
+    values = [each.value for each in certificate.extensions]
+    names = [_text_of(name) for each in values if isinstance(each, x509.SubjectAlternativeName) for name in each]
+    common = [str(each.value) for each in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+    number = certificate.serial_number
+    serial = number.to_bytes((number.bit_length() + 7) // 8 or 1).hex(":")
+    summary = Summary(
+        serial,
+        next(iter(common[-1:] + names), serial),
+        names,
+        certificate.not_valid_before_utc.timestamp(),
+        certificate.not_valid_after_utc.timestamp(),
+        revoked_at,
+        any(isinstance(each, x509.BasicConstraints) and each.ca for each in values),
+    )
+    subject, issuer = certificate.subject.rfc4514_string(), certificate.issuer.rfc4514_string()
+    return Description(summary, subject, issuer, _key_of(certificate), sha256(certificate.der).digest().hex(":"))
+
+
+def _text_of(name: x509.GeneralName) -> str:
+    if isinstance(name, x509.OtherName):
+        return f"other name {name.type_id.dotted_string}"
+    if isinstance(name, x509.RegisteredID):
+        return name.value.dotted_string
+    return name.value.rfc4514_string() if isinstance(name, x509.DirectoryName) else str(name.value)
+
+
+def _key_of(certificate: Certificate) -> str:
+    key = certificate.public_key()
+    if isinstance(key, rsa.RSAPublicKey):
+        return f"RSA, {key.key_size} bits"
+    return f"EC, P-{key.key_size}" if isinstance(key, ec.EllipticCurvePublicKey) else "Ed25519"
+
+
+class SshDescription(NamedTuple):
+    """An SSH certificate. Only the kind of key is known of one for a security key, which the library cannot read."""
+
+    key_kind: str  # as in OpenSSH's file names: "ed25519", "ecdsa_sk"
+    principals: tuple[str, ...] = ()
+    key_id: str = ""
+    valid_before: int = 0
+
+
+def describe_ssh(line: str) -> SshDescription:
+    """Describe the `signed_key` of a response."""
+    type_name = line.partition(" ")[0]
+    kind = next((each for each in ("ed25519", "ecdsa") if each in type_name), "rsa")
+    kind += "_sk" * type_name.startswith("sk-")
+    try:
+        certificate = load_ssh_public_identity(line.strip().encode())
+    except (ValueError, UnsupportedAlgorithm):
+        return SshDescription(kind)
+    assert isinstance(certificate, SSHCertificate), "the engine signs certificates"
+    principals = tuple(each.decode() for each in certificate.valid_principals)
+    return SshDescription(kind, principals, certificate.key_id.decode(), certificate.valid_before)

@@ -1,0 +1,199 @@
+"""The roles, keys and connections of a mount, each with the uses that the token may make of it.
+
+A token that may not list gets the names in its own policies. Rules with wildcards have no names, so it can also type one.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave.api.ui.client import Denied, Listing
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.engines.rights import Rights
+from conclave.api.ui.routing import page
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
+
+ITEMS_MAX: Final = 25
+"""Items of one collection on a page; each costs a read."""
+ANY_NAME: Final = "*"
+"""Only rules with a wildcard match this name, so it stands for one that is not chosen yet."""
+
+
+class Use(NamedTuple):
+    """An operation with an item, at the path DIRECTORY/NAME."""
+
+    directory: str
+    label: str
+    capabilities: tuple[str, ...] = ("update",)
+    suits: Callable[[Mapping[str, Any]], bool] = lambda _: True  # gets the record, which is empty if it is unreadable
+
+
+class Collection(NamedTuple):
+    """The records in one directory of a mount."""
+
+    directory: str
+    noun: str
+    uses: tuple[Use, ...] = ()
+
+    def paths_of(self, name: str) -> list[str]:
+        """Return the paths of an item's record and uses."""
+        return [f"{directory}/{name}" for directory in (self.directory, *(use.directory for use in self.uses))]
+
+
+class Item(NamedTuple):
+    """A role, key or connection. Its record and the address of its page are empty if the token may not read it."""
+
+    name: str
+    record: dict[str, Any]
+    address: str
+    links: dict[str, str]  # the addresses of its permitted uses, by label
+
+
+class Section(NamedTuple):
+    """One page of a collection. Addresses that the token may not use are empty."""
+
+    collection: Collection
+    members: list[Item]
+    next_after: str
+    list_address: str
+    new_address: str
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the collection is known to have no items."""
+        return bool(self.list_address) and not self.members
+
+
+class Overview(NamedTuple):
+    """The content of a start page."""
+
+    sections: list[Section]
+    rights: Rights
+    settings_tabs: list[tuple[str, str]]
+
+
+async def overview_of(
+    ctx: PageContext, *collections: Collection, paths: Sequence[str] = (), after: str = "", limit: int = ITEMS_MAX
+) -> Overview:
+    """Return the items of some collections, and the rights at further paths."""
+    tune = f"/sys/mounts/{ctx.mount.path}tune"
+    directories = (f"{each.directory}/{name}" for each in collections for name in ("", ANY_NAME))
+    rights = await Rights.of(ctx, [*paths, tune, *directories])
+    listings = [await _listing(ctx, rights, each, after, limit) for each in collections]
+    own = await _own_paths(ctx) if None in listings else []
+    named = [listed or _named(each, own, after, limit) for each, listed in zip(collections, listings, strict=True)]
+    pairs = list(zip(collections, named, strict=True))
+    granted = await Rights.of(ctx, (path for each, at in pairs for name in at.names for path in each.paths_of(name)))
+    sections = []
+    for (each, at), listed in zip(pairs, listings, strict=True):
+        members = [await _item(ctx, granted, each, name, at.info.get(name, {})) for name in at.names]
+        may_add = rights.allows(f"{each.directory}/{ANY_NAME}", "create", "update")
+        directory = f"{ctx.mount.path}{each.directory}/"
+        sections.append(
+            Section(
+                each,
+                [member for member in members if listed or member.address or member.links],
+                at.next_after,
+                ctx.url(directory) if listed else "",
+                ctx.url(directory, view="new") if may_add else "",
+            )
+        )
+    tabs = [("All settings", ctx.url(ctx.mount.path, view="api")), ("Mount", rights.link(tune, "read"))]
+    return Overview(sections, rights, tabs)
+
+
+async def item_for(
+    ctx: PageContext, collection: Collection, name: str, use: Use | None, paths: Iterable[str] = ()
+) -> tuple[Item, Rights]:
+    """Return the item of a use's page, or without a use of its record's page, and the rights at further paths.
+
+    Raises:
+        PermissionDenied: the token may not do that.
+        NotFound: the token may read the record, and there is none.
+    """
+    rights = await Rights.of(ctx, [*collection.paths_of(name), *paths])
+    directory, capabilities = (use.directory, use.capabilities) if use else (collection.directory, ("read",))
+    rights.require(f"{directory}/{name}", *capabilities)
+    try:
+        record = await _record(ctx, rights, f"{collection.directory}/{name}")
+    except (NotFound, InvalidRequest):  # the API has both for a missing record
+        raise NotFound(f'there is no {collection.noun} "{name}" in {ctx.mount.path}') from None
+    if use is None and not record:
+        raise Denied("read", ctx.path, ctx.namespace)
+    return _with_links(rights, collection, name, record), rights
+
+
+def checked_name(typed: str) -> str:
+    """Return a typed name.
+
+    Raises:
+        InvalidRequest: it is not one segment of a path.
+    """
+    name = clean_value(typed)
+    if name in ("", ".", "..") or "/" in name:
+        raise InvalidRequest('a name cannot be empty, "." or "..", or contain a slash')
+    return name
+
+
+@page("", view="use", engine="database")
+@page("", view="use", engine="pki")
+@page("", view="use", engine="ssh")
+@page("", view="use", engine="totp")
+@page("", view="use", engine="transit")
+async def open_typed_name(ctx: PageContext) -> Response:
+    use, name = (checked_name(ctx.query.get(each, "")) for each in ("use", "name"))
+    return ctx.redirect(ctx.url(f"{ctx.mount.path}{use}/{name}"))
+
+
+async def _listing(ctx: PageContext, rights: Rights, collection: Collection, after: str, limit: int) -> Listing | None:
+    if rights.allows(f"{collection.directory}/", "list"):
+        with suppress(PermissionDenied):  # a token that may not query its capabilities
+            return await ctx.api.listing(f"{ctx.mount.path}{collection.directory}/", after, limit)
+    return None
+
+
+async def _own_paths(ctx: PageContext) -> list[str]:
+    """Return the paths below the mount that the token's policies name exactly, and do not deny."""
+    assert ctx.session is not None, "the page needs a session"
+    home = ctx.session.namespace  # The default policy applies only there.
+    prefix = f"{ctx.namespace.removeprefix(home)}/{ctx.mount.path}".lstrip("/")
+    described = await ctx.api.using(namespace=home).try_read("sys/internal/ui/resultant-acl") or {}
+    return [
+        path.removeprefix(prefix)
+        for path, rule in (described.get("exact_paths") or {}).items()
+        if path.startswith(prefix) and "deny" not in rule["capabilities"]
+    ]
+
+
+def _named(collection: Collection, paths: Iterable[str], after: str, limit: int) -> Listing:
+    found = {name for path in paths if (name := path.partition("/")[2]) > after and path in collection.paths_of(name)}
+    names = sorted(name for name in found if "/" not in name and name not in (".", ".."))
+    return Listing(names[:limit], {}, names[limit - 1] if len(names) > limit else "")
+
+
+async def _item(ctx: PageContext, rights: Rights, collection: Collection, name: str, info: dict[str, Any]) -> Item:
+    try:
+        record = await _record(ctx, rights, f"{collection.directory}/{name}")
+    except (NotFound, InvalidRequest):  # a policy names it, or it has just been deleted
+        return Item(name, {}, "", {})
+    item = _with_links(rights, collection, name, info | record)
+    return item if record else item._replace(address="")
+
+
+async def _record(ctx: PageContext, rights: Rights, path: str) -> dict[str, Any]:
+    if rights.allows(path, "read"):
+        with suppress(PermissionDenied):
+            return await ctx.api.read(ctx.mount.path + path)
+    return {}
+
+
+def _with_links(rights: Rights, collection: Collection, name: str, record: dict[str, Any]) -> Item:
+    links = {
+        use.label: address
+        for use in collection.uses
+        if use.suits(record) and (address := rights.link(f"{use.directory}/{name}", *use.capabilities))
+    }
+    return Item(name, record, rights.link(f"{collection.directory}/{name}", "read") if record else "", links)

@@ -1,0 +1,240 @@
+"""pki: certificates by expiry, the issuers, and the forms that issue, sign and revoke."""
+
+import re
+import time
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave.api.ui.client import Reply
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.forms import Form
+from conclave.api.ui.pages.engines.certificates import Summary, describe
+from conclave.api.ui.pages.engines.items import Collection, Item, Use, item_for, overview_of
+from conclave.api.ui.pages.engines.rights import Rights
+from conclave.api.ui.routing import action, page
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import NotFound, PermissionDenied, RequestError
+from conclave.sdk.fields.descriptions import Field
+
+CERTIFICATES_SHOWN: Final = 25
+ROLES_SHOWN: Final = 6
+ISSUERS_SHOWN: Final = 6
+"""The tabs list all roles and issuers."""
+ROOT_SECONDS: Final = 10 * 365 * 86_400
+"""The proposed lifetime of a root."""
+STATES: Final = ("unexpired", "valid", "expired", "revoked", "all")
+
+ISSUE: Final = Use("issue", "Issue")
+SIGN: Final = Use("sign", "Sign a CSR")
+ROLES: Final = Collection("roles", "role", (ISSUE, SIGN))
+
+_GENERATE_ROOT: Final = "root/generate/internal"
+_GENERATE_INTERMEDIATE: Final = "intermediate/generate/internal"
+_IMPORT: Final = "issuers/import/bundle"
+_FORMAT_FIELDS: Final = ("format", "pkcs12_password", "pkcs12_encoder", "jks_password", "jks_private_key_alias")
+"""These pages show PEM."""
+_KEY_TYPE: Final = Field("key_type", description="The type of the new key.", choices=("ec", "rsa", "ed25519"))
+
+
+class Issuer(NamedTuple):
+    name: str
+    address: str
+    is_default: bool
+    certificate: Summary
+
+
+class Certificates(NamedTuple):
+    """One page of the list."""
+
+    state: str
+    name: str
+    rows: list[Summary]
+    next_after: str
+
+    @property
+    def is_cut_short(self) -> bool:
+        """Whether the API has reached its limit of examined certificates before the page was full."""
+        return bool(self.next_after) and len(self.rows) < CERTIFICATES_SHOWN
+
+
+@page("", engine="pki")
+async def start(ctx: PageContext) -> Response:
+    paths = ["certs/", "issuers/", "keys/", _GENERATE_ROOT, _GENERATE_INTERMEDIATE, _IMPORT]
+    overview = await overview_of(ctx, ROLES, paths=paths, limit=ROLES_SHOWN)
+    known = await _issuer_details(ctx)
+    return ctx.render(
+        "engines/pki/start.html",
+        overview=overview,
+        issuers=await _issuers(ctx, known),
+        issuer_count=len(known),
+        certificates=await _certificates(ctx) if overview.rights.allows("certs/", "list") else None,
+        states=STATES,
+        now=time.time(),
+    )
+
+
+async def _certificates(ctx: PageContext) -> Certificates | None:
+    state, name = ctx.query.get("state") or STATES[0], clean_value(ctx.query.get("name", ""))
+    query = {"order": "expiry", "state": state, "name": name, "after": ctx.query.get("after", "")}
+    try:
+        reply = await ctx.api.call("LIST", f"{ctx.mount.path}certs/", query={**query, "limit": CERTIFICATES_SHOWN})
+    except NotFound:
+        return Certificates(state, name, [], "")
+    except PermissionDenied:
+        return None
+    rows = [Summary.of_listed(serial, reply.data["key_info"][serial]) for serial in reply.data["keys"]]
+    return Certificates(state, name, rows, reply.data["next_after"])
+
+
+async def _issuer_details(ctx: PageContext) -> dict[str, Any]:
+    """Return the public list of issuers, by id; a mount has at most 256."""
+    try:
+        return dict((await ctx.api.call("LIST", f"{ctx.mount.path}issuers/")).data["key_info"])
+    except NotFound:
+        return {}
+
+
+async def _issuers(ctx: PageContext, known: dict[str, Any]) -> list[Issuer]:
+    ids = sorted(known, key=lambda each: (not known[each]["is_default"], known[each]["serial_number"]))[:ISSUERS_SHOWN]
+    rights = await Rights.of(ctx, (f"issuer/{each}" for each in ids))
+    issuers = []
+    for each in ids:
+        path, address = f"{ctx.mount.path}issuer/{each}", rights.link(f"issuer/{each}", "read")
+        # Only the record tells of a revocation, but everybody may read the certificate.
+        if record := (address and await ctx.api.try_read(path)) or await ctx.api.try_read(f"{path}/json"):
+            summary = describe(record["certificate"], record.get("revocation_time", 0)).summary
+            issuers.append(Issuer(record["issuer_name"], address, known[each]["is_default"], summary))
+    return issuers
+
+
+@page("cert/{serial}", engine="pki")
+async def certificate(ctx: PageContext, serial: str) -> Response:
+    data = await ctx.api.try_read(f"{ctx.mount.path}cert/{serial}")
+    if data is None:
+        raise NotFound("no certificate with this serial number is stored; tidy may have removed it")
+    if serial in ("crl", "delta-crl"):  # the API has them among the certificates
+        return ctx.render("engines/pki/crl.html", name=serial, pem=data["certificate"])
+    described, now = describe(data["certificate"], data["revocation_time"]), time.time()
+    summary = described.summary
+    may_revoke = (await Rights.of(ctx, ["revoke"])).allows("revoke", "update")
+    issuer_serials = [each["serial_number"] for each in (await _issuer_details(ctx)).values()] if summary.is_ca else []
+    is_revocable = summary.state(now) not in ("revoked", "expired") and summary.serial not in issuer_serials
+    return ctx.render(
+        "engines/pki/certificate.html",
+        certificate=described,
+        pem=data["certificate"],
+        file_name=_file_name(summary),
+        can_revoke=may_revoke and is_revocable,
+        now=now,
+    )
+
+
+@action("cert/{serial}", "revoke", engine="pki")
+async def revoke(ctx: PageContext, serial: str) -> Response:
+    reply = await ctx.api.write(f"{ctx.mount.path}revoke", {"serial_number": serial})
+    notice = "The certificate is revoked." if reply.data else "The certificate has expired, and needs no revocation."
+    return ctx.redirect(ctx.url(ctx.path), notice, reply.warnings)
+
+
+@page("issue/{role}", engine="pki")
+@action("issue/{role}", "issue", engine="pki")
+async def issue(ctx: PageContext, role: str) -> Response:
+    item, _ = await item_for(ctx, ROLES, role, ISSUE)
+    key_type = item.record.get("key_type")
+    form = Form.of(
+        ctx.mount,
+        f"issue/{role}",
+        extra=[_KEY_TYPE] if key_type in ("any", None) else [],
+        without=(
+            *_FORMAT_FIELDS,
+            "cert_metadata",
+            "issuer_ref",
+            "key_type",
+            *["key_bits"] * (key_type not in ("any", None)),
+        ),
+        first=("common_name", "alt_names", "ttl", *["key_type"] * (key_type == "any")),
+    )
+    return await _request_certificate(ctx, item, ISSUE, form)
+
+
+@page("sign/{role}", engine="pki")
+@action("sign/{role}", "sign", engine="pki")
+async def sign(ctx: PageContext, role: str) -> Response:
+    item, _ = await item_for(ctx, ROLES, role, SIGN)
+    form = Form.of(
+        ctx.mount,
+        f"sign/{role}",
+        extra=[Field("csr", description="The certificate signing request, in PEM form.", is_required=True)],
+        without=(*_FORMAT_FIELDS, "cert_metadata", "issuer_ref", "private_key_format"),
+        first=("csr", "ttl", *["common_name"] * (not item.record.get("use_csr_common_name", True))),
+    )
+    return await _request_certificate(ctx, item, SIGN, form)
+
+
+async def _request_certificate(ctx: PageContext, role: Item, use: Use, form: Form) -> Response:
+    reply = await form.submit(ctx, f"{ctx.mount.path}{use.directory}/{role.name}") if ctx.is_post else None
+    if reply is None:
+        return ctx.render("engines/pki/request.html", status=form.status, item=role, use=use, form=form)
+    described = describe(reply.data["certificate"])
+    return ctx.render(
+        "engines/pki/issued.html",
+        item=role,
+        reply=reply,
+        certificate=described,
+        file_name=_file_name(described.summary),
+        address=await _address_if_stored(ctx, reply),
+    )
+
+
+async def _address_if_stored(ctx: PageContext, reply: Reply) -> str:
+    path = f"{ctx.mount.path}cert/{reply.data['serial_number']}"
+    with suppress(RequestError):  # No failure may cost the private key, which exists only in this response.
+        await ctx.api.read(path)
+        return ctx.url(path)
+    return ""
+
+
+@page(_GENERATE_ROOT, engine="pki")
+@action(_GENERATE_ROOT, "generate", engine="pki")
+async def generate_root(ctx: PageContext) -> Response:
+    tune = f"/sys/mounts/{ctx.mount.path}tune"
+    rights = await Rights.of(ctx, [_GENERATE_ROOT, tune])
+    rights.require(_GENERATE_ROOT, "update")
+    form = Form.of(
+        ctx.mount,
+        _GENERATE_ROOT,
+        extra=[
+            Field(
+                "common_name", description="The name that clients show, such as `Example Root CA`.", is_required=True
+            ),
+            _KEY_TYPE,
+        ],
+        without=(
+            *_FORMAT_FIELDS,
+            "private_key_format",
+            "key_ref",
+            "managed_key_name",
+            "managed_key_id",
+            "external_key_ref",
+        ),
+        first=("common_name", "issuer_name", "key_type", "ttl"),
+        saved={"key_type": "ec", "ttl": ROOT_SECONDS},
+    )
+    if ctx.is_post and (reply := await form.submit(ctx, ctx.mount.path + _GENERATE_ROOT)):
+        return ctx.redirect(ctx.url(ctx.mount.path), "The root certificate is generated.", reply.warnings)
+    tune_address = rights.link(tune, "read")
+    settings = tune_address and await ctx.api.try_read(tune[1:])
+    max_seconds = settings["max_lease_ttl"] if settings else ROOT_SECONDS
+    return ctx.render(
+        "engines/pki/root.html",
+        status=form.status,
+        form=form,
+        tune_address=tune_address,
+        capped_seconds=max_seconds if max_seconds < ROOT_SECONDS else 0,
+    )
+
+
+def _file_name(summary: Summary) -> str:
+    return re.sub(r"[^\w.-]+", "_", summary.name).strip(".")[:100] or "certificate"

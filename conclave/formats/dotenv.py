@@ -1,0 +1,84 @@
+"""Reads and writes `.env` files, in the syntax of python-dotenv. Pure.
+
+`export`, quotes, comments and values over several lines are understood. Nothing is interpolated: `$HOME` stays as it is.
+A line that is not understood raises a `TextError` with its number, but never with its text, which may be secret.
+"""
+
+import io
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from dotenv.parser import Binding, parse_stream
+
+from conclave.formats.text import TextError, clean_value, plain_lines
+
+LINES_MAX: Final = 20_000
+SPACES_MAX: Final = 256
+"""Spaces in a row; the parser's time grows with their square."""
+
+_MANY_SPACES: Final = re.compile(rf"(?<![^\S\n])[^\S\n]{{{SPACES_MAX + 1}}}")
+_KEY: Final = re.compile(r"\w[\w.:/@-]*")
+_TYPOGRAPHIC_QUOTE: Final = re.compile(r"[^=]*=\s*[\u2018-\u201f]")
+_ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n", "\r": r"\r"})
+
+
+def parse_dotenv(text: str, source: str) -> dict[str, str]:
+    """Return the variables of a decoded file, in its order.
+
+    Raises:
+        TextError: a line is not understood, a key has two different values, or the text exceeds a limit.
+    """
+    text = plain_lines(text)
+    _check_limits(text, source)
+    variables: dict[str, str] = {}
+    first_lines: dict[str, int] = {}
+    for binding in parse_stream(io.StringIO(text)):
+        written = binding.original.string
+        if not clean_value(written) or (binding.key is None and not binding.error):
+            continue
+        line = binding.original.line + written.count("\n", 0, len(written) - len(written.lstrip()))
+        key = clean_value(binding.key or "")
+        if problem := _problem_of(binding, key):
+            raise TextError(source, f"line {line} {problem}")
+        if variables.setdefault(key, binding.value or "") != binding.value:
+            raise TextError(source, f"lines {first_lines[key]} and {line} give {key} different values; remove one")
+        first_lines.setdefault(key, line)
+    return variables
+
+
+def _check_limits(text: str, source: str) -> None:
+    if text.count("\n") > LINES_MAX:
+        raise TextError(source, f"more than {LINES_MAX} lines")
+    if spaces := _MANY_SPACES.search(text):
+        line = text.count("\n", 0, spaces.start()) + 1
+        raise TextError(source, f"line {line} has more than {SPACES_MAX} spaces in a row")
+
+
+def _problem_of(binding: Binding, key: str) -> str:
+    if binding.error and re.match(r"""[^=\n]*=\s*['"]""", binding.original.string.lstrip()):
+        return "has a quote that is not closed, or text after the closing quote"
+    if binding.value is None:
+        return "is not of the form KEY=value; a value over several lines needs quotes"
+    if not _KEY.fullmatch(key):
+        return "has a key with other characters than letters, digits and _ . : / @ -"
+    if _TYPOGRAPHIC_QUOTE.match(binding.original.string):
+        return "has typographic quotes; use straight ones"
+    return ""
+
+
+def format_dotenv(variables: Mapping[str, str]) -> str:
+    """Return a file that `parse_dotenv` reads as these variables, one on each line.
+
+    Raises:
+        ValueError: a key cannot be the name of a variable.
+    """
+    for key in variables:
+        if not _KEY.fullmatch(key):
+            raise ValueError(f'a .env file cannot have the key "{key}"')
+    return "".join(f"{key}={_quoted(value)}\n" for key, value in variables.items())
+
+
+def _quoted(value: str) -> str:
+    """Prefer single quotes, within which shells and Compose interpolate nothing."""
+    return f'"{value.translate(_ESCAPES)}"' if re.search(r"['\r\n]|\\(?:\\|\Z)", value) else f"'{value}'"

@@ -1,0 +1,68 @@
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from conclave.formats.dotenv import LINES_MAX, SPACES_MAX, format_dotenv, parse_dotenv
+from conclave.formats.text import TextError
+
+FILE = """\
+# the shop
+export USER=shop  # a comment
+
+URL = postgres://db/orders?a=b#c
+HOME_DIR="${HOME}/größe"
+LITERAL='a\\nb'
+EMPTY=
+KEY="first
+second\\tthird"
+"""
+VARIABLES = {
+    "USER": "shop",
+    "URL": "postgres://db/orders?a=b#c",
+    "HOME_DIR": "${HOME}/größe",
+    "LITERAL": "a\\nb",
+    "EMPTY": "",
+    "KEY": "first\nsecond\tthird",
+}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [FILE, FILE.replace("\n", "\r\n"), FILE.replace("\n", "\r"), f"\ufeff{FILE}\u200b", FILE + "\ufeffUSER=shop"],
+    ids=["plain", "crlf", "cr", "invisible", "concatenated"],
+)
+def test_a_file_is_read_without_interpolation_however_it_was_saved(text):
+    assert parse_dotenv(text, ".env") == VARIABLES
+
+
+@pytest.mark.parametrize(
+    ("line", "problem"),
+    [
+        ("hunter2", "line 4 is not of the form KEY=value"),
+        ("B: hunter2", "line 4 is not of the form KEY=value"),
+        ("=hunter2", "line 4 is not of the form KEY=value"),
+        ('B="hunter2', "line 4 has a quote that is not closed"),
+        ("B='hunter2'x", "line 4 has a quote that is not closed, or text after"),
+        ("B=\u201chunter2\u201d", "line 4 has typographic quotes"),
+        ('"B"=hunter2', "line 4 has a key with other characters"),
+        ("A=hunter2", "lines 1 and 4 give A different values"),
+        ("B=hunter2" + " " * (SPACES_MAX + 1), "line 4 has more than 256 spaces"),
+        ("\n" * LINES_MAX, "more than 20000 lines"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_an_error_names_the_line_but_not_its_text(line, problem):
+    with pytest.raises(TextError, match=problem) as raised:
+        parse_dotenv(f"A=1\n\n\n{line}\n", ".env")
+
+    assert "hunter2" not in str(raised.value)
+
+
+@given(st.dictionaries(st.from_regex(r"\w[\w.-]*", fullmatch=True), st.text() | st.text("\\'\"\r\n\ufeff$# n")))
+def test_a_written_file_is_read_back_exactly(variables):
+    assert parse_dotenv(format_dotenv(variables), ".env") == variables
+
+
+def test_a_key_that_is_no_variable_is_not_written():
+    with pytest.raises(ValueError, match='the key "a b"'):
+        format_dotenv({"a b": "1"})

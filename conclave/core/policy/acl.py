@@ -206,6 +206,10 @@ class Acl:
         }
         return exact, prefixes
 
+    def described_wildcards(self) -> dict[str, list[str]]:
+        """Return the sorted capabilities of the rules that `described` omits, by their paths as written."""
+        return {path: _shown(each) for path, each in self._patterns.items() if _has_segment_wildcard(path)}
+
     def reaches(self, prefix: str) -> bool:
         """Whether anything is permitted at or below `prefix` ("secret/")."""
         if self._reach is None:
@@ -265,6 +269,11 @@ class AclBelow(Acl):
         nearest = max(filter(self._prefix.startswith, prefixes), key=len, default=None)
         return self._inside(exact), self._inside(prefixes) | ({} if nearest is None else {"": prefixes[nearest]})
 
+    @override
+    def described_wildcards(self) -> dict[str, list[str]]:
+        rules = reversed(self._outer.described_wildcards().items())  # of two with the same rest, the deciding one stays
+        return {rest: each for path, each in rules if (rest := rule_below(path, self._prefix))}
+
     def _inside(self, rules: dict[str, list[str]]) -> dict[str, list[str]]:
         return {path.removeprefix(self._prefix): each for path, each in rules.items() if path.startswith(self._prefix)}
 
@@ -307,6 +316,21 @@ def covering(rule_paths: Iterable[str], requested: str) -> list[str]:
             if (segmented[pattern].matches(segments) if pattern in segmented else path.startswith(pattern[:-1]))
         ]
     return list(dict.fromkeys(found))
+
+
+def rule_below(rule_path: str, folder: str) -> str | None:
+    """Return the part of a rule's path that applies within a folder; None if the rule covers nothing there.
+
+    >>> rule_below("secret/+/shop/*", "secret/data/"), rule_below("sec*", "secret/data/")
+    ('shop/*', '*')
+    """
+    for segment in folder.split("/")[:-1]:
+        head, slash, rule_path = rule_path.partition("/")
+        if not slash:
+            return "*" if head.endswith("*") and segment.startswith(head[:-1]) else None
+        if head not in ("+", segment):
+            return None
+    return rule_path
 
 
 # -- patterns --

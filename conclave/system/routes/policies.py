@@ -47,6 +47,12 @@ PATHS_AT_ONCE: Final = 16
 """Paths processed in one event loop iteration; each may be compared with thousands of rules."""
 
 
+class ResultantAclRead(Struct):
+    segment_wildcards: Annotated[
+        bool, Meta(description="Also show the rules with `+`, as `segment_wildcard_paths`.")
+    ] = False
+
+
 class PolicyRead(Struct):
     """Checks of a policy."""
 
@@ -236,14 +242,16 @@ class PolicyOperations(Engine):
             raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
         return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
 
-    @operation("internal/ui/resultant-acl", read=True)
-    def resultant_acl(self, ctx: RequestContext) -> Response:
-        """Show all permissions of the client's token, for user interfaces; rules with `+` cannot be shown in this form."""
+    @operation("internal/ui/resultant-acl", read=ResultantAclRead)
+    def resultant_acl(self, ctx: RequestContext, body: ResultantAclRead) -> Response:
+        """Show all permissions of the client's token, for user interfaces; rules with `+` only on request."""
         assert ctx.acl is not None, "this operation is authenticated"
         if ctx.acl.is_root:
             return Response({"chroot_namespace": "", "root": True})
         exact, prefixes = ctx.acl.described()
         paths = {"exact_paths": _capability_map(exact), "glob_paths": _capability_map(prefixes)}
+        if body.segment_wildcards:
+            paths["segment_wildcard_paths"] = _capability_map(ctx.acl.described_wildcards())
         return Response({"chroot_namespace": "", **paths, "root": False})
 
     @operation("internal/ui/token", read=True, authenticated=False)

@@ -210,6 +210,17 @@ def test_only_a_token_that_is_valid_from_this_address_learns_its_limits() -> Non
             assert rejection(vault.read("sys/internal/ui/token", token=token)).startswith("PermissionDenied")
 
 
+def test_the_resultant_acl_has_rules_with_a_plus_only_on_request() -> None:
+    with client() as vault:
+        vault.write("sys/policies/acl/teams", {"policy": 'path "a/+/b/*" { capabilities = ["read"] }'})
+        token = vault.new_token(policies=["teams"]).client_token
+
+        told = vault.data("sys/internal/ui/resultant-acl", query={"segment_wildcards": "true"}, token=token)
+
+        assert told["segment_wildcard_paths"]["a/+/b/*"] == {"capabilities": ["read"]}
+        assert "segment_wildcard_paths" not in vault.data("sys/internal/ui/resultant-acl", token=token)
+
+
 def test_every_operation_has_a_summary() -> None:
     assert all(declared.summary for declared in PolicyOperations.declarations())
 

@@ -7,8 +7,8 @@ audit, quotas, namespaces and forwarding apply, and a page sees the JSON that an
 import asyncio
 import time
 from collections.abc import Iterable, Mapping
-from decimal import Decimal
-from typing import Any, Final, NamedTuple
+from decimal import Decimal, InvalidOperation
+from typing import Any, Final, NamedTuple, Self
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -23,9 +23,27 @@ from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Redi
 PAGE_NAMES: Final = 100
 """Names on one page of a list."""
 
-encode_json: Final = msgspec.json.Encoder(decimal_format="number").encode
-decode_json: Final = msgspec.json.Decoder(float_hook=Decimal).decode
-"""Fractions become decimals, so that a number in a secret is saved with the digits that it had."""
+
+class Number(Decimal):
+    """A number with a fraction or an exponent. It keeps its literal, so that a secret is saved as it was."""
+
+    literal: str
+
+    def __new__(cls, literal: str) -> Self:
+        try:
+            number = super().__new__(cls, literal)
+        except InvalidOperation:  # an exponent of more than 18 digits
+            number = super().__new__(cls, float(literal))
+        number.literal = literal
+        return number
+
+
+def _literal_of(number: Number) -> msgspec.Raw:
+    return msgspec.Raw(number.literal)
+
+
+encode_json: Final = msgspec.json.Encoder(enc_hook=_literal_of, decimal_format="number").encode
+decode_json: Final = msgspec.json.Decoder(float_hook=Number).decode
 
 _ENVELOPE_FIELDS: Final = ("data", "auth", "wrap_info", "lease_id", "lease_duration", "renewable", "warnings")
 

@@ -97,7 +97,7 @@ async def _page(ctx: PageContext) -> Response:
     if found is None and (mount := mount_at(ctx.mounts, ctx.path)):
         below = ctx.path[len(mount.path) :]
         found = routing.find(mount.kind, method, name, below) or routing.find(routing.ANY_ENGINE, method, name, below)
-    elif found is None:
+    elif found is None and not (found := routing.find(routing.NO_MOUNT, method, name, ctx.path)):
         raise NoMount
     if found is None:
         raise NotFound("there is no such page")

@@ -21,6 +21,7 @@ from conclave.sdk.engine import compile_pattern, generality
 
 WHOLE_PATH: Final = ""
 ANY_ENGINE: Final = "*"
+NO_MOUNT: Final = "-"
 FOREIGN_POST: Final = "foreign POST"
 
 Handler: TypeAlias = Callable[..., Awaitable[Response]]
@@ -47,7 +48,7 @@ def page(
     Args:
         pattern: a whole path, or with `engine` a path below the mount. A trailing slash is optional, except in `{rest...}`.
         view: the value of the query's `view`.
-        engine: a `Mount.kind`, or ANY_ENGINE.
+        engine: a `Mount.kind`, or ANY_ENGINE; NO_MOUNT for a whole path that a mount may take over.
         authenticated: False for a whole path that needs no session.
         while_sealed: whether a sealed node serves it, too.
     """

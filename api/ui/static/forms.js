@@ -10,8 +10,9 @@
     try {
       const response = await post(form, event.submitter);
       const location = response.headers.get("X-Location");
-      if (location) window.location.assign(location);
-      else show(form, await documentOf(response));
+      if (!location) return show(form, await documentOf(response));
+      form.dispatchEvent(new Event("conclave:done", { bubbles: true }));
+      window.location.assign(location);
     } catch {
       showFailure(form, unreachable());
     } finally {

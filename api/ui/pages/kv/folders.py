@@ -1,0 +1,135 @@
+"""The page of a folder, and the ways to a name that somebody has typed.
+
+A name is shown if the token's policies cover it, and linked if its page has something for the token. A folder that cannot
+be listed shows the paths below it that the policies name.
+"""
+
+from collections.abc import Collection, Iterable
+from typing import Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave.api.ui import routing
+from conclave.api.ui.client import PAGE_NAMES, Listing, Permissions
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.kv.rules import rules_below, starting_point
+from conclave.api.ui.pages.kv.store import VERSIONED, Store, is_folder, last_part, secret_page
+from conclave.api.ui.routing import page
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
+
+EXAMINED_NAMES_MAX: Final = 10 * PAGE_NAMES
+"""Names that one page checks against the token's policies; with many hidden ones, the page is shorter."""
+
+_ANY_NAME: Final = "new-secret"
+"""A name to ask for the rights at secrets of a folder in general."""
+
+
+class Entry(NamedTuple):
+    name: str
+    url: str  # empty if the token may only see the name
+    is_expandable: bool = False
+
+
+async def folder_page(ctx: PageContext, folder: str) -> Response:
+    store = Store(ctx)
+    list_path, config, tune = store.path("metadata", folder), f"{store.mount.path}config", _tune_path(store)
+    permissions = await ctx.api.permissions(
+        [list_path, config, tune, *store.paths_above(folder), *store.paths_of(folder + _ANY_NAME)]
+    )
+    rules = await rules_below(store, folder)
+    may = store.rights(permissions, folder + _ANY_NAME)
+    after = ctx.query.get("after", "")
+    listing = None
+    if store.may_list(permissions, folder) or (
+        folder and not rules and not any(may)
+    ):  # a denial names the missing rule
+        listing = await _listing(store, folder, after, is_required=bool(folder) and not rules)
+    entries, next_after = await _entries(store, folder, listing or _starting_points(rules, after), rules)
+    return ctx.render(
+        "kv/folder.html",
+        store=store,
+        folder=folder,
+        title=last_part(folder) or store.mount.path,
+        crumbs=store.crumbs(permissions, folder),
+        entries=entries,
+        next_after=next_after,
+        is_listed=listing is not None,
+        patterns=sorted(rule for rule in rules if not starting_point(rule))[:PAGE_NAMES],
+        can_create=may.create or any("create" in rules[rule] for rule in rules if "/" not in rule),
+        config_url=ctx.url(config) if store.is_versioned and permissions.allows(config, "read") else "",
+        tune_url=ctx.url(tune) if store.mount.kind != "cubbyhole" and permissions.allows(tune, "read") else "",
+    )
+
+
+def _tune_path(store: Store) -> str:
+    return f"sys/mounts/{store.mount.path}tune"
+
+
+async def _listing(store: Store, folder: str, after: str, *, is_required: bool) -> Listing | None:
+    try:
+        return await store.ctx.api.listing(store.path("metadata", folder), after, EXAMINED_NAMES_MAX)
+    except PermissionDenied:  # a token that may not query its capabilities, or a rule that forbids paging
+        if is_required:
+            raise
+        return None
+
+
+def _starting_points(rules: Iterable[str], after: str) -> Listing:
+    names = sorted(name for name in set(map(starting_point, rules)) if name > after)
+    shown = names[:EXAMINED_NAMES_MAX]
+    return Listing(shown, {}, shown[-1] if len(shown) < len(names) else "")
+
+
+async def _entries(store: Store, folder: str, listing: Listing, rules: Iterable[str]) -> tuple[list[Entry], str]:
+    """Return a page of the names that the token can use, and the name that the next page follows."""
+    ways = {rule[: end + 1] for rule in rules for end, character in enumerate(rule) if character == "/"}
+    entries: list[Entry] = []
+    for start in range(0, len(listing.names), PAGE_NAMES + 1):
+        names = listing.names[start : start + PAGE_NAMES + 1]
+        probes = (folder + name + ending for name in names for ending in {"", _ANY_NAME * is_folder(name)})
+        permissions = await store.ctx.api.permissions(path for probe in probes for path in store.paths_of(probe))
+        entries += filter(None, (_entry(store, permissions, folder, name, ways) for name in names))
+        if len(entries) > PAGE_NAMES:
+            return entries[:PAGE_NAMES], entries[PAGE_NAMES - 1].name
+    return entries, listing.next_after
+
+
+def _entry(store: Store, permissions: Permissions, folder: str, name: str, ways: Collection[str]) -> Entry | None:
+    """Return the row of a name; `ways` are the folders that rules lead through."""
+    full = folder + name
+    is_listable = store.may_list(permissions, full)
+    if is_folder(name):
+        is_usable = is_listable or name in ways or "+/" in ways or any(store.rights(permissions, full + _ANY_NAME))
+        return Entry(name, store.url(full), is_listable) if is_usable else None
+    if any(store.rights(permissions, full)):
+        return Entry(name, store.url(full))
+    return Entry(name, "") if is_listable else None
+
+
+@secret_page("go")
+async def go_to(ctx: PageContext, name: str) -> Response:
+    """Lead to a typed secret or folder, or else to its place in the list. A full path starts from the mount."""
+    store = Store(ctx)
+    typed = clean_value(ctx.query.get("query", ""))
+    if not typed.isprintable():
+        raise InvalidRequest("this path has an invisible character")
+    is_full = typed.startswith(("/", store.mount.path))
+    target = typed.lstrip("/").removeprefix(store.mount.path) if is_full else name + typed
+    if is_folder(target):
+        return ctx.redirect(store.url(target))
+    secret = await store.secret(target)
+    if await secret.is_listed() is not False or await secret.is_also_folder():
+        return ctx.redirect(secret.url())
+    return ctx.redirect(store.url(secret.folder, after=secret.title))
+
+
+@page("{name...}", engine=VERSIONED)
+async def command_line_path(ctx: PageContext, name: str) -> Response:
+    """Lead from a path without an area, as `conclave kv` takes it, to its page."""
+    if name in ("", "metadata"):
+        return await folder_page(ctx, "")
+    if name == "config" and (declared := routing.find(routing.ANY_ENGINE, "GET", "", name)):
+        route, arguments = declared
+        return await route.handler(ctx, **arguments)
+    return ctx.redirect(Store(ctx).url(name, version=ctx.query.get("version")))

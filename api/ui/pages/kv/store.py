@@ -1,0 +1,291 @@
+"""A mount with secrets, and one secret in it. The differences between the engines are here.
+
+Version 2 of kv puts an area such as `data/` or `metadata/` before each name, has versions, and can check and set. Version 1
+and the cubbyhole have one path for each secret. A name is a path below the mount; that of a folder is empty or ends in "/".
+"""
+
+import datetime as dt
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from conclave.api.ui.client import Denied, Permissions, Reply
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.kv.values import UNKNOWN
+from conclave.api.ui.routing import H, action, page
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+VERSIONED: Final = "kv-v2"
+_PATTERNS: Final = {VERSIONED: "data/{name...}", "kv": "{name...}", "cubbyhole": "{name...}"}
+KINDS: Final = frozenset(_PATTERNS)
+
+
+def secret_page(view: str = "") -> Callable[[H], H]:
+    """Declare a page at the path of a secret's data, in each of the engines."""
+    return _for_each_engine(lambda engine, pattern: page(pattern, view=view, engine=engine))
+
+
+def secret_action(name: str) -> Callable[[H], H]:
+    """Declare an action like `secret_page`."""
+    return _for_each_engine(lambda engine, pattern: action(pattern, name, engine=engine))
+
+
+def _for_each_engine(declaration: Callable[[str, str], Callable[[H], H]]) -> Callable[[H], H]:
+    def declare(handler: H) -> H:
+        for engine, pattern in _PATTERNS.items():
+            declaration(engine, pattern)(handler)
+        return handler
+
+    return declare
+
+
+class Rights(NamedTuple):
+    """The operations that the token may perform on one secret."""
+
+    read: bool = False
+    create: bool = False
+    update: bool = False
+    remove: bool = False  # for good, with all versions
+    patch: bool = False
+    subkeys: bool = False
+    read_metadata: bool = False
+    update_metadata: bool = False
+    patch_metadata: bool = False
+    delete_newest: bool = False
+    delete: bool = False
+    undelete: bool = False
+    destroy: bool = False
+
+
+_UNVERSIONED_RIGHTS: Final = {
+    "read": ("data", "read"),
+    "create": ("data", "create"),
+    "update": ("data", "update"),
+    "remove": ("metadata", "delete"),
+}
+"""The area and the capability that each right needs."""
+_VERSIONED_RIGHTS: Final = _UNVERSIONED_RIGHTS | {
+    "patch": ("data", "patch"),
+    "subkeys": ("subkeys", "read"),
+    "read_metadata": ("metadata", "read"),
+    "update_metadata": ("metadata", "update"),
+    "patch_metadata": ("metadata", "patch"),
+    "delete_newest": ("data", "delete"),
+    "delete": ("delete", "update"),
+    "undelete": ("undelete", "update"),
+    "destroy": ("destroy", "update"),
+}
+
+
+class Snapshot(NamedTuple):
+    """One version of a secret, as far as the token may know it.
+
+    Attributes:
+        state: "live", "deleted", "destroyed" or "missing"; "unknown" if the token may not find out.
+        data: empty unless it is live; a value that the token may not read is UNKNOWN.
+        version: 0 if it is missing; None if it is unknown, or the engine has no versions.
+        about: the API's metadata of the version.
+    """
+
+    state: str
+    data: Mapping[str, Any] = {}
+    version: int | None = None
+    about: Mapping[str, Any] = {}
+
+
+class Outdated(InvalidRequest):
+    """A write has failed because the secret has another version than expected."""
+
+
+class Store:
+    """The paths and addresses of the current mount."""
+
+    def __init__(self, ctx: PageContext) -> None:
+        self.ctx = ctx
+        self.mount = ctx.mount
+        self.is_versioned = self.mount.kind == VERSIONED
+        self._needs = _VERSIONED_RIGHTS if self.is_versioned else _UNVERSIONED_RIGHTS
+
+    def path(self, area: str, name: str) -> str:
+        """Return an API path; folders are listed in the area "metadata"."""
+        return f"{self.mount.path}{area}/{name}" if self.is_versioned else self.mount.path + name
+
+    def url(self, name: str, /, **query: str | int | None) -> str:
+        """Return the address of a folder or a secret."""
+        area = "metadata" if is_folder(name) else "data"
+        return self.ctx.url(self.path(area, name) if name else self.mount.path, **query)
+
+    def paths_of(self, name: str) -> list[str]:
+        """Return the paths that decide on the rights at a name."""
+        return list(dict.fromkeys(self.path(area, name) for area, _ in self._needs.values()))
+
+    def paths_above(self, name: str) -> list[str]:
+        """Return the paths that decide on the breadcrumbs of a name."""
+        return [self.path("metadata", folder) for folder in folders_above(name)]
+
+    def rights(self, permissions: Permissions, name: str) -> Rights:
+        needs = self._needs.items()
+        return Rights(**{right: permissions.allows(self.path(area, name), need) for right, (area, need) in needs})
+
+    def may_list(self, permissions: Permissions, folder: str) -> bool:
+        return permissions.allows(self.path("metadata", folder), "list")
+
+    def crumbs(self, permissions: Permissions, name: str) -> list[tuple[str, str]]:
+        """Return the labels and addresses above a name. The root folder has a page for every token."""
+        trail = [("Secrets", self.ctx.url(""))]
+        for folder in folders_above(name):
+            is_linked = not folder or self.may_list(permissions, folder)
+            trail.append((last_part(folder or self.mount.path)[:-1], self.url(folder) if is_linked else ""))
+        return trail
+
+    async def secret(self, name: str, *more_paths: str) -> "Secret":
+        """Return a secret; its `permissions` also cover `more_paths`."""
+        paths = [*self.paths_of(name), *self.paths_above(name), self.path("metadata", f"{name}/"), *more_paths]
+        return Secret(self, name, await self.ctx.api.permissions(paths))
+
+
+class Secret:
+    """A secret, which need not exist, with the token's rights at it."""
+
+    def __init__(self, store: Store, name: str, permissions: Permissions) -> None:
+        self.store = store
+        self.name = name
+        self.title = last_part(name)
+        self.folder = name.removesuffix(self.title)
+        self.full_name = store.mount.path + name  # as the command line takes it
+        self.permissions = permissions
+        self.may = store.rights(permissions, name)
+        self.crumbs = store.crumbs(permissions, name)
+        self.back_url = store.url(self.folder if store.may_list(permissions, self.folder) else "")
+        self._api = store.ctx.api
+
+    def path(self, area: str = "data") -> str:
+        return self.store.path(area, self.name)
+
+    def url(self, area: str = "data", /, **query: str | int | None) -> str:
+        return self.store.ctx.url(self.path(area), **query)
+
+    @property
+    def is_patched(self) -> bool:
+        """Whether changes are sent as a patch: the token may not write, or a write would drop keys that it cannot read."""
+        return self.may.patch and not (self.may.read and self.may.update)
+
+    async def look(self, version: int = 0) -> Snapshot:
+        """Return a version, by default the newest, through the path that shows the token most."""
+        if self.may.read:
+            return await self.read(version)
+        if self.may.subkeys:
+            found = await self._get("subkeys", version)
+            return self._snapshot(found.get("metadata"), found.get("subkeys"), are_values_known=False)
+        if not self.may.read_metadata:
+            return Snapshot("unknown")
+        metadata = await self.metadata()
+        number = version or metadata.get("current_version", 0)
+        about = metadata.get("versions", {}).get(str(number))
+        return Snapshot(state_of(about), {}, number, about) if about else Snapshot("missing", version=0)
+
+    async def read(self, version: int = 0) -> Snapshot:
+        """Return a version with its values.
+
+        Raises:
+            PermissionDenied: the token may not read them.
+        """
+        found = await self._get("data", version)
+        if self.store.is_versioned:
+            return self._snapshot(found.get("metadata"), found.get("data"), are_values_known=True)
+        return Snapshot("live", found) if found else Snapshot("missing")
+
+    async def _get(self, area: str, version: int) -> dict[str, Any]:
+        try:
+            return await self._api.read(self.path(area), version=version or "")
+        except NotFound:
+            return {}
+
+    @staticmethod
+    def _snapshot(about: dict[str, Any] | None, data: dict[str, Any] | None, *, are_values_known: bool) -> Snapshot:
+        if about is None:
+            return Snapshot("missing", version=0)
+        if data is None:
+            return Snapshot(state_of(about), {}, about["version"], about)
+        return Snapshot("live", data if are_values_known else dict.fromkeys(data, UNKNOWN), about["version"], about)
+
+    async def metadata(self) -> dict[str, Any]:
+        """Return the metadata; empty if there is none, or the token may not read it."""
+        return (self.may.read_metadata and await self._api.try_read(self.path("metadata"))) or {}
+
+    async def is_listed(self) -> bool | None:
+        """Whether its folder has this name; None if the token may not list that."""
+        just_before = self.title[:-1] + chr(ord(self.title[-1]) - 1) + "\U0010ffff"
+        names = await self._first_name(self.folder, just_before)
+        return None if names is None else names == [self.title]
+
+    async def is_also_folder(self) -> bool:
+        """Whether the token can list a folder with the same name."""
+        return bool(await self._first_name(f"{self.name}/"))
+
+    async def _first_name(self, folder: str, after: str = "") -> list[str] | None:
+        if not self.store.may_list(self.permissions, folder):
+            return None
+        try:
+            return (await self._api.listing(self.store.path("metadata", folder), after, 1)).names
+        except Denied:  # a token that may not query its capabilities
+            return None
+
+    async def write(self, data: Mapping[str, Any], version: int | None, method: str = "POST") -> Reply:
+        """Replace or patch the data; with versions, only if `version` is the newest (0: there is none; None: any).
+
+        Raises:
+            Outdated: another version is the newest.
+        """
+        if not self.store.is_versioned:
+            return await self._api.write(self.path(), data)
+        options = {} if version is None else {"options": {"cas": version}}
+        try:
+            reply = await self._api.call(method, self.path(), {"data": data, **options})
+        except InvalidRequest as error:
+            if any("did not match the current version" in message for message in error.messages):
+                raise Outdated("somebody else has changed this secret meanwhile; reload the page") from None
+            raise
+        if reply.status == 404:
+            raise InvalidRequest("your token may only patch this secret, and it is deleted or does not exist")
+        return reply
+
+
+async def open_secret(ctx: PageContext, name: str) -> Secret:
+    """Return the secret of a page or action.
+
+    Raises:
+        NotFound: this is the name of a folder.
+    """
+    if is_folder(name):
+        raise NotFound("this is the path of a folder, not of a secret")
+    return await Store(ctx).secret(name)
+
+
+def state_of(about: Mapping[str, Any]) -> str:
+    """Return the state of a version from its metadata. A time of deletion may be in the future."""
+    if about["destroyed"]:
+        return "destroyed"
+    deletion = about["deletion_time"]
+    return "deleted" if deletion and dt.datetime.fromisoformat(deletion) <= dt.datetime.now(dt.UTC) else "live"
+
+
+def version_in(fields: Mapping[str, str], name: str = "version") -> int:
+    """Return the number of a version in a query or form; 0 if there is none."""
+    text = fields.get(name) or "0"
+    if not (text.isascii() and text.isdigit() and len(text) < 19):
+        raise InvalidRequest("a version is a whole number, such as 3")
+    return int(text)
+
+
+def is_folder(name: str) -> bool:
+    return not name or name.endswith("/")
+
+
+def last_part(name: str) -> str:
+    """Return "c" for "a/b/c", and "b/" for "a/b/"."""
+    return name[name.rfind("/", 0, -1) + 1 :]
+
+
+def folders_above(name: str) -> list[str]:
+    """Return "", "a/" and "a/b/" for "a/b/c" and for "a/b/c/"."""
+    return ["", *(name[: end + 1] for end, character in enumerate(name[:-1]) if character == "/")] if name else []

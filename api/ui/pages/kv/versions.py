@@ -1,0 +1,126 @@
+"""The versions of a secret: their list and differences, and the actions that restore, delete and destroy."""
+
+from itertools import pairwise
+from typing import Any, Final, NamedTuple
+
+from starlette.responses import Response
+
+from conclave.api.ui.addresses import own_address
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.pages.kv.store import VERSIONED, Snapshot, open_secret, secret_action, state_of, version_in
+from conclave.api.ui.pages.kv.values import canonical, changes_between, key_field
+from conclave.api.ui.routing import action, page
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+PAGE_VERSIONS: Final = 25
+DIFFERENCES_SHOWN_MAX: Final = 500
+
+
+class Version(NamedTuple):
+    number: int
+    state: str
+    about: dict[str, Any]
+
+
+def _versions(metadata: dict[str, Any]) -> list[Version]:
+    """Return the versions in a secret's metadata, the newest first."""
+    found = (Version(int(number), state_of(about), about) for number, about in metadata.get("versions", {}).items())
+    return sorted(found, reverse=True)
+
+
+@page("metadata/{name...}", view="versions", engine=VERSIONED)
+async def list_versions(ctx: PageContext, name: str) -> Response:
+    secret = await open_secret(ctx, name)
+    metadata = await ctx.api.read(secret.path("metadata"))
+    after = version_in(ctx.query, "after")
+    versions = [each for each in _versions(metadata) if not after or each.number < after]
+    live = [each.number for each in versions if each.state == "live"]
+    return ctx.render(
+        "kv/versions.html",
+        secret=secret,
+        versions=versions[:PAGE_VERSIONS],
+        newest=metadata["current_version"],
+        earlier=dict(pairwise(live)),
+        next_after=versions[PAGE_VERSIONS - 1].number if len(versions) > PAGE_VERSIONS else "",
+    )
+
+
+@page("data/{name...}", view="diff", engine=VERSIONED)
+async def compare_versions(ctx: PageContext, name: str) -> Response:
+    """Compare the versions `from` and `to`; by default the newest with the one before it."""
+    secret = await open_secret(ctx, name)
+    load = secret.look if secret.may.subkeys else secret.read
+    new = _existing(await load(version_in(ctx.query, "to")))
+    old = _existing(await load(version_in(ctx.query, "from") or max(1, (new.version or 0) - 1)))
+    changes = changes_between(*({key: canonical(value) for key, value in each.data.items()} for each in (old, new)))
+    rows = sorted((key, key_field(key), kind) for kind, keys in changes._asdict().items() for key in keys)
+    return ctx.render(
+        "kv/diff.html",
+        secret=secret,
+        old=old,
+        new=new,
+        rows=rows[:DIFFERENCES_SHOWN_MAX],
+        hidden_count=max(0, len(rows) - DIFFERENCES_SHOWN_MAX),
+        other_count=len(new.data) - len(changes.added) - len(changes.changed),
+        versions=_versions(await secret.metadata()),
+    )
+
+
+def _existing(snapshot: Snapshot) -> Snapshot:
+    if snapshot.state == "missing":
+        raise NotFound("there is no such version; old versions are removed")
+    return snapshot
+
+
+@action("data/{name...}", "rollback", engine=VERSIONED)
+async def roll_back(ctx: PageContext, name: str) -> Response:
+    """Write an old version's data as a new version, if the one that the person saw is still the newest."""
+    secret, number = await open_secret(ctx, name), _chosen(ctx)
+    old = _existing(await secret.read(number))
+    if old.state != "live":
+        raise InvalidRequest(f"version {number} is {old.state}")
+    reply = await secret.write(old.data, version_in(ctx.form, "newest"))
+    return ctx.redirect(secret.url(), f"Version {number} is restored as version {reply.data['version']}.")
+
+
+@action("data/{name...}", "delete", engine=VERSIONED)
+async def delete_version(ctx: PageContext, name: str) -> Response:
+    secret, number = await open_secret(ctx, name), version_in(ctx.form)
+    if number and secret.may.delete:
+        await ctx.api.write(secret.path("delete"), {"versions": [number]})
+    elif number in (0, (await secret.look()).version):  # this path deletes whichever version is the newest
+        await ctx.api.delete(secret.path())
+    else:
+        raise InvalidRequest("your token may only delete the newest version, and that is another one; reload the page")
+    return ctx.redirect(_return_url(ctx), f"{f'Version {number}' if number else 'The newest version'} is deleted.")
+
+
+@action("data/{name...}", "undelete", engine=VERSIONED)
+async def undelete_version(ctx: PageContext, name: str) -> Response:
+    secret, number = await open_secret(ctx, name), _chosen(ctx)
+    await ctx.api.write(secret.path("undelete"), {"versions": [number]})
+    return ctx.redirect(_return_url(ctx), f"Version {number} is undeleted.")
+
+
+@action("data/{name...}", "destroy", engine=VERSIONED)
+async def destroy_version(ctx: PageContext, name: str) -> Response:
+    secret, number = await open_secret(ctx, name), _chosen(ctx)
+    await ctx.api.write(secret.path("destroy"), {"versions": [number]})
+    return ctx.redirect(_return_url(ctx), f"Version {number} is destroyed.")
+
+
+@secret_action("remove")
+async def remove_secret(ctx: PageContext, name: str) -> Response:
+    secret = await open_secret(ctx, name)
+    await ctx.api.delete(secret.path("metadata"))
+    return ctx.redirect(secret.back_url, f"{secret.title} is permanently deleted.")
+
+
+def _chosen(ctx: PageContext) -> int:
+    if number := version_in(ctx.form):
+        return number
+    raise InvalidRequest("choose a version")
+
+
+def _return_url(ctx: PageContext) -> str:
+    return own_address(ctx.form.get("back", ""), ctx.url(ctx.path))

@@ -1,0 +1,101 @@
+"""The page of a secret, and the actions that hand out its values: reveal, export and share."""
+
+from typing import Any, Final
+
+from starlette.responses import PlainTextResponse, Response
+
+from conclave.api.ui.client import PAGE_NAMES
+from conclave.api.ui.context import PageContext
+from conclave.api.ui.filters import pretty_json
+from conclave.api.ui.pages.kv.folders import folder_page
+from conclave.api.ui.pages.kv.rules import rules_below
+from conclave.api.ui.pages.kv.store import Secret, Store, is_folder, open_secret, secret_action, secret_page, version_in
+from conclave.api.ui.pages.kv.values import editable_text, key_field, key_in, needs_json, plain_text, type_of
+from conclave.formats.dotenv import format_dotenv
+from conclave.sdk.errors import InvalidRequest, NotFound
+
+LIFETIMES_SECONDS: Final = (300, 3600, 8 * 3600, 86_400, 7 * 86_400)
+"""The choices for a shared link."""
+_WRAP: Final = "sys/wrapping/wrap"
+_EXPLANATIONS: Final = ("sys/policies/access", "sys/policies/explain")
+
+
+@secret_page()
+async def show_secret(ctx: PageContext, name: str) -> Response:
+    if is_folder(name):
+        return await folder_page(ctx, name)
+    secret = await Store(ctx).secret(name, _WRAP, *_EXPLANATIONS)
+    version = version_in(ctx.query) if secret.store.is_versioned else 0
+    shown = newest = await secret.look()
+    if newest.state in ("missing", "unknown") and await secret.is_also_folder() and not await secret.is_listed():
+        return ctx.redirect(secret.store.url(f"{name}/"))
+    if not any(secret.may):
+        await secret.read()  # the denial names the missing rule
+    if version not in (0, newest.version):
+        shown = await secret.look(version)
+    keys = sorted(key for key in shown.data if "after" not in ctx.query or key > ctx.query["after"])
+    has_metadata = newest.state != "missing" or bool(await secret.metadata())
+    is_found = shown.state != "missing" or (not version and (has_metadata or await _is_expected(secret)))
+    return ctx.render(
+        "kv/secret.html",
+        status=200 if is_found else 404,
+        has_metadata=has_metadata,
+        secret=secret,
+        shown=shown,
+        newest=newest,
+        version=version,
+        keys=[(key, key_field(key), type_of(shown.data[key])) for key in keys[:PAGE_NAMES]],
+        next_after=keys[PAGE_NAMES - 1] if len(keys) > PAGE_NAMES else "",
+        lifetimes=LIFETIMES_SECONDS if secret.may.read and secret.permissions.allows(_WRAP, "update") else (),
+        can_explain=any(secret.permissions.allows(path, "update") for path in _EXPLANATIONS),
+    )
+
+
+async def _is_expected(secret: Secret) -> bool:
+    """Whether other pages link to a secret without data: its folder lists it, or a policy names it."""
+    return bool(await secret.is_listed()) or secret.title in await rules_below(secret.store, secret.folder)
+
+
+@secret_action("reveal")
+async def reveal(ctx: PageContext, name: str) -> Response:
+    """Respond with the value of one key; for the editor, in the form that it takes."""
+    key = key_in(ctx.form.get("key", ""))
+    value = (await _chosen_data(await open_secret(ctx, name), key))[key]
+    if ctx.form.get("format") == "editor":
+        return PlainTextResponse(
+            editable_text(value), headers={"x-value-type": "json" if needs_json(value) else "text"}
+        )
+    return PlainTextResponse(plain_text(value))
+
+
+@secret_action("export")
+async def export(ctx: PageContext, name: str) -> Response:
+    data = await _chosen_data(await open_secret(ctx, name))
+    if ctx.form.get("format") != "dotenv":
+        return PlainTextResponse(pretty_json(data))
+    try:
+        return PlainTextResponse(format_dotenv({key: plain_text(value) for key, value in data.items()}))
+    except ValueError as error:
+        raise InvalidRequest(f"{error}; use JSON instead") from None
+
+
+@secret_action("share")
+async def share(ctx: PageContext, name: str) -> Response:
+    """Wrap a copy of the values. The token follows the link's `#`, so browsers send it to no server and no log."""
+    secret = await open_secret(ctx, name)
+    seconds = {str(each): each for each in LIFETIMES_SECONDS}.get(ctx.form.get("lifetime", ""))
+    if seconds is None:
+        raise InvalidRequest("choose one of the offered lifetimes")
+    key = key_in(ctx.form["key"]) if ctx.form.get("key") else None
+    reply = await ctx.api.write(_WRAP, await _chosen_data(secret, key), wrap_ttl_seconds=seconds)
+    assert reply.wrap_info is not None, "this path only responds wrapped"
+    link = f"{ctx.origin}{ctx.url('sys/wrapping/unwrap')}#token={reply.wrap_info['token']}"
+    return ctx.render("kv/shared.html", secret=secret, key=key, link=link, seconds=reply.wrap_info["ttl"])
+
+
+async def _chosen_data(secret: Secret, key: str | None = None) -> dict[str, Any]:
+    """Return one key or all, of the version that the form names."""
+    snapshot = await secret.read(version_in(secret.store.ctx.form))
+    if snapshot.state != "live" or (key is not None and key not in snapshot.data):
+        raise NotFound("this value has been deleted meanwhile")
+    return dict(snapshot.data) if key is None else {key: snapshot.data[key]}

@@ -115,10 +115,10 @@ async def end(session: Session, api: ApiClient, cookies: Cookies) -> None:
     """End a session, and revoke the token if its login has created it.
 
     Raises:
-        RequestError: the cluster or the namespace is unavailable; the session continues, so that the person can try again.
+        RequestError: the token is not revoked. The session has ended anyway, because the person may walk away now.
     """
-    await _revoke(session, api)
     cookies.delete(COOKIE)
+    await _revoke(session, api)
 
 
 async def _revoke(session: Session, api: ApiClient) -> None:

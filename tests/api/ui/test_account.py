@@ -4,7 +4,7 @@ import re
 from html import unescape
 
 from tests.e2e.processes.nodes import wait_until
-from tests.support.logins import PASSWORD, code_of, new_userpass
+from tests.support.logins import PASSWORD, code_of, new_namespace, new_userpass
 from tests.support.ui import text_of
 
 
@@ -73,6 +73,18 @@ def test_signing_out_revokes_only_a_token_that_the_login_created(site, person):
         visitor.submit("sys/login", "logout")
         assert visitor.get("").url.path == "/ui/sys/login"
     assert (is_valid(site, created), is_valid(site, pasted)) == (False, True)
+
+
+def test_a_person_signs_out_of_a_locked_namespace(site, person):
+    namespace, visitor = new_namespace(site), person()
+    mount = new_userpass(site, namespace)
+    visitor.submit("sys/login", "userpass", mount=mount, username="ada", password=PASSWORD, namespace=namespace)
+    site.write(f"sys/namespaces/api-lock/lock/{namespace}")
+
+    response = visitor.submit("sys/login", "logout")
+
+    assert "Your token could not be revoked" in text_of(response)
+    assert visitor.get("").url.path == "/ui/sys/login"
 
 
 def test_a_new_login_revokes_the_previous_token_and_a_failed_one_does_not(site, person):

@@ -122,11 +122,12 @@ def test_only_visible_methods_of_the_namespace_are_offered_by_name(site, person)
     assert log_in(visitor, shown, namespace=namespace).url == f"{site.address}/ui/?namespace={namespace}"
 
 
-def test_an_unknown_namespace_is_named(site, person):
-    response = person().submit("sys/login", "token", token=site.root_token, namespace="nowhere")
+@pytest.mark.parametrize("namespace", ["nowhere", "größe 漢字", "a/../b", "a\nb"])
+def test_an_unknown_namespace_is_named(site, person, namespace):
+    response = person().submit("sys/login", "token", token=site.root_token, namespace=namespace)
 
     assert "Namespace not found" in text_of(response)
-    assert 'value="nowhere"' in response.text
+    assert f'value="{namespace}"' in response.text
 
 
 def test_the_last_method_is_remembered_without_the_user(site, person):

@@ -43,6 +43,14 @@ def test_creating_an_existing_namespace_keeps_its_metadata(site, admin):
     assert site.read(f"sys/namespaces/{name}")["custom_metadata"] == {"owner": "ada"}
 
 
+def test_the_link_of_a_locked_namespace_opens(site, admin):
+    name = new_namespace(site)
+    site.write(f"sys/namespaces/api-lock/lock/{name}")
+
+    assert f"{name} Locked" in text_of(admin.get("sys/namespaces/"))
+    assert admin.get(f"sys/namespaces/{name}").status_code == 200
+
+
 def test_a_token_that_may_only_list_gets_no_actions(site, person):
     name = new_namespace(site)
 

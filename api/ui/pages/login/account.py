@@ -86,6 +86,7 @@ async def _render(
     return ctx.render(
         "login/token.html",
         status=400 if errors else 200,
+        current_entry=None,
         found=found,
         ttl_seconds=found.get("ttl") if found else (await api.read(session.LIMITS_PATH))["ttl"],
         can_renew=found.get("renewable") and permissions.allows(_RENEW, "update"),

@@ -104,7 +104,6 @@ def _render(
     ctx: PageContext, attempt: Attempt, offers: dict[str, Offer], error: RequestError | None, *, is_by_type: bool
 ) -> Response:
     offer = None if is_by_type else offers.get(attempt.mount)
-    reason = ctx.query.get("reason", "")
     return ctx.render(
         "login/login.html",
         status=STATUS[kind_of(error)] if error else 200,
@@ -113,6 +112,6 @@ def _render(
         offer=offer if offer and offer.kind == attempt.kind else None,
         kinds=KINDS,
         error=explained(error) if error else "",
-        reason=REASONS.get(reason, ""),
+        reason=REASONS.get(ctx.query.get("reason", ""), ""),
         username=clean_value(ctx.form.get("username", "")),
     )

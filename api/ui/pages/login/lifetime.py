@@ -2,11 +2,11 @@
 
 from starlette.responses import JSONResponse, Response
 
-from conclave.api.ui import session
+from conclave.api.ui import filters, session
 from conclave.api.ui.addresses import LOGIN_PATH, address_of
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.routing import action, page
-from conclave.sdk.errors import PermissionDenied
+from conclave.sdk.errors import PermissionDenied, RequestError
 
 
 @action(LOGIN_PATH, "keep-alive", authenticated=False)
@@ -24,10 +24,14 @@ async def keep_alive(ctx: PageContext) -> Response:
 
 @action(LOGIN_PATH, "logout", authenticated=False)
 async def log_out(ctx: PageContext) -> Response:
-    if ctx.session is not None:
-        await session.end(ctx.session, ctx.api, ctx.cookies)
+    warnings = []
+    try:
+        if ctx.session is not None:
+            await session.end(ctx.session, ctx.api, ctx.cookies)
+    except RequestError as error:
+        warnings.append(f"Your token could not be revoked, and expires instead: {filters.message(error)}")
     namespace = ctx.session.namespace if ctx.session else ctx.namespace
-    return ctx.redirect(address_of(LOGIN_PATH, namespace), "You are signed out.")
+    return ctx.redirect(address_of(LOGIN_PATH, namespace), "You are signed out.", warnings)
 
 
 @page("vault/logout", authenticated=False)

@@ -25,8 +25,20 @@ SECTIONS: Final = {
     "Access": (
         Entry("Policies", "shield", "sys/policies/acl/", (("sys/policies/acl/", "list"),), ("sys/policies/",)),
         Entry("Auth methods", "door", "sys/auth", (("sys/auth", "read"),), ("auth/",)),
-        Entry("Entities", "person", "identity/entity/id/", (("identity/entity/id/", "list"),), ("identity/entity",)),
-        Entry("Groups", "people", "identity/group/id/", (("identity/group/id/", "list"),), ("identity/group",)),
+        Entry(
+            "Entities",
+            "person",
+            "identity/entity/id/",
+            (("identity/entity/id/", "list"), ("identity/entity/name/", "list")),
+            ("identity/entity",),
+        ),
+        Entry(
+            "Groups",
+            "people",
+            "identity/group/id/",
+            (("identity/group/id/", "list"), ("identity/group/name/", "list")),
+            ("identity/group",),
+        ),
         Entry(
             "Tokens",
             "ticket",

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from msgspec import structs
 from starlette.responses import Response
 
 from conclave import engines, methods
@@ -31,6 +32,10 @@ _LOCKOUT: Final = {
     "lockout_disable": "user_lockout_disable",
 }
 """The fields of `user_lockout_config`, and their names in a read."""
+_CHOICES: Final = {
+    "listing_visibility": ("hidden", "unauth"),
+    "token_type": ("default-service", "default-batch", "service", "batch"),
+}
 _DESCRIPTION: Final = Field("description", description="Shown in lists, to everybody who sees the mount.")
 
 
@@ -140,9 +145,8 @@ async def move(ctx: PageContext, path: str) -> Response:
     target = clean_value(ctx.form.get("to", "")).strip("/").removeprefix(table.prefix)
     if not target:
         raise InvalidRequest("enter the new path")
+    address = await _list_address(ctx, table) or ctx.url("")  # the session's token may end with the move
     await ctx.api.write(_REMOUNT, {"from": table.prefix + path, "to": table.prefix + target})
-    await ctx.load_mounts()
-    address = await _list_address(ctx, table) or _address(ctx, f"{table.prefix}{target}/") or ctx.url("")
     return ctx.redirect(address, f"Moved {table.prefix}{path}/ to {table.prefix}{target}/.")
 
 
@@ -175,7 +179,8 @@ async def _list_address(ctx: PageContext, table: Table) -> str:
 def _settings(*, is_auth: bool) -> list[Field]:
     """Return the declared settings that apply to a mount. The lockout has fields of its own."""
     without = {"user_lockout_config", "plugin_version", *(() if is_auth else ("token_type",))}
-    return [field for field in fields_of(Settings) if field.name not in without]
+    fields = (field for field in fields_of(Settings) if field.name not in without)
+    return [structs.replace(field, choices=_CHOICES.get(field.name, ())) for field in fields]
 
 
 async def _tuning(ctx: PageContext, path: str) -> tuple[Mount, Form]:

@@ -6,6 +6,8 @@ from urllib.parse import quote
 
 import pytest
 
+from conclave.core.leases.jobs import FAILING_ATTEMPTS
+from tests.support.leased_secrets import leased_secret
 from tests.support.ui import links_of, text_of
 
 ODD_NAMES = ["größe 漢字", "50%off", "a#b?c=d&e", "<b>bold<b>"]
@@ -164,7 +166,7 @@ def test_a_batch_token_is_shown_without_itself(site, admin):
     assert token not in page.text
 
 
-@pytest.mark.parametrize("text", ["hvs.unknown", " "])
+@pytest.mark.parametrize("text", ["hvs.unknown", "\u200b"])
 def test_an_unknown_token_is_an_error_of_the_field_and_keeps_the_session(admin, text):
     rejected = admin.submit("auth/token/accessors/", "lookup", {"token": text})
 
@@ -207,6 +209,17 @@ def test_the_tokens_of_a_namespace_are_paged(site, admin):
     assert {*listed[0], *listed[1]} == accessors
 
 
+def test_the_policies_of_another_namespaces_token_are_not_linked(site, admin):
+    namespace = site.name("team")
+    site.write(f"sys/namespaces/{namespace}")
+    token = site.write(f"{namespace}/auth/token/create", policies=["default"])["auth"]["client_token"]
+
+    page = admin.submit("auth/token/accessors/", "lookup", {"token": token})
+
+    assert f"Namespace {namespace}/ Policies default" in text_of(page)
+    assert "/ui/sys/policies/acl/default" not in links_of(page)
+
+
 # -- leases --
 
 
@@ -240,6 +253,34 @@ def test_a_lease_or_a_prefix_is_revoked(site, admin, action, is_prefix):
     assert "Revoked the lease" in text_of(page)
     assert site.status("GET", "auth/token/lookup-self", token=auth["client_token"]) == 403
     assert site.status("GET", "auth/token/lookup-self", token=other["client_token"]) == 200
+
+
+def test_the_lease_of_a_secret_is_renewed_and_revoked_with_rules_for_its_prefix(site, person):
+    with leased_secret(site) as (lease_id, broker):
+        mount, address = lease_id.partition("/")[0], f"sys/leases/lookup/{lease_id}"
+        owner = person(site.token(rule(f"sys/leases/revoke/{mount}/*", "update")))
+
+        assert owner.submit(address, "renew", {"increment": "soon"}).status_code == 400
+        assert "Renewed the lease for 3 hours." in text_of(owner.submit(address, "renew", {"increment": "3h"}))
+        assert "Revoked the lease." in text_of(owner.submit(address, "revoke"))
+        assert broker.asked[-1].method == "DELETE"
+
+
+@pytest.mark.parametrize("is_in_namespace", [False, True])
+def test_an_irrevocable_lease_is_shown_with_its_error_and_forced(site, admin, is_in_namespace):
+    namespace = site.name("team")
+    site.write(f"sys/namespaces/{namespace}")
+    with leased_secret(site, f"{namespace}/" * is_in_namespace) as (lease_id, broker):
+        broker.respond = lambda _: (400, {"reason": "the broker is busy"})
+        for _ in range(FAILING_ATTEMPTS):
+            assert admin.submit(f"sys/leases/lookup/{lease_id}", "revoke").status_code == 400
+
+        assert "the broker is busy" in text_of(admin.get(f"sys/leases/lookup/{lease_id}"))
+        assert re.search(f"{lease_id} .*the broker is busy", text_of(admin.get("sys/leases")))
+        forced = admin.submit("sys/leases", "force", lease_id=lease_id)
+
+    assert "Revoked the lease." in text_of(forced)
+    assert lease_id not in forced.text
 
 
 def test_an_unknown_lease_is_reported(admin):

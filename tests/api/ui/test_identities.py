@@ -99,6 +99,18 @@ def test_an_alias_is_not_taken_from_another_entity(site, person, rights):
     assert site.read(path)["aliases"] == []
 
 
+def test_the_alias_of_an_approle_does_not_show_its_role_id(site, admin):
+    method, role_id = f"auth/{site.auth('approle')}", site.name("whole-credential")
+    site.write(f"{method}/role/robot", role_id=role_id, bind_secret_id=False, secret_id_bound_cidrs="127.0.0.0/8")
+    path = f"identity/entity/id/{site.write(f'{method}/login', role_id=role_id)['auth']['entity_id']}"
+    other = {"view": "merge", "other": site.read(path)["name"]}
+
+    pages = [admin.get(path), admin.get("identity/entity/id/"), admin.get(create(site, "entity")[0], params=other)]
+
+    assert "Role robot" in text_of(pages[0])
+    assert not [page for page in pages if role_id in page.text]
+
+
 def test_a_merge_names_what_is_lost_and_keeps_the_chosen_alias(site, admin):
     mount, (path, own_id, _) = site.auth("userpass"), create(site, "entity")
     other_path, other_id, other = create(site, "entity", policies=["lost"])

@@ -43,18 +43,17 @@ class AliasForm(Form):
         else:
             body = {"name": name, "mount_accessor": accessor, "canonical_id": record["id"]}
             if reply := await self.send(ctx, identities.kind_of(ctx).alias_path, body):
-                return ctx.redirect(ctx.url(ctx.path), f"Added the alias {name}.", reply.warnings)
+                return ctx.redirect(ctx.url(ctx.path), "Added the alias.", reply.warnings)
         return None
 
 
 @identities.record_action("remove-alias", ENTITY, GROUP)
 async def remove_alias(ctx: PageContext, key: str) -> Response:
-    aliases = {alias["id"]: alias for alias in identities.aliases_of(await identities.read(ctx, key))}
-    alias = aliases.get(ctx.form.get("alias", ""))
-    if alias is None:
+    alias_id = ctx.form.get("alias", "")
+    if all(alias["id"] != alias_id for alias in identities.aliases_of(await identities.read(ctx, key))):
         raise NotFound("this alias has been removed or moved; reload the page")
-    await ctx.api.delete(identities.alias_path(identities.kind_of(ctx), alias["id"]))
-    return ctx.redirect(ctx.url(ctx.path), f"Removed the alias {alias['name']}.")
+    await ctx.api.delete(identities.alias_path(identities.kind_of(ctx), alias_id))
+    return ctx.redirect(ctx.url(ctx.path), "Removed the alias.")
 
 
 async def _owner(ctx: PageContext, name: str, accessor: str) -> str:

@@ -49,8 +49,9 @@ async def show_group(ctx: PageContext, key: str) -> Response:
 
 
 def _member_form() -> Form:
-    kind = Field("kind", is_required=True, choices=tuple(kind.name for kind in _MEMBERS))
-    return Form([kind, Field("name", description="The name of an entity, or of a subgroup.", is_required=True)])
+    kind = Field("kind", choices=tuple(kind.name for kind in _MEMBERS))
+    name = Field("name", description="The name of an entity, or of a subgroup.", is_required=True)
+    return Form([kind, name], saved={"kind": ENTITY.name})
 
 
 async def _add_member(ctx: PageContext, group: Details, form: Form) -> Response | None:

@@ -26,7 +26,6 @@ _NAME: Final = Field("name", description="Unique in this namespace, regardless o
 _TYPE: Final = Field(
     "type",
     description="You choose the members of an `internal` group; an auth method reports those of an `external` one.",
-    default="internal",
     choices=("internal", "external"),
 )
 
@@ -45,6 +44,10 @@ class Kind(NamedTuple):
     @property
     def list_path(self) -> str:
         return f"{self.path}/id/"
+
+    @property
+    def names_path(self) -> str:
+        return f"{self.path}/name/"
 
     @property
     def alias_path(self) -> str:
@@ -106,7 +109,7 @@ async def list_records(ctx: PageContext) -> Response:
 async def summaries_of(ctx: PageContext, kind: Kind) -> dict[str, tuple[str, Details]]:
     """Return the path and the summary of each record, by its name in lower case. A list of names has no details."""
     has_ids = (await ctx.api.permissions([kind.list_path])).allows(kind.list_path, "list")
-    path = kind.list_path if has_ids else f"{kind.path}/name/"
+    path = kind.list_path if has_ids else kind.names_path
     try:
         data = (await ctx.api.call("LIST", path)).data
     except NotFound as error:
@@ -127,7 +130,7 @@ def _matches(summary: Details, wanted: str) -> bool:
 @action("identity/group/id", "create")
 async def create(ctx: PageContext) -> Response:
     kind = kind_of(ctx)
-    form = _form(kind, extra=[_NAME, _TYPE] if kind is GROUP else [_NAME])
+    form = _form(kind, [_NAME, _TYPE], {"type": "internal"}) if kind is GROUP else _form(kind, [_NAME])
     address = await list_address(ctx, kind)
     if ctx.is_post and (values := form.take(ctx)):
         if await _is_taken(ctx, kind, name=values["name"]):  # the API would change that record
@@ -192,7 +195,7 @@ async def find(ctx: PageContext, kind: Kind, name: str) -> Details:
     if (await ctx.api.permissions([lookup])).allows(lookup, "update"):
         return (await ctx.api.write(lookup, {"name": name})).data
     try:
-        return await ctx.api.read(f"{kind.path}/name/{name}")
+        return await ctx.api.read(kind.names_path + name)
     except NotFound:
         return {}
 
@@ -206,7 +209,11 @@ async def _is_taken(ctx: PageContext, kind: Kind, name: str) -> bool:
 
 
 async def list_address(ctx: PageContext, kind: Kind) -> str:
-    can_list = (await ctx.api.permissions([kind.list_path])).allows(kind.list_path, "list")
+    return _list_address(ctx, kind, await ctx.api.permissions([kind.list_path, kind.names_path]))
+
+
+def _list_address(ctx: PageContext, kind: Kind, permissions: Permissions) -> str:
+    can_list = permissions.allows(kind.list_path, "list") or permissions.allows(kind.names_path, "list")
     return ctx.url(kind.list_path) if can_list else ""
 
 
@@ -232,7 +239,7 @@ async def render(ctx: PageContext, record: Details, permissions: Permissions, **
         record=record,
         policies=await related.policy_links(ctx, permissions, record["policies"] or []),
         aliases=[(each, permissions.allows(alias_path(kind, each["id"]), "delete")) for each in aliases_of(record)],
-        list_address=permissions.allows(kind.list_path, "list") and ctx.url(kind.list_path),
+        list_address=_list_address(ctx, kind, permissions),
         can_edit=permissions.allows(ctx.path, "update"),
         can_delete=permissions.allows(ctx.path, "delete"),
         can_add_alias=permissions.allows(kind.alias_path, "update"),
@@ -244,7 +251,7 @@ def paths_of(ctx: PageContext, record: Details) -> list[str]:
     """Return the paths that `render` needs permissions for."""
     kind = kind_of(ctx)
     aliases = [alias_path(kind, alias["id"]) for alias in aliases_of(record)]
-    own = [ctx.path, kind.list_path, kind.list_path + record["id"], kind.alias_path]
+    own = [ctx.path, kind.list_path, kind.names_path, kind.list_path + record["id"], kind.alias_path]
     return own + aliases + related.policy_paths(record["policies"] or [])
 
 

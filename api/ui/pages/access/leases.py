@@ -21,7 +21,7 @@ _REVOKE: Final = "sys/leases/revoke"
 _REVOKE_PREFIX: Final = "sys/leases/revoke-prefix"
 _FORCE: Final = "sys/leases/revoke-force"
 _OF_TOKEN: Final = re.compile(r"/h[0-9a-f]{64}[^/]*\Z")
-"""The id of a token's lease ends with a hash, from which the token cannot be computed."""
+"""The id of a token's lease ends with a hash; it is neither the token nor its accessor."""
 
 
 @page("sys/leases/lookup")
@@ -66,13 +66,12 @@ async def revoke(ctx: PageContext, name: str) -> Response:
 @action("sys/leases/lookup/{name...}", "force")
 async def force(ctx: PageContext, name: str) -> Response:
     address = await _parent_address(ctx, name)
-    return _revoked(ctx, address, name, await ctx.api.write(f"{_FORCE}/{name}"))
+    return _revoked(ctx, address, name, await _force(ctx, name))
 
 
 @page("sys/leases")
 async def irrevocable(ctx: PageContext) -> Response:
-    leases = (await ctx.api.read(_IRREVOCABLE, type="irrevocable"))["leases"]
-    errors = {lease["lease_id"]: lease["error"] for lease in leases}
+    errors = await _errors(ctx)
     names, next_after = related.page_of(ctx, errors)
     permissions = await ctx.api.permissions(f"{_FORCE}/{name}" for name in names)
     rows = [(name, errors[name], permissions.allows_with_sudo(f"{_FORCE}/{name}", "update")) for name in names]
@@ -82,7 +81,22 @@ async def irrevocable(ctx: PageContext) -> Response:
 @action("sys/leases", "force")
 async def force_irrevocable(ctx: PageContext) -> Response:
     name = ctx.form.get("lease_id", "")
-    return _revoked(ctx, ctx.url(_IRREVOCABLE), name, await ctx.api.write(f"{_FORCE}/{name}"))
+    reply = await _force(ctx, name)
+    if name in await _errors(ctx):
+        raise InvalidRequest("this lease belongs to a namespace further down; force its revocation there")
+    return _revoked(ctx, ctx.url(_IRREVOCABLE), name, reply)
+
+
+async def _errors(ctx: PageContext) -> dict[str, str]:
+    leases = (await ctx.api.read(_IRREVOCABLE, type="irrevocable"))["leases"]
+    return {lease["lease_id"]: lease["error"] for lease in leases}
+
+
+async def _force(ctx: PageContext, name: str) -> Reply:
+    """Force a prefix or a lease. A lease may be of a namespace further down, and only a request there removes it."""
+    found = await related.look_up_all(ctx, _LOOKUP, "lease_id", [] if name.endswith("/") else [name])
+    namespace = found.get(name, {}).get("namespace_path", ctx.namespace)
+    return await ctx.api.using(namespace=namespace).write(f"{_FORCE}/{name}")
 
 
 def _revoked(ctx: PageContext, address: str, name: str, reply: Reply) -> Response:

@@ -97,18 +97,22 @@ async def revoke_token(ctx: PageContext, accessor: str) -> Response:
 
 async def _render_token(ctx: PageContext, token: Details, form: Form) -> Response:
     policies, inherited = token["policies"] or [], token.get("identity_policies", [])
+    names = [*policies, *inherited]
     entity_path = f"identity/entity/id/{token['entity_id']}"
-    paths = [_LOOKUP_ACCESSOR, _RENEW, _REVOKE, entity_path, *related.policy_paths(policies)]
-    permissions = await ctx.api.permissions(paths + related.policy_paths(inherited))
+    permissions = await ctx.api.permissions(
+        [_LOOKUP_ACCESSOR, _RENEW, _REVOKE, entity_path, *related.policy_paths(names)]
+    )
     entity = (await related.read_all(ctx, permissions, [entity_path] if token["entity_id"] else [])).get(entity_path)
+    is_local = token.get("namespace_path", "").strip("/") == ctx.namespace  # otherwise its names mean other policies
+    links = await related.policy_links(ctx, permissions, names) if is_local else list(map(related.Link, names))
     has_address = token["accessor"] and permissions.allows(_LOOKUP_ACCESSOR, "update")
     return ctx.render(
         "access/token.html",
         status=form.status,
         token=token,
         form=form,
-        policies=await related.policy_links(ctx, permissions, policies),
-        identity_policies=await related.policy_links(ctx, permissions, inherited),
+        policies=[link for link in links if link.text in policies],
+        identity_policies=[link for link in links if link.text in inherited],
         entity=related.Link(entity["name"], ctx.url(entity_path)) if entity else related.Link(token["entity_id"]),
         is_own=token["accessor"] and token["accessor"] == await _own_accessor(ctx),
         can_renew=has_address and token.get("renewable") and permissions.allows(_RENEW, "update"),

@@ -9,12 +9,13 @@ from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
 from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
+from conclave.sdk.crypto import PASSWORD_BYTES_MAX
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.descriptions import Field
 
 _ENGINE: Final = "auth/userpass"
 _LOCKED: Final = "sys/locked-users"
-_PASSWORD: Final = Field("password", description="At most 72 bytes.", is_required=True)
+_PASSWORD: Final = Field("password", description=f"At most {PASSWORD_BYTES_MAX} bytes.", is_required=True)
 _NOT_OFFERED: Final = ("password_hash", "policies", "ttl", "max_ttl", "period", "bound_cidrs")
 """A hash is for migrations by script; the others are older names."""
 

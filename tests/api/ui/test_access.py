@@ -94,6 +94,19 @@ def test_a_role_id_is_sent_only_on_request(site, admin, role):
     assert admin.submit(role, "role-id").text == role_id
 
 
+def test_the_rarer_operations_of_a_role_open_without_its_role_id(site, admin, role):
+    role_id = site.read(f"{role}/role-id")["role_id"]
+
+    pages = [admin.get(site.address + link) for link in links_of(admin.get(role)) if "view=operation" in link]
+
+    assert [(page.status_code, role_id in page.text) for page in pages] == [(200, False)] * 3
+
+
+def test_a_deleted_role_is_gone(site, admin, role):
+    assert "Deleted the role robot." in text_of(admin.submit(role, "delete"))
+    assert site.status("GET", role) == 404
+
+
 def test_a_secret_id_is_shown_once_and_destroyed_by_its_accessor(site, admin, role):
     secret_id = shown_value(admin.submit(f"{role}/secret-id", "generate", {"num_uses": "3"}))
     accessor = site.write(f"{role}/secret-id/lookup", secret_id=secret_id)["data"]["secret_id_accessor"]

@@ -15,6 +15,12 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.descriptions import Field
 
 _ENGINE: Final = "auth/approle"
+_OPERATIONS: Final = {
+    "role-id": "Change the role ID",
+    "custom-secret-id": "Add a chosen secret ID",
+    "secret-id/lookup": "Look up a secret ID",
+}
+"""Rarer tasks, which have declared pages."""
 _WRAP_TTL: Final = Field(
     "wrap_ttl",
     description="With a duration such as `10m`, you get a token that unwraps to the secret ID once, within that time.",
@@ -25,7 +31,8 @@ _WRAP_TTL: Final = Field(
 async def show_role(ctx: PageContext, name: str) -> Response:
     roles, path = f"{ctx.mount.path}role/", _path(ctx, name)
     role = await ctx.api.read(path)
-    paths = [roles, path, f"{path}/role-id", f"{path}/secret-id", f"{path}/secret-id/"]
+    operations = {f"{path}/{rest}": text for rest, text in _OPERATIONS.items()}
+    paths = [roles, path, f"{path}/role-id", f"{path}/secret-id", f"{path}/secret-id/", *operations]
     permissions = await ctx.api.permissions(paths + related.policy_paths(role["token_policies"]))
     has_secret_ids = permissions.allows(f"{path}/secret-id/", "list") or permissions.allows(
         f"{path}/secret-id", "update"
@@ -39,6 +46,7 @@ async def show_role(ctx: PageContext, name: str) -> Response:
         policies=await related.policy_links(ctx, permissions, role["token_policies"]),
         list_address=permissions.allows(roles, "list") and ctx.url(roles),
         has_secret_ids=has_secret_ids and role["bind_secret_id"],
+        operations={each: text for each, text in operations.items() if permissions.allows(each, "update")},
         can_read_id=permissions.allows(f"{path}/role-id", "read"),
         can_edit=permissions.allows(path, "update"),
         can_delete=permissions.allows(path, "delete"),

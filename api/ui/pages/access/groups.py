@@ -51,7 +51,7 @@ async def show_group(ctx: PageContext, key: str) -> Response:
 def _member_form() -> Form:
     kind = Field("kind", choices=tuple(kind.name for kind in _MEMBERS))
     name = Field("name", description="The name of an entity, or of a subgroup.", is_required=True)
-    return Form([kind, name], saved={"kind": ENTITY.name})
+    return Form([kind, name], first=("kind", "name"), saved={"kind": ENTITY.name})
 
 
 async def _add_member(ctx: PageContext, group: Details, form: Form) -> Response | None:

@@ -20,7 +20,7 @@ _TITLES: Final = {
     500: "Internal error",
     503: "The cluster is unavailable",
 }
-_CREDENTIALS: Final = frozenset({"password", "token"})
+_CREDENTIALS: Final = frozenset({"password", "share", "token"})
 """A form with one of these fields is never sent back."""
 
 

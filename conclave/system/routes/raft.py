@@ -46,7 +46,7 @@ class Join(Struct):
     leader_client_key: Annotated[str, Meta(description="PEM of that certificate's key."), MULTILINE] = ""
     leader_tls_servername: Annotated[str, Meta(description="Name to expect in its certificate.")] = ""
     retry: Annotated[bool, Meta(description="Keep trying in the background if the cluster does not respond.")] = False
-    non_voter: Annotated[bool, Meta(description="Join as a non-voter.")] = False
+    non_voter: Annotated[bool, Meta(description="Replicate the data, but neither vote nor lead.")] = False
     auto_join: Annotated[str, Meta(description="Not supported: must be empty."), HIDDEN] = ""
 
 

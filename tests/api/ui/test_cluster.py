@@ -133,3 +133,14 @@ def test_without_a_quorum_the_page_shows_what_this_node_knows(tmp_path):
 
         other.start()
         wait_until(lambda: "x-location" in admin.get(live_address(shown), headers=FETCH).headers, "the page reloads")
+
+
+def test_a_removed_node_says_so(tmp_path):
+    with running_site(tmp_path, 2) as site, Person(site.address) as admin:
+        other = site.cluster.nodes[1]
+        admin.sign_in(site.root_token)
+
+        assert "Node b is no longer a member" in text_of(admin.submit(PAGE, "remove", node="b"))
+
+        assert site.cluster.voters() == 1
+        wait_until(lambda: "was removed from" in text_of(admin.get(f"{other.address}/ui/{PAGE}")), "b knows it")

@@ -116,6 +116,7 @@ def test_a_node_that_keeps_trying_to_join_shows_each_step(cluster):
         first.start()
         cluster.initialize()
         wait_until(lambda: "to finish joining" in text_of(person.get("sys/init")), "the cluster has responded")
+        assert "Leader's address" in text_of(person.get(JOIN))
         enter(person, cluster.key)
 
         cluster.wait_serving(second)
@@ -136,6 +137,20 @@ def test_an_automatic_seal_gives_recovery_keys_which_unseal_a_sealed_node(cluste
 
         back = enter(person, keys_of(created)["recovery_keys_base64"][0], "sys/unseal?next=/ui/sys/cluster")
         assert "Members" in text_of(back)  # the session has survived
+
+
+def test_a_node_whose_automatic_seal_fails_says_why_it_waits(cluster):
+    node = cluster.nodes[0]
+    with visitor(node, STATIC_SEAL) as person:
+        person.submit("sys/init", "initialize", {"recovery_shares": "0", "recovery_threshold": "0"})
+        node.end()
+        node.config.write_text(node.config.read_text().replace('"one"', '"two"'))
+        node.start()
+
+        wait_until(lambda: "waits for its static seal" in text_of(person.get("")), "an attempt has failed")
+
+        assert "needs the key with the id 'one'" in text_of(person.get(""))
+        assert 'name="share"' not in person.get("").text
 
 
 def test_a_migration_is_announced_and_needs_its_own_form(cluster):

@@ -28,7 +28,7 @@ def picture_of(members: Sequence[Member]) -> Picture:
     count = len(members)
     radius = RING_RADIUS * max(1, count / 5) if count > 1 else 0
     first = -math.pi / 2 if count > 2 else math.pi
-    angles = (first + 2 * math.pi * number / count for number in range(count))
+    angles = (first - 2 * math.pi * number / count for number in range(count))
     places = [
         Place(member, round(radius * math.cos(angle)), round(radius * math.sin(angle)))
         for member, angle in zip(members, angles, strict=True)

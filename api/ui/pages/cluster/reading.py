@@ -37,7 +37,7 @@ async def public_status(api: ApiClient) -> Status:
     """Return what every client may know. These calls need no quorum, and are not audited."""
     seal, health = await api.read("sys/seal-status"), await api.read("sys/health")
     leader = await _try_read(api, "sys/leader") or {}
-    is_leader = bool(leader.get("is_self"))
+    is_leader = leader.get("is_self", not health["standby"])
     return Status(
         # The listener may hide the leader's address.
         has_leader=is_leader or bool(leader.get("leader_address") or health.get("ha_connection_healthy")),

@@ -94,9 +94,9 @@ def _form(progress: Progress) -> Form:
         "init",
         without=_SHAMIR_FIELDS if progress.is_automatic else _RECOVERY_FIELDS,
         first=(shares, threshold),
-        saved={shares: SHARES_DEFAULT, threshold: THRESHOLD_DEFAULT},
         widgets={keys: Widget.TEXT, _TOKEN_FIELD: Widget.TEXT},
     )
+    form.controls[shares].text, form.controls[threshold].text = str(SHARES_DEFAULT), str(THRESHOLD_DEFAULT)
     form.controls[shares].label = "Recovery keys" if progress.is_automatic else "Key shares"
     form.controls[threshold].label = "Threshold"
     form.controls[keys].label = "Public keys of the holders"

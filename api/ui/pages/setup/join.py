@@ -44,7 +44,7 @@ async def join(ctx: PageContext) -> Response:
     except InvalidRequest as error:
         form.reject(error)
     except InternalError as error:  # Vault's status for a cluster that does not respond
-        form.reject(InvalidRequest(filters.message(error).removeprefix(f"{NO_CHALLENGE}: ")), _ADDRESS)
+        form.reject(InvalidRequest(filters.message(error).replace(NO_CHALLENGE, "cannot join")), _ADDRESS)
     else:
         return ctx.redirect(step_address(ctx, UNSEAL_PATH))
     return _render(ctx, form)

@@ -50,6 +50,8 @@ def address_after(ctx: PageContext, progress: Progress, path: str) -> str:
     """Return the address that the node needs instead of the page at this path; empty if that page is right."""
     if not progress.seal["initialized"]:
         return step_address(ctx, INIT_PATH) if path == UNSEAL_PATH else ""
+    if path == JOIN_PATH and progress.stage == "contacted":  # it can still choose another cluster
+        return ""
     if progress.seal["sealed"] or ctx.is_sealed:  # a worker learns of the unsealing slightly later
         return "" if path == UNSEAL_PATH else step_address(ctx, UNSEAL_PATH)
     return own_address(ctx.query.get("next", ""), ctx.url(""))

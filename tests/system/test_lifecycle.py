@@ -437,6 +437,19 @@ async def bring_state(first: FakeVault, fake: FakeVault) -> None:
 
 
 @on_loop
+async def test_a_member_with_the_key_is_catching_up_until_its_state_comes(
+    leader: FakeLeader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with waiting_for_its_state(leader, monkeypatch) as (first, fake):
+        assert data_of(await fake.read("sys/storage/raft/join-status", token="")) == {"stage": "catching-up"}
+
+        await bring_state(first, fake)
+
+        await until(lambda: fake.lifecycle.join_stage == "member")
+        assert not fake.vault.is_sealed
+
+
+@on_loop
 async def test_the_right_key_makes_a_member_that_opens_its_state_when_it_comes(
     leader: FakeLeader, monkeypatch: pytest.MonkeyPatch
 ) -> None:

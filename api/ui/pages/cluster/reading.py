@@ -8,7 +8,7 @@ import msgspec
 from msgspec import structs
 
 from conclave.api.ui import session
-from conclave.api.ui.client import ApiClient
+from conclave.api.ui.client import ApiClient, encode_json
 from conclave.api.ui.pages.cluster.status import Member, Requests, Status
 from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests, Unavailable
 
@@ -67,7 +67,7 @@ async def with_details(api: ApiClient, status: Status, rights: Collection[str]) 
     return structs.replace(
         status,
         node_id=listed["node_id"] if listed else "",
-        members=msgspec.convert(listed["members"], tuple[Member, ...]) if listed else (),
+        members=msgspec.json.decode(encode_json(listed["members"]), type=tuple[Member, ...]) if listed else (),
         requests=_requests(metrics) if metrics else None,
         has_audit_device=None if devices is None else bool(devices),
     )

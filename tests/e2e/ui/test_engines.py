@@ -5,11 +5,13 @@ from base64 import b64decode
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_ssh_public_identity
 from playwright.sync_api import expect
 
+from conclave.api.ui.pages.engines.totp import QR_PIXELS
 from tests.e2e.ui.browser import confirm, faults_of
-from tests.engines.pki.world import KEY, csr
+from tests.engines.pki.world import csr
 from tests.support.database_servers import running
 from tests.support.servers import PostgresServer
 from tests.support.ui_engines import SSH_KEY, database_mount, pki_mount, ssh_mount
@@ -54,7 +56,7 @@ def test_an_issued_key_is_masked_and_saved_without_a_request(site, page):
 
 @pytest.mark.ui
 def test_a_new_authority_is_set_up_signs_a_request_and_revokes_it(site, page):
-    mount = site.mount("pki")
+    mount, key = site.mount("pki"), rsa.generate_private_key(65537, 2048)
     page.goto(f"{site.address}/ui/{mount}/")
     assert faults_of(page) == []
     follow(page, "Generate a root")
@@ -64,13 +66,12 @@ def test_a_new_authority_is_set_up_signs_a_request_and_revokes_it(site, page):
     page.get_by_label("Name", exact=True).fill("web")
     page.get_by_label("Allowed domains", exact=True).fill("example.com")
     page.get_by_label("Allow subdomains").check()
-    page.get_by_label("Key type").select_option("ec")
     page.get_by_label("TTL", exact=True).fill("1h")
     page.get_by_label("TTL", exact=True).press("Enter")
     expect(page.get_by_text("Created web.")).to_be_visible()
     follow(page, f"{mount}/")
     follow(page, "Sign a CSR: web")
-    page.get_by_label("CSR", exact=True).fill(csr("CN=shop.example.com"))
+    page.get_by_label("CSR", exact=True).fill(csr("CN=shop.example.com", key=key))
     assert faults_of(page) == []
     press(page, "Sign")
     certificate = x509.load_pem_x509_certificate(copied(page, "certificate").encode())
@@ -86,7 +87,7 @@ def test_a_new_authority_is_set_up_signs_a_request_and_revokes_it(site, page):
     assert "shop.example.com" in confirm(page, "Revoke")
 
     expect(page.get_by_role("heading", level=1)).to_contain_text("Revoked")
-    assert certificate.public_key() == KEY.public_key()
+    assert certificate.public_key() == key.public_key()
     assert site.read(f"{mount}/cert/{certificate.serial_number:x}")["revocation_time"]
 
 
@@ -113,7 +114,10 @@ def test_database_credentials_are_generated_renewed_revoked_and_rotated(site, pa
         expect(page.get_by_text("The password is rotated")).to_be_visible()
 
         assert faults_of(page) == []
-        assert [postgres.ask("SELECT 1", (account, each)) for each in (before, copied(page, "the password"))] == [None, "1"]
+        assert [postgres.ask("SELECT 1", (account, each)) for each in (before, copied(page, "the password"))] == [
+            None,
+            "1",
+        ]
 
 
 @pytest.mark.ui
@@ -126,14 +130,19 @@ def test_transit_encrypts_rotates_and_decrypts(site, page):
     page.get_by_label("Plaintext").fill("größe\n2")
     press(page, "Encrypt")
     ciphertext = copied(page, "ciphertext")
-    assert b64decode(site.write(f"{mount}/decrypt/orders", ciphertext=ciphertext)["data"]["plaintext"]).decode() == "größe\n2"
+    assert (
+        b64decode(site.write(f"{mount}/decrypt/orders", ciphertext=ciphertext)["data"]["plaintext"]).decode()
+        == "größe\n2"
+    )
     follow(page, "Key")
     confirm(page, "Rotate")
     expect(page.get_by_text("Version 2 is used")).to_be_visible()
     assert faults_of(page) == []
 
     follow(page, "Decrypt")
-    page.get_by_label("Ciphertext").fill(site.write(f"{mount}/encrypt/orders", plaintext="YQ0KYg==")["data"]["ciphertext"])
+    page.get_by_label("Ciphertext").fill(
+        site.write(f"{mount}/encrypt/orders", plaintext="YQ0KYg==")["data"]["ciphertext"]
+    )
     press(page, "Decrypt")
 
     assert (copied(page, "plaintext"), faults_of(page)) == ("a\r\nb", [])
@@ -167,7 +176,7 @@ def test_a_generated_totp_key_gives_codes_that_validate(site, page):
     for label, text in {"Name": "ada", "Issuer": "Shop", "Account name": "ada@example.com"}.items():
         page.get_by_label(label, exact=True).fill(text)
     press(page, "Generate")
-    expect(page.get_by_alt_text("QR code")).to_have_js_property("naturalWidth", 200)
+    expect(page.get_by_alt_text("QR code")).to_have_js_property("naturalWidth", QR_PIXELS)
     assert faults_of(page) == []
     follow(page, "Done")
     assert faults_of(page) == []

@@ -53,6 +53,8 @@ class Description(NamedTuple):
     issuer: str
     key: str
     fingerprint: str
+    start: str
+    end: str
 
 
 def describe(pem: str, revoked_at: int = 0) -> Description:
@@ -73,7 +75,11 @@ def describe(pem: str, revoked_at: int = 0) -> Description:
         any(isinstance(each, x509.BasicConstraints) and each.ca for each in values),
     )
     subject, issuer = certificate.subject.rfc4514_string(), certificate.issuer.rfc4514_string()
-    return Description(summary, subject, issuer, _key_of(certificate), sha256(certificate.der).digest().hex(":"))
+    validity = (
+        f"{each:%Y-%m-%d %H:%M} UTC" for each in (certificate.not_valid_before_utc, certificate.not_valid_after_utc)
+    )
+    fingerprint = sha256(certificate.der).digest().hex(":")
+    return Description(summary, subject, issuer, _key_of(certificate), fingerprint, *validity)
 
 
 def _text_of(name: x509.GeneralName) -> str:

@@ -60,6 +60,12 @@ class Section(NamedTuple):
     next_after: str
     list_address: str
     new_address: str
+    typed_uses: tuple[Use, ...]  # those that the token may make of an item that is not shown
+
+    @property
+    def is_shown(self) -> bool:
+        """Whether the token has any use for the collection."""
+        return bool(self.members or self.list_address or self.new_address or self.typed_uses)
 
     @property
     def is_empty(self) -> bool:
@@ -75,32 +81,42 @@ class Overview(NamedTuple):
     settings_tabs: list[tuple[str, str]]
 
 
+class OwnRules(NamedTuple):
+    """The paths below the mount that the token's policies grant."""
+
+    exact: Sequence[str] = ()
+    prefixes: Sequence[str] = ()
+
+
 async def overview_of(
     ctx: PageContext, *collections: Collection, paths: Sequence[str] = (), after: str = "", limit: int = ITEMS_MAX
 ) -> Overview:
     """Return the items of some collections, and the rights at further paths."""
     tune = f"/sys/mounts/{ctx.mount.path}tune"
-    directories = (f"{each.directory}/{name}" for each in collections for name in ("", ANY_NAME))
-    rights = await Rights.of(ctx, [*paths, tune, *directories])
-    listings = [await _listing(ctx, rights, each, after, limit) for each in collections]
-    own = await _own_paths(ctx) if None in listings else []
-    named = [listed or _named(each, own, after, limit) for each, listed in zip(collections, listings, strict=True)]
-    pairs = list(zip(collections, named, strict=True))
-    granted = await Rights.of(ctx, (path for each, at in pairs for name in at.names for path in each.paths_of(name)))
+    general = (path for each in collections for path in (f"{each.directory}/", *each.paths_of(ANY_NAME)))
+    rights = await Rights.of(ctx, [*paths, tune, *general])
+    listings = {each: await _listing(ctx, rights, each, after, limit) for each in collections}
+    own = OwnRules() if all(listings.values()) else await _own_rules(ctx)
+    shown = {each: listed or _named(each, own.exact, after, limit) for each, listed in listings.items()}
+    named = (path for each, listing in shown.items() for name in listing.names for path in each.paths_of(name))
+    granted = await Rights.of(ctx, named)
     sections = []
-    for (each, at), listed in zip(pairs, listings, strict=True):
-        members = [await _item(ctx, granted, each, name, at.info.get(name, {})) for name in at.names]
+    for each, listing in shown.items():
+        members = [await _item(ctx, granted, each, name, listing.info.get(name, {})) for name in listing.names]
+        directory, is_listed = f"{ctx.mount.path}{each.directory}/", listings[each] is not None
         may_add = rights.allows(f"{each.directory}/{ANY_NAME}", "create", "update")
-        directory = f"{ctx.mount.path}{each.directory}/"
         sections.append(
             Section(
                 each,
-                [member for member in members if listed or member.address or member.links],
-                at.next_after,
-                ctx.url(directory) if listed else "",
+                [member for member in members if is_listed or member.address or member.links],
+                listing.next_after,
+                ctx.url(directory) if is_listed else "",
                 ctx.url(directory, view="new") if may_add else "",
+                each.uses if is_listed else _uses_by_wildcard(each, rights, own),
             )
         )
+    if not any(each.is_shown for each in sections):  # The API omits a rule such as `+/creds/app`.
+        sections = [each._replace(typed_uses=each.collection.uses) for each in sections]
     tabs = [("All settings", ctx.url(ctx.mount.path, view="api")), ("Mount", rights.link(tune, "read"))]
     return Overview(sections, rights, tabs)
 
@@ -155,17 +171,26 @@ async def _listing(ctx: PageContext, rights: Rights, collection: Collection, aft
     return None
 
 
-async def _own_paths(ctx: PageContext) -> list[str]:
-    """Return the paths below the mount that the token's policies name exactly, and do not deny."""
+async def _own_rules(ctx: PageContext) -> OwnRules:
     assert ctx.session is not None, "the page needs a session"
     home = ctx.session.namespace  # The default policy applies only there.
-    prefix = f"{ctx.namespace.removeprefix(home)}/{ctx.mount.path}".lstrip("/")
+    mount = f"{ctx.namespace.removeprefix(home)}/{ctx.mount.path}".lstrip("/")
     described = await ctx.api.using(namespace=home).try_read("sys/internal/ui/resultant-acl") or {}
-    return [
-        path.removeprefix(prefix)
-        for path, rule in (described.get("exact_paths") or {}).items()
-        if path.startswith(prefix) and "deny" not in rule["capabilities"]
-    ]
+
+    def granted(rules: Mapping[str, Any]) -> list[str]:
+        allowing = (path for path, rule in rules.items() if "deny" not in rule["capabilities"])
+        return [path.removeprefix(mount) for path in allowing if path.startswith(mount)]
+
+    return OwnRules(granted(described.get("exact_paths", {})), granted(described.get("glob_paths", {})))
+
+
+def _uses_by_wildcard(collection: Collection, rights: Rights, own: OwnRules) -> tuple[Use, ...]:
+    return tuple(
+        use
+        for use in collection.uses
+        if rights.allows(f"{use.directory}/{ANY_NAME}", *use.capabilities)
+        or any(prefix.startswith(f"{use.directory}/") for prefix in own.prefixes)
+    )
 
 
 def _named(collection: Collection, paths: Iterable[str], after: str, limit: int) -> Listing:

@@ -1,17 +1,19 @@
 """totp: the current code of a key, the validation of a code, and new keys."""
 
-from contextlib import suppress
 from typing import Final
 
 from starlette.responses import PlainTextResponse, Response
 
 from conclave.api.ui.client import Reply
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms import Form, Widget
+from conclave.api.ui.forms import Control, Form, Widget
 from conclave.api.ui.pages.engines.items import ANY_NAME, Collection, Use, checked_name, item_for, overview_of
 from conclave.api.ui.routing import action, page
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.descriptions import Field
+
+QR_PIXELS: Final = 280
+"""It fits on a phone."""
 
 SHOW: Final = Use("code", "Show", ("read",))
 VALIDATE: Final = Use("code", "Validate")
@@ -33,7 +35,7 @@ _OWNER: Final = (
 @page("", engine="totp")
 async def start(ctx: PageContext) -> Response:
     overview = await overview_of(ctx, KEYS, after=ctx.query.get("after", ""))
-    return ctx.render("engines/totp/start.html", overview=overview, typed_uses=[OPEN])
+    return ctx.render("engines/totp/start.html", overview=overview)
 
 
 @page("code/{name}", engine="totp")
@@ -79,34 +81,35 @@ async def generate_key(ctx: PageContext) -> Response:
         without=("generate", "url", "key", "exported", "qr_size"),
         first=("name", "issuer", "account_name"),
     )
-    if ctx.is_post and (created := await _create(ctx, form, generate=True)):
+    if ctx.is_post and (created := await _create(ctx, form, generate=True, qr_size=QR_PIXELS)):
         return ctx.render("engines/totp/generated.html", name=created[0], reply=created[1])
     return ctx.render("engines/totp/new.html", status=form.status, form=form, action="generate")
 
 
-async def _create(ctx: PageContext, form: Form, **fixed: bool) -> tuple[str, Reply] | None:
+async def _create(ctx: PageContext, form: Form, **fixed: int) -> tuple[str, Reply] | None:
     """Return the name of the new key and the API's response; None if the form is rejected."""
     values = form.take(ctx)
     if values is None:
         return None
     try:
         name = checked_name(values.pop("name"))
+        await _check_free(ctx, name, form.controls["name"])
     except InvalidRequest as error:
         form.reject(error, "name")
-        return None
-    if await _exists(ctx, name):  # The API would replace it, and its secret would be lost.
-        form.reject(InvalidRequest("a key with this name exists; choose another name, or delete that key"), "name")
         return None
     reply = await form.send(ctx, f"{ctx.mount.path}keys/{name}", values | fixed)
     return None if reply is None else (name, reply)
 
 
-async def _exists(ctx: PageContext, name: str) -> bool:
-    """Tell whether a key exists, as far as the token can see."""
-    for directory in ("keys", "code"):
-        with suppress(PermissionDenied):
-            try:
-                return bool(await ctx.api.read(f"{ctx.mount.path}{directory}/{name}"))
-            except (NotFound, InvalidRequest):
-                return False
-    return False
+async def _check_free(ctx: PageContext, name: str, control: Control) -> None:
+    """The API replaces a key without a warning, and its secret cannot be read back."""
+    try:
+        await ctx.api.read(f"{ctx.mount.path}keys/{name}")
+    except NotFound:
+        return
+    except PermissionDenied:
+        if control.is_waived:
+            return
+        control.waiver = "Overwrite a key with this name, if there is one"
+        raise InvalidRequest("your token cannot check whether this name is in use") from None
+    raise InvalidRequest("a key with this name exists; choose another name, or delete that key")

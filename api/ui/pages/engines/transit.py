@@ -1,5 +1,6 @@
 """transit: keys with their versions, and the operations with a key. People type text, and the API takes base64."""
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -47,6 +48,7 @@ _LABELS: Final = {
     "is_hmac": "This is an HMAC",
     "context_is_base64": "The context is base64",
 }
+_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x08\x0e-\x1f]")
 _SIGNING: Final = ("hash_algorithm", "prehashed", "marshaling_algorithm")
 _RSA_SIGNING: Final = ("signature_algorithm", "salt_length")
 
@@ -74,8 +76,8 @@ TOOLS: Final = {
             ("key_version", *_SIGNING),
             _RSA_SIGNING,
         ),
-        Tool(Use("hmac", "HMAC", suits=_supports()), (_INPUT, _IS_BASE64), ("key_version", "algorithm")),
         Tool(Use("verify", "Verify", suits=_supports()), (_INPUT, _IS_BASE64, _SIGNATURE), _SIGNING, _RSA_SIGNING),
+        Tool(Use("hmac", "HMAC", suits=_supports()), (_INPUT, _IS_BASE64), ("key_version", "algorithm")),
     )
 }
 KEYS: Final = Collection("keys", "key", tuple(tool.use for tool in TOOLS.values()))
@@ -123,11 +125,9 @@ async def key(ctx: PageContext, name: str) -> Response:
     paths = [f"keys/{name}/{each}" for each in ("rotate", "config", "soft-delete-restore")]
     item, rights = await item_for(ctx, KEYS, name, None, [*paths, *(each.path_of(name) for each in _FURTHER)])
     after, record = ctx.query.get("after", ""), item.record
-    newest = (
-        min(int(after) - 1, record["latest_version"])
-        if after.isdecimal() and len(after) < 10
-        else record["latest_version"]
-    )
+    newest = record["latest_version"]
+    if re.fullmatch("[0-9]{1,9}", after):
+        newest = min(newest, int(after) - 1)
     numbers = range(newest, max(record["min_decryption_version"], 1) - 1, -1)
     return ctx.render(
         "engines/transit/key.html",
@@ -244,6 +244,6 @@ def _plaintext_of(reply: Reply | None) -> Markup | None:
         text = base64_text.decode(reply.data["plaintext"]).decode()
     except UnicodeDecodeError:
         return None
-    if any(character in text for character in map(chr, (*range(9), *range(14, 32)))):
+    if _CONTROL_CHARACTER.search(text):
         return None
     return Markup.escape(text).replace("\r", Markup("&#13;"))  # Browsers would drop a bare carriage return.

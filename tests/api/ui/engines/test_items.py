@@ -1,5 +1,6 @@
 """What the pages of all engines share: finding a role or key, and links that open."""
 
+import re
 from urllib.parse import quote
 
 import pytest
@@ -18,7 +19,7 @@ def broken_links(visitor, mount):
         return {link for link in links_of(response) if f"/{mount}/" in link}
 
     pages = {link: visitor.get(link.removeprefix("/ui/")) for link in own(visitor.get(f"{mount}/"))}
-    further = {link for address, page in pages.items() if "view=api" not in address for link in own(page)}
+    further = {link for page in pages.values() for link in own(page)}
     pages |= {link: visitor.get(link.removeprefix("/ui/")) for link in further - pages.keys()}
     return {link: page.status_code for link, page in pages.items() if page.status_code >= 400}
 
@@ -67,16 +68,19 @@ def test_a_token_that_may_not_list_gets_the_names_in_its_policies(site, person):
     page = visitor.get(f"{mount}/")
 
     assert {link for link in links_of(page) if "web" in link} == {f"/ui/{mount}/issue/web"}
-    assert "hidden" not in text_of(page)
+    assert ("hidden" in text_of(page), "Name of a role" in page.text) == (False, False)
     assert visitor.submit(f"{mount}/issue/web", "issue", {"common_name": "a.example.com"}).status_code == 200
     assert visitor.get(f"{mount}/sign/web").status_code == 403
 
 
-def test_a_token_with_a_wildcard_types_the_name(site, person):
+@pytest.mark.parametrize(
+    ("pattern", "uses"), [("{}/issue/+", ["issue"]), ("{}/issue/we*", ["issue"]), ("+/issue/web", ["issue", "sign"])]
+)
+def test_a_token_with_a_wildcard_types_the_name(site, person, pattern, uses):
     mount = pki_mount(site)
-    visitor = person(site.token(rule(f"{mount}/issue/+", "update")))
+    visitor = person(site.token(rule(pattern.format(mount), "update")))
 
-    assert 'aria-label="Name of a role"' in visitor.get(f"{mount}/").text
+    assert re.findall(r'name="use" value="(\w+)"', visitor.get(f"{mount}/").text) == [*uses, "cert"]
     page = visitor.get(f"{mount}/", params={"view": "use", "use": "issue", "name": " web\u200b"})
 
     assert (page.status_code, page.url.path) == (200, f"/ui/{mount}/issue/web")

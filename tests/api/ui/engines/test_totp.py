@@ -56,3 +56,13 @@ def test_a_generated_key_is_shown_once(site, admin, mount):
     assert 'src="data:image/png;base64,iVBOR' in page.text
     assert site.write(f"{mount}/code/bob", code=site.read(f"{mount}/code/phone")["code"])["data"]["valid"]
     assert "otpauth" not in admin.get(f"{mount}/code/bob").text
+
+
+def test_a_token_that_cannot_check_the_name_must_accept_an_overwrite(site, person, mount):
+    visitor, fields = person(site.token(rule(f"{mount}/keys/*", "update"))), {"name": "bank", "key": "JBSWY3DP"}
+
+    assert "Overwrite a key with this name" in text_of(visitor.submit(f"{mount}/keys/", "import", fields))
+    assert site.read(f"{mount}/keys/bank")["account_name"] == "ada"
+    visitor.submit(f"{mount}/keys/", "import", fields, **{"waive.name": "on"})
+
+    assert site.read(f"{mount}/keys/bank")["account_name"] == ""

@@ -99,10 +99,10 @@ def test_only_the_same_message_is_verified(site, admin, mount, kind, tool, flag)
 @pytest.mark.parametrize(
     ("fields", "tools"),
     [
-        ({}, "Encrypt Decrypt Rewrap HMAC Verify"),
-        ({"type": "ecdsa-p256"}, "Sign HMAC Verify"),
-        ({"type": "ed25519", "derived": True}, "Sign HMAC Verify"),
-        ({"type": "hmac", "key_size": 32}, "HMAC Verify"),
+        ({}, "Encrypt Decrypt Rewrap Verify HMAC"),
+        ({"type": "ecdsa-p256"}, "Sign Verify HMAC"),
+        ({"type": "ed25519", "derived": True}, "Sign Verify HMAC"),
+        ({"type": "hmac", "key_size": 32}, "Verify HMAC"),
     ],
 )
 def test_a_key_offers_what_its_type_supports(site, admin, mount, fields, tools):

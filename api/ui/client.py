@@ -104,9 +104,12 @@ class Permissions:
 
 
 class ApiClient:
-    """The calls of one page, with one token and in one namespace."""
+    """The calls of one page, with one token and in one namespace; `home` is the token's own namespace, if it is known."""
 
-    def __init__(self, listener: ListenerContext, caller: Caller, token: str = "", namespace: str = "") -> None:
+    def __init__(
+        self, listener: ListenerContext, caller: Caller, token: str = "", namespace: str = "", home: str | None = None
+    ) -> None:
+        self._home = home
         self._listener = listener
         self._caller = caller
         self.token = token
@@ -114,8 +117,8 @@ class ApiClient:
 
     def using(self, *, token: str | None = None, namespace: str | None = None) -> "ApiClient":
         """Return a client with another token or namespace. Paths about nodes need the root namespace, which is ""."""
-        token = self.token if token is None else token
-        return ApiClient(self._listener, self._caller, token, self.namespace if namespace is None else namespace)
+        token, home = (self.token, self._home) if token is None else (token, None)
+        return ApiClient(self._listener, self._caller, token, self.namespace if namespace is None else namespace, home)
 
     async def read(self, path: str, **query: str | int) -> dict[str, Any]:
         """Return the data of a GET."""
@@ -151,7 +154,19 @@ class ApiClient:
         try:
             return Permissions((await self.write("sys/capabilities-self", {"paths": wanted})).data if wanted else {})
         except PermissionDenied:
+            return await self._permissions_at_home(wanted)
+
+    async def _permissions_at_home(self, paths: list[str]) -> Permissions:
+        """Ask in a namespace above this one: the default policy allows the call only in the token's own."""
+        home = self._home
+        if home is None or home == self.namespace or not f"{self.namespace}/".startswith(home and f"{home}/"):
             return Permissions(None)
+        whole = {path: f"{self.namespace.removeprefix(home)}/{path}".lstrip("/") for path in paths}
+        try:
+            reply = await self.using(namespace=home).write("sys/capabilities-self", {"paths": list(whole.values())})
+        except PermissionDenied:
+            return Permissions(None)
+        return Permissions({path: reply.data[whole[path]] for path in paths})
 
     async def call(
         self,

@@ -54,7 +54,8 @@ class PageContext:
         self.is_sealed = not listener.rules.cookie_key
         self.cookies = Cookies(request.cookies, listener.rules.cookie_key, is_secure=self.is_secure)
         self.session = self.cookies.get(session.COOKIE, session.Session)
-        self.api = ApiClient(listener, caller, self.session.token if self.session else "", self.namespace)
+        token, home = (self.session.token, self.session.namespace) if self.session else ("", None)
+        self.api = ApiClient(listener, caller, token, self.namespace, home)
         self.mounts: list[Mount] = []
         self.sidebar: dict[str, list[navigation.Entry]] = {}
 

@@ -112,7 +112,10 @@ def test_the_names_of_a_policy_and_their_links_stay_in_the_namespace(site, perso
 
     page = visitor.get("transit/", params={"namespace": namespace})
 
-    assert f"/ui/transit/encrypt/orders?namespace={namespace}" in links_of(page)
+    assert {link for link in links_of(page) if "orders" in link} == {
+        f"/ui/transit/encrypt/orders?namespace={namespace}"
+    }
+    assert not any("policies" in link for link in links_of(page))
     assert (
         "vault:v1:"
         in visitor.submit(f"transit/encrypt/orders?namespace={namespace}", "encrypt", {"plaintext": "x"}).text

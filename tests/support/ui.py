@@ -83,8 +83,15 @@ def ui_cluster(directory, node_count=1, more_config=""):
 class Person(httpx.Client):
     """Keeps cookies, follows redirects, and submits forms as a browser without scripts does. Paths are below /ui/."""
 
-    def __init__(self, address):
-        super().__init__(base_url=f"{address}/ui/", follow_redirects=True, trust_env=False, timeout=30, verify=False)
+    def __init__(self, address, transport=None):
+        super().__init__(
+            base_url=f"{address}/ui/",
+            follow_redirects=True,
+            trust_env=False,
+            timeout=30,
+            verify=False,
+            transport=transport,
+        )
 
     def sign_in(self, token):
         self.get("sys/login")

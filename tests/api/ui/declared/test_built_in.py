@@ -1,0 +1,192 @@
+"""The declared pages of all built-in engines and auth methods, with the records of `tests/round_trip`."""
+
+import pytest
+from msgspec import inspect
+
+from conclave.api.ui.pages.declared.outline import outline_of
+from conclave.sdk import Response
+from tests.clients import client
+from tests.round_trip.records import RECORDS, SAMPLES
+from tests.round_trip.test_round_trip import MOUNTS, WRITES, confined, outside, own_logger  # noqa: F401  (fixtures)
+from tests.round_trip.trials import FIXED_MOUNTS, Trial, guesses
+from tests.support.pages import Inputs, signed_in, submit
+from tests.support.ui import text_of
+
+pytestmark = [
+    pytest.mark.usefixtures("confined", "own_logger"),
+    pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated"),
+]
+
+SECRET = "planted-4711"
+PLANTED = (
+    "password",
+    "bindpass",
+    "secret",
+    "oidc_client_secret",
+    "service_account_jwt",
+    "token_reviewer_jwt",
+    "role_id",
+)
+VOLATILE = ("last_update_time", "ttl")
+"""The time of the last write, and the time until a rotation."""
+
+
+def is_editable(name):
+    mount, _, pattern = name.partition(": ")
+    outline = outline_of(MOUNTS[mount])
+    endpoint = outline.endpoints[pattern]
+    is_item = any(each.is_offered and each.item is endpoint for each in outline.collections)
+    return endpoint.is_editable and (is_item or (endpoint.is_setting and pattern in outline.offered))
+
+
+class Filled(Trial):
+    """A record with as many fields as its engine accepts together, among them the planted secret."""
+
+    def __init__(self, vault, name, address):
+        self.mount, record = name.partition(":")[0], RECORDS[name]
+        super().__init__(vault, self.mount, record, address)
+        samples = SAMPLES | record.samples | dict.fromkeys(PLANTED, SECRET)
+        assert isinstance(self._write({}), Response)
+        accepted = {}
+        for field, kind in record.types(WRITES[name]).items():
+            if field not in (record.unread | record.rejected) - set(PLANTED) and field != "password_hash":
+                values = [samples[field]] if field in samples else guesses(inspect.type_info(kind))
+                tried = (accepted | {field: value} for value in values)
+                accepted = next((each for each in tried if isinstance(self._write(each), Response)), accepted)
+        self.path = self._read_path()
+
+    def values(self):
+        found = self._read()
+        return {
+            name: value
+            for name, value in found.items()
+            if name not in VOLATILE or "static" not in self.path and name == "ttl"
+        }
+
+
+def crawl(person, mount, query=""):
+    """Return the pages of a mount that its overview leads to, by address."""
+    pages, waiting = {}, [f"/ui/{mount}/?view=api{query}"]
+    while waiting:
+        address = waiting.pop()
+        if address not in pages and address.startswith(f"/ui/{mount}/") and "/tune" not in address:
+            pages[address] = person.get(address.removeprefix("/ui/"))
+            waiting += Inputs(pages[address]).addresses
+    return pages
+
+
+def faults_of(pages, *secrets):
+    return [
+        (address, page.status_code)
+        for address, page in pages.items()
+        if page.status_code != 200 or any(secret in page.text for secret in (SECRET, "PRIVATE KEY", *secrets))
+    ]
+
+
+@pytest.mark.parametrize("mount", sorted({name.partition(":")[0] for name in RECORDS} - {"kv-v2"}))
+def test_every_linked_page_opens_changes_nothing_and_has_no_secret(mount, outside):  # noqa: F811
+    names = [name for name in RECORDS if name.startswith(f"{mount}:") and (is_editable(name) or "keys/{name}" in name)]
+    for name in names:
+        with client() as vault, signed_in(vault) as person:
+            Filled(vault, name, outside)
+            index = vault.fake.replica.index
+
+            pages = crawl(person, mount)
+
+            assert (name, faults_of(pages, vault.fake.root), vault.fake.replica.index) == (name, [], index)
+
+
+@pytest.mark.parametrize("mount", sorted(MOUNTS.keys() - {"cubbyhole"}))
+def test_every_page_of_an_empty_mount_in_a_namespace_opens(mount):
+    with client() as vault, signed_in(vault) as person:
+        vault.write("sys/namespaces/team", {})
+        if mount not in FIXED_MOUNTS:
+            path = f"sys/{mount}" if "/" in mount else f"sys/mounts/{mount}"
+            assert isinstance(vault.write(f"team/{path}", {"type": mount.rpartition("/")[2]}), Response)
+
+        pages = crawl(person, mount, "&namespace=team")
+
+    assert faults_of(pages) == []
+    assert all("namespace=team" in address for address in pages)
+
+
+@pytest.mark.parametrize("name", sorted(filter(is_editable, RECORDS)))
+def test_an_edit_leaves_the_untouched_fields_as_they_are(name, outside):  # noqa: F811
+    with client() as vault, signed_in(vault) as person:
+        record = Filled(vault, name, outside)
+        before = record.values()
+        page = person.get(f"{record.path}?view=edit")
+        shown = Inputs(page).values
+        waivers = {key.replace("was.", "waive."): "on" for key in shown if key.startswith("was.")}
+        retyped = [key.replace("field.", "was.") for key, text in shown.items() if key.startswith("field.") and text]
+
+        for touched in ([], retyped[:1], retyped[-1:]):  # another fingerprint has the same text parsed and sent
+            saved = submit(
+                person, page, **waivers if "Enter it again" in page.text else {}, **dict.fromkeys(touched, "other")
+            )
+
+            assert saved.status_code == 200, (touched, text_of(saved))
+            assert record.values() == before, touched
+
+
+def test_generated_secrets_are_only_sent_on_request():
+    with client() as vault, signed_in(vault) as person:
+        vault.write("identity/oidc/key/fast", {"algorithm": "ES256"})
+        vault.write("identity/oidc/client/shop", {"key": "fast"})
+        secret = vault.data("identity/oidc/client/shop")["client_secret"]
+
+        pages = crawl(person, "identity") | {
+            path: person.get(path) for path in ("auth/token/lookup-self", "auth/token/lookup")
+        }
+
+        assert faults_of(pages, secret, vault.fake.root) == []
+        assert person.submit("identity/oidc/client/shop", "reveal-field", name="client_secret").text == secret
+
+
+def test_a_redacted_address_is_never_written_back(outside):  # noqa: F811
+    address = f"postgresql://ada:{SECRET}@{outside.partition('//')[2]}/shop"
+    with client() as vault, signed_in(vault) as person:
+        vault.write("sys/mounts/db", {"type": "database"})
+        vault.write("db/config/a", RECORDS["database: config/{name}"].fields | {"connection_url": address})
+        page = person.get("db/config/a?view=edit")
+        shown = Inputs(page).values["field.connection_url"]
+
+        saved = submit(person, page, {"allowed_roles": "web"})
+        rejected = submit(person, page, {"connection_url": f"{shown}2"})
+
+    assert (SECRET in page.text, saved.status_code, rejected.status_code) == (False, 200, 400)
+    assert "stands for a secret" in text_of(rejected)
+
+
+def test_an_audit_device_is_added_shown_and_removed(tmp_path):
+    options = f'{{"file_path": "{tmp_path}/audit.log"}}'
+    with client() as vault, signed_in(vault) as person:
+        fields = {"item-name": "main", "type": "file", "options": options}
+
+        created = submit(person, person.get("sys/audit/?view=new"), fields)
+        listed = person.get("sys/")
+        person.submit("sys/audit/main", "delete-record")
+
+        assert f"{tmp_path}/audit.log" in text_of(created)
+        assert "/ui/sys/audit/main" in Inputs(listed).addresses
+        assert vault.data("sys/audit") == {}
+
+
+def test_an_item_whose_id_the_engine_chooses_is_listed_by_its_name():
+    with client() as vault, signed_in(vault) as person:
+        page = person.get("identity/mfa/method/totp/?view=new")
+
+        created = submit(person, page, {"method_name": "phones", "issuer": "Example"})
+
+        assert created.url.path.endswith(vault.keys("identity/mfa/method/totp")[0])
+        assert "phones" in text_of(person.get("identity/mfa/method/totp/"))
+
+
+def test_names_with_slashes_are_in_folders():
+    with client() as vault, signed_in(vault) as person:
+        vault.write("sys/mounts/ldap", {"type": "ldap"})
+        vault.write("ldap/role/team/a", RECORDS["ldap: role/{name...}"].fields)
+
+        pages = crawl(person, "ldap")
+
+    assert {"/ui/ldap/role/team/", "/ui/ldap/role/team/a", "/ui/ldap/creds/team/a"} <= pages.keys()

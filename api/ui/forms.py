@@ -59,6 +59,8 @@ class Control:
         self.name = field.name
         self.label = filters.label(field.name)
         saved = (record or {}).get(field.read_name or field.name)
+        if field.added_items and isinstance(saved, list):
+            saved = [item for item in saved if item not in field.added_items]
         is_secret = confidential.is_secret(field, saved)
         self.saved = None if is_secret and confidential.is_placeholder(saved) else saved
         is_unread = bool(record) and self.saved is None and confidential.takes_secret(field)
@@ -70,7 +72,9 @@ class Control:
             self.choices = (self.text, *self.choices)
         self.fingerprint = _fingerprint(self.text)
         is_incomplete = (self.is_withheld and self.saved is None) or (field.redaction is not None and bool(saved))
-        self.waiver = "Save without the secret that is stored now" if is_incomplete and not field.is_kept else ""
+        self.waiver = (
+            "Save without its stored secret, which cannot be read" if is_incomplete and not field.is_kept else ""
+        )
         self.is_waived = False
         self.error = ""
 

@@ -69,6 +69,7 @@ from conclave.sdk.fields.marks import (
     keeps_omitted,
     needs,
     read_as,
+    read_with,
     redacted_in_reads,
 )
 from conclave.sdk.hints import hints
@@ -130,6 +131,7 @@ __all__ = [
     "operation",
     "raw_json",
     "read_as",
+    "read_with",
     "redacted_in_reads",
     "scan_names",
     "unsupported_operation",

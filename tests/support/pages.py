@@ -53,7 +53,7 @@ class Inputs(HTMLParser):
         name = given.get("name")
         if tag == "a":
             self.addresses.append(given["href"])
-        elif tag == "input" and (given["type"] != "checkbox" or "checked" in given):
+        elif tag == "input" and (given.get("type") != "checkbox" or "checked" in given):
             self.values[name] = given.get("value", "on").replace("\n", "")
         elif tag == "select":
             self._select = name

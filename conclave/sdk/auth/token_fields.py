@@ -34,8 +34,8 @@ _OLDER_NAMES: Final = {
 
 
 class TokenFields(Struct):
-    token_policies: Annotated[list[str] | None, Meta(description="Their policies.")] = None
-    token_ttl: Annotated[Seconds | None, Meta(description="Their lifetime.")] = None
+    token_policies: Annotated[list[str] | None, Meta(description="The policies of tokens from a login.")] = None
+    token_ttl: Annotated[Seconds | None, Meta(description="The lifetime of those tokens.")] = None
     token_max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime with renewals.")] = None
     token_explicit_max_ttl: Annotated[Seconds | None, Meta(description="Their final maximum lifetime.")] = None
     token_period: Annotated[

@@ -49,6 +49,7 @@ class Field(Struct, frozen=True):
     set_if: str = ""
     redaction: str | None = None
     read_name: str = ""
+    added_items: tuple[str, ...] = ()
     is_multiline: bool = False
     is_hidden: bool = False
     is_requested: bool = False

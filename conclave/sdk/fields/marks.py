@@ -72,6 +72,11 @@ def read_as(name: str) -> Meta:
     return _for_forms(read_name=name)
 
 
+def read_with(items: tuple[str, ...]) -> Meta:
+    """Mark a list to which reads add these items, so that a form does not write them."""
+    return _for_forms(added_items=items)
+
+
 def common(*names: str) -> Callable[[S], S]:
     """Name the fields of a Struct that most people set. Forms show them in this order, and fold the others away."""
 

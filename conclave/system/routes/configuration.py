@@ -15,7 +15,7 @@ from conclave.core.state.cluster_settings import CORS_HEADERS, Cors, HeaderNames
 from conclave.core.state.view import AREA_SETTINGS
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.fields.marks import HIDDEN, REQUESTED
+from conclave.sdk.fields.marks import HIDDEN, REQUESTED, read_with
 from conclave.sdk.hints import hints
 
 _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,256}")
@@ -34,7 +34,7 @@ class CorsFields(Struct):
     enable: Annotated[bool, Meta(description="Whether to allow cross-origin requests."), HIDDEN] = True
     allowed_origins: Annotated[list[str], Meta(description='Origins such as "https://a.example", or "*" alone.')] = []
     allowed_headers: Annotated[
-        list[str], Meta(description="Request headers to allow in addition to the usual ones.")
+        list[str], Meta(description="Request headers to allow in addition to the usual ones."), read_with(CORS_HEADERS)
     ] = []
     allow_credentials: Annotated[bool, Meta(description="Whether browsers may send cookies and certificates.")] = False
 
@@ -104,7 +104,7 @@ class ConfigurationOperations(Engine):
         return Response()
 
     @operation("config/cors", delete=True, sudo=True)
-    @hints(destroys="Pages of other origins can no longer call the API.")
+    @hints(title="Turn off", destroys="Pages of other origins can no longer call the API.")
     def delete_cors(self, ctx: RequestContext) -> Response:
         """Reject all cross-origin requests."""
         _settings(ctx).cors = Cors()

@@ -206,7 +206,7 @@ class ToolOperations(Engine):
         return Response()
 
     @operation("loggers", delete=True, is_local=True)
-    @hints(destroys="All loggers return to the configured level.")
+    @hints(title="Reset", destroys="All loggers return to the configured level.")
     def reset_levels(self, ctx: Context) -> Response:
         """Reset the level of all loggers to that of the configuration."""
         del ctx

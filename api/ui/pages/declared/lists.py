@@ -72,10 +72,14 @@ def _cells(collection: Collection, name: str, info: Any) -> dict[str, Row]:
     values = info if isinstance(info, dict) else {}
     rows = (
         row_of(declared.get(key, Field(key)), value)
-        for key, value in sorted(values.items(), key=lambda each: not each[0].endswith("name"))
+        for key, value in sorted(values.items(), key=_names_then_texts)
         if value not in (None, "", [], {}, name, f"{name}/") and len(str(value)) <= CELL_CHARACTERS_MAX
     )
     return {row.name: row for row in rows if not row.is_secret}
+
+
+def _names_then_texts(entry: tuple[str, Any]) -> tuple[bool, bool]:
+    return not entry[0].endswith("name"), not isinstance(entry[1], str)
 
 
 def new_address(place: Place, collection: Collection, folder: str = "") -> str:

@@ -6,10 +6,9 @@ A placeholder that the address does not fill stays in it as "{name}", and become
 import base64
 from typing import Any, Final, NamedTuple
 
-from msgspec import structs
 from starlette.responses import Response
 
-from conclave.api.ui import filters
+from conclave.api.ui import confidential, filters
 from conclave.api.ui.client import Denied, Reply
 from conclave.api.ui.forms import Form
 from conclave.api.ui.pages.declared.outline import Call, Collection, Endpoint
@@ -43,9 +42,11 @@ class Card:
         self.call = call
         self.kind = call.declared.operation
         self.title = call.hints.title or title
-        in_path = [Field(_IN_PATH + name, is_required=True, description="Part of the path.") for name in open_names]
-        own = (field for field in call.fields if field.name not in taken)
-        self.form = Form([*(structs.replace(each, is_confidential=False) for each in in_path), *own], saved=saved)
+        in_path = [
+            Field(_IN_PATH + name, description="Part of the path.", is_required=True, is_confidential=False)
+            for name in open_names
+        ]
+        self.form = Form([*in_path, *(field for field in call.fields if field.name not in taken)], saved=saved)
         for name in open_names:
             self.form.controls[_IN_PATH + name].label = filters.label(name)
         self.result: Result | None = None
@@ -131,6 +132,8 @@ async def _run(place: Place, endpoint: Endpoint, given: dict[str, str], card: Ca
             card.form.reject(InvalidRequest("this path responds with a stream; use the command line"))
         elif reply:
             card.result = Result.of(reply)
+            for control in card.form.controls.values():
+                control.text = "" if confidential.takes_secret(control.field) else control.text
 
 
 def _raw(body: bytes | None) -> dict[str, str]:

@@ -98,7 +98,8 @@ class Endpoint(Struct, frozen=True, eq=False):
     def title(self, within: str = "") -> str:
         """Return its name for people; `within` is a start of the pattern that goes without saying."""
         words = PLACEHOLDER.sub("", self.pattern.removeprefix(within)).strip("/").removeprefix("config/")
-        hinted = next(filter(None, (call.hints.title for call in self.calls.values())), "")
+        named = (call.hints.title for kind, call in self.calls.items() if kind is not Operation.DELETE)
+        hinted = self.first.hints.title or next(filter(None, named), "")
         return hinted or label("configuration" if words == "config" else words) or "Items"
 
     def path(self, values: Mapping[str, str]) -> str:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
+from urllib.parse import quote
 
 from starlette.responses import Response
 
@@ -132,10 +133,12 @@ class Place:
         return trail
 
     def command(self, call: Call, path: str) -> tuple[list[str], str, str]:
-        """Return the arguments of the macro `commands`."""
-        kind = call.declared.operation
+        """Return the arguments of the macro `commands`. A call that needs fields gets the command that explains them."""
+        kind, quoted = call.declared.operation, quote(self.whole(path))
+        if call.fields and kind in (Operation.UPDATE, Operation.DELETE):
+            return ["path-help", self.whole(path)], "GET", f"{quoted}?help=1"
         words = [_VERBS[kind], *["-f"] * (kind is Operation.UPDATE), self.whole(path)]
-        return words, METHODS[kind], self.whole(path)
+        return words, METHODS[kind], quoted
 
     def render(self, template: str, /, **values: Any) -> Response:
         return self.ctx.render(f"declared/{template}.html", **values)

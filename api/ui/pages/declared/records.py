@@ -63,7 +63,7 @@ async def record_page(record: Record) -> Response:
         summary=endpoint.update.declared.summary if endpoint.update else "",
         edit_address=place.url(place.path, view="edit") if can_edit else "",
         read_address=place.url(place.path, view="operation") if is_read_on_request else "",
-        loss=deletion.loss if deletion and not is_unset and place.allows(deletion, place.path) else "",
+        deletion=deletion if not is_unset and place.allows(deletion, place.path) else None,
         operations=place.operation_links(paths, endpoint.pattern.partition("{")[0] if collection else ""),
         command=place.command(shown_by, place.path if shown_by is endpoint.read else shown_by.declared.pattern),
     )
@@ -94,7 +94,7 @@ async def delete(record: Record) -> Response:
     reply = await place.ctx.api.delete(place.whole(place.path))
     await place.load_permissions([], collection)
     address = next(address for _, address in reversed(place.trail(collection)) if address)
-    return place.ctx.redirect(address, f"Deleted {name}." if name else f"{record.title}: reset.", reply.warnings)
+    return place.ctx.redirect(address, f"Deleted {name or 'the setting'}.", reply.warnings)
 
 
 async def reveal(record: Record) -> Response:

@@ -5,6 +5,7 @@ from msgspec import inspect
 
 from conclave.api.ui.pages.declared.outline import outline_of
 from conclave.sdk import Response
+from conclave.sdk.fields.descriptions import fields_of
 from tests.clients import client
 from tests.round_trip.records import RECORDS, SAMPLES
 from tests.round_trip.test_round_trip import MOUNTS, WRITES, confined, outside, own_logger  # noqa: F401  (fixtures)
@@ -27,8 +28,6 @@ PLANTED = (
     "token_reviewer_jwt",
     "role_id",
 )
-VOLATILE = ("last_update_time", "ttl")
-"""The time of the last write, and the time until a rotation."""
 
 
 def is_editable(name):
@@ -48,28 +47,26 @@ class Filled(Trial):
         samples = SAMPLES | record.samples | dict.fromkeys(PLANTED, SECRET)
         assert isinstance(self._write({}), Response)
         accepted = {}
+        hidden = {field.name for field in fields_of(WRITES[name]) if field.is_hidden}
+        skipped = (record.unread | record.rejected | hidden | {"password_hash"}).difference(PLANTED)
         for field, kind in record.types(WRITES[name]).items():
-            if field not in (record.unread | record.rejected) - set(PLANTED) and field != "password_hash":
+            if field not in skipped:
                 values = [samples[field]] if field in samples else guesses(inspect.type_info(kind))
                 tried = (accepted | {field: value} for value in values)
                 accepted = next((each for each in tried if isinstance(self._write(each), Response)), accepted)
         self.path = self._read_path()
 
     def values(self):
-        found = self._read()
-        return {
-            name: value
-            for name, value in found.items()
-            if name not in VOLATILE or "static" not in self.path and name == "ttl"
-        }
+        return self._read()
 
 
-def crawl(person, mount, query=""):
+def crawl(person, mount, query="", without=()):
     """Return the pages of a mount that its overview leads to, by address."""
-    pages, waiting = {}, [f"/ui/{mount}/?view=api{query}"]
+    pages = {}
+    waiting = [*Inputs(person.get(f"{mount}/?view=api{query}")).addresses, f"/ui/{mount}/?view=api{query}"]
     while waiting:
         address = waiting.pop()
-        if address not in pages and address.startswith(f"/ui/{mount}/") and "/tune" not in address:
+        if address.startswith(f"/ui/{mount}/") and address not in pages and address not in without:
             pages[address] = person.get(address.removeprefix("/ui/"))
             waiting += Inputs(pages[address]).addresses
     return pages
@@ -86,12 +83,14 @@ def faults_of(pages, *secrets):
 @pytest.mark.parametrize("mount", sorted({name.partition(":")[0] for name in RECORDS} - {"kv-v2"}))
 def test_every_linked_page_opens_changes_nothing_and_has_no_secret(mount, outside):  # noqa: F811
     names = [name for name in RECORDS if name.startswith(f"{mount}:") and (is_editable(name) or "keys/{name}" in name)]
+    seen = set()
     for name in names:
         with client() as vault, signed_in(vault) as person:
-            Filled(vault, name, outside)
+            record = Filled(vault, name, outside)
             index = vault.fake.replica.index
 
-            pages = crawl(person, mount)
+            pages = crawl(person, mount, without={each for each in seen if record.path not in each})
+            seen |= pages.keys()
 
             assert (name, faults_of(pages, vault.fake.root), vault.fake.replica.index) == (name, [], index)
 
@@ -117,13 +116,13 @@ def test_an_edit_leaves_the_untouched_fields_as_they_are(name, outside):  # noqa
         before = record.values()
         page = person.get(f"{record.path}?view=edit")
         shown = Inputs(page).values
-        waivers = {key.replace("was.", "waive."): "on" for key in shown if key.startswith("was.")}
-        retyped = [key.replace("field.", "was.") for key, text in shown.items() if key.startswith("field.") and text]
+        again = {name: SECRET for name in PLANTED if f'name="waive.{name}"' in page.text}
+        retyped = [key.removeprefix("field.") for key, text in shown.items() if key.startswith("field.") and text]
+        retyped = [field for field in retyped if field not in RECORDS[name].shown]
 
-        for touched in ([], retyped[:1], retyped[-1:]):  # another fingerprint has the same text parsed and sent
-            saved = submit(
-                person, page, **waivers if "Enter it again" in page.text else {}, **dict.fromkeys(touched, "other")
-            )
+        for touched in ([], retyped[:1], retyped[-1:]):  # with another fingerprint, the same text is parsed and sent
+            more = {f"was.{field}": "other" for field in touched} | {"waive.provider_config": "on"}
+            saved = submit(person, page, again, **more)
 
             assert saved.status_code == 200, (touched, text_of(saved))
             assert record.values() == before, touched

@@ -59,6 +59,7 @@ class Lockers(Engine):
     @operation("open/{name}", read=True)
     def open(self, ctx, name):
         """Open a locker."""
+        del ctx
         self.openings += 1
         return Response({"content": f"{SECRET} in {name}"}, warnings=["close it again"])
 
@@ -68,6 +69,7 @@ class Lockers(Engine):
 
     @operation("plan/{floor}", read=True)
     def plan(self, ctx, floor):
+        del ctx
         return Response(raw=f"plan of floor {floor}".encode(), content_type="text/plain")
 
     @operation("config", update=Config)

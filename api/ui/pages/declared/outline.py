@@ -9,7 +9,6 @@ Second spellings, unauthenticated paths and those in `Engine.unlisted` are not o
 
 import re
 from collections.abc import Iterable, Mapping
-from functools import cache
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -166,9 +165,17 @@ class Outline(NamedTuple):
         return next((each for each in self.collections if endpoint is each.item or endpoint in each.operations), None)
 
 
-@cache
+_outlines: Final[dict[type[Engine], Outline]] = {}
+
+
 def outline_of(engine: type[Engine]) -> Outline:
-    """Return the outline of an engine."""
+    """Return the outline of an engine, which is derived once."""
+    if engine not in _outlines:
+        _outlines[engine] = _derived(engine)
+    return _outlines[engine]
+
+
+def _derived(engine: type[Engine]) -> Outline:
     endpoints = _endpoints(engine)
     offered = frozenset(_offered(endpoints, engine.unlisted))
     collections = [found for each in endpoints.values() if (found := _collection(each, endpoints, offered))]

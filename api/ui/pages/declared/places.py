@@ -33,7 +33,7 @@ class Place:
             raise NotFound("this node does not have the mount's engine; open the page on an upgraded node")
         self.ctx = ctx
         self.mount = ctx.mount
-        self.outline = outline_of(engine)  # type: ignore[arg-type]  # mypy does not see that classes are hashable
+        self.outline = outline_of(engine)
         self.path = ctx.path[len(self.mount.path) :]
         self.title = "Settings" if self.mount.path == SYSTEM_PATH else self.mount.path
         self._permissions = Permissions({})

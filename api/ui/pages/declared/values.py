@@ -20,6 +20,7 @@ class Row(NamedTuple):
     """One value; `shown` is data or markup, and for a secret its text."""
 
     name: str
+    label: str
     shown: Any
     is_secret: bool
     is_minor: bool = False
@@ -30,20 +31,25 @@ def rows_of(record: Mapping[str, Any], fields: Sequence[Field] = ()) -> list[Row
     declared = {field.read_name or field.name: field for field in fields}
     values = flattened(record, fields)
     first = [name for name in common_names([each for each in fields if not each.is_hidden]) if name in values]
+    has_field_names = all(
+        name.isidentifier() for name in values
+    )  # otherwise its keys are data, such as names of loggers
     rows = []
     for name in dict.fromkeys((*first, *values)):
         field, value = declared.get(name, Field(name)), values[name]
         is_plain = not value or value == field.default or field.is_hidden or field.is_ignored
         row = row_of(field, value)._replace(name=name)
+        row = row if has_field_names else row._replace(label=name)
         rows.append(row._replace(is_minor=len(values) > UNFOLDED_ROWS_MAX and name not in first and is_plain))
     return rows
 
 
 def row_of(field: Field, value: Any) -> Row:
     """Return the row of one value."""
+    label = filters.label(field.name)
     if confidential.is_secret(field, value):
-        return Row(field.name, value if isinstance(value, str) else filters.pretty_json(value), is_secret=True)
-    return Row(field.name, _readable(field, value), is_secret=False)
+        return Row(field.name, label, value if isinstance(value, str) else filters.pretty_json(value), is_secret=True)
+    return Row(field.name, label, _readable(field, value), is_secret=False)
 
 
 def _readable(field: Field, value: Any) -> Any:

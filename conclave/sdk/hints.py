@@ -44,7 +44,8 @@ def hints(
     Args:
         title: of its list, setting or operation; by default it comes from the path.
         is_viewable: whether opening a page may send this read, because it has no side effect and is not a secret. By
-            default, that is true for the reads of records and settings that do not declare `writes`.
+            default, that is true for the reads of records and settings that do not declare `writes`. With False,
+            a list shows only its names.
         destroys: a sentence that says what is lost; people confirm it first. By default they confirm a DELETE, and a path
             with a word such as "revoke". Empty: nothing is lost.
         belongs_to: the path of the list whose items it works on; empty for none. By default, it is the only list whose

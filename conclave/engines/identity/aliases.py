@@ -63,7 +63,7 @@ class AliasOperations(Engine):
     @operation("alias/id", list=True)
     @operation("entity-alias/id", list=True)
     @operation("entity-alias/id/", list=True)
-    @hints(title="Entity aliases")
+    @hints(title="Entity aliases", is_viewable=False)
     def list_aliases(self, ctx: RequestContext) -> Later:
         """List the ids of all aliases, with their details."""
         return _listed(ctx)
@@ -71,6 +71,7 @@ class AliasOperations(Engine):
     @operation("persona/id/{alias_id}", read=True)
     @operation("alias/id/{alias_id}", read=True)
     @operation("entity-alias/id/{alias_id}", read=True)
+    @hints(is_viewable=False)  # the name of an AppRole's alias is its role id
     def read_alias(self, ctx: RequestContext, alias_id: str) -> Response:
         """Show an alias."""
         alias = identities(ctx).alias(alias_id)

@@ -90,7 +90,8 @@ class Place:
         """Return one page of a collection."""
         path = self.whole(listed_path(collection, folder))
         if not collection.listing.hints.lists:
-            return await self.ctx.api.listing(path, after, limit)
+            listing = await self.ctx.api.listing(path, after, limit)
+            return listing._replace(info={}) if collection.listing.hints.is_viewable is False else listing
         found = await self.ctx.api.read(path)
         for key in collection.listing.hints.lists.split(".")[1:]:
             found = found.get(key) or {}

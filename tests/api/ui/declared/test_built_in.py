@@ -142,6 +142,21 @@ def test_generated_secrets_are_only_sent_on_request():
         assert person.submit("identity/oidc/client/shop", "reveal-field", name="client_secret").text == secret
 
 
+def test_the_role_id_in_the_name_of_an_alias_is_only_sent_on_request():
+    with client() as vault, signed_in(vault) as person:
+        vault.write("sys/auth/approle", {"type": "approle"})
+        vault.write("identity/entity/name/robot", {})
+        entity, accessor = vault.data("identity/entity/name/robot")["id"], vault.data("sys/auth/approle")["accessor"]
+        vault.write("identity/entity-alias", {"name": SECRET, "mount_accessor": accessor, "canonical_id": entity})
+        alias = f"identity/entity-alias/id/{vault.keys('identity/entity-alias/id')[0]}"
+
+        paths = ("identity/entity-alias/id/", alias, f"{alias}?view=operation", "identity/entity/name/robot")
+        pages = {path: person.get(path) for path in paths}
+
+        assert faults_of(pages) == []
+        assert SECRET in text_of(submit(person, pages[paths[2]]))
+
+
 def test_a_redacted_address_is_never_written_back(outside):  # noqa: F811
     address = f"postgresql://ada:{SECRET}@{outside.partition('//')[2]}/shop"
     with client() as vault, signed_in(vault) as person:

@@ -11,6 +11,7 @@ behind two ports of `localhost` do not replace each other's sessions.
 import base64
 import hashlib
 import os
+import re
 import time
 from collections.abc import Mapping
 from typing import Final, TypeVar
@@ -87,8 +88,11 @@ class Cookies:
         self.set_text(name + self._suffix, text.decode())
 
     def delete(self, name: str) -> None:
-        """Remove a record."""
-        if self.get_text(name + self._suffix):
+        """Remove a record. A sealed node does not know its fingerprint, and removes the records of all clusters."""
+        if self._cipher is None:
+            names = re.compile(rf"{_PREFIX}{re.escape(name)}-[0-9a-f]{{8}}")
+            self._changes.update(dict.fromkeys(filter(names.fullmatch, self._received)))
+        elif self.get_text(name + self._suffix):
             self._changes[_PREFIX + name + self._suffix] = None
 
     def add_to(self, response: Response) -> None:

@@ -22,8 +22,10 @@ async def keep_alive(ctx: PageContext) -> Response:
     return JSONResponse({"began": int(kept.began_seconds * 1000), "seconds": limits["ttl"]})
 
 
-@action(LOGIN_PATH, "logout", authenticated=False)
+@action(LOGIN_PATH, "logout", authenticated=False, while_sealed=True)
 async def log_out(ctx: PageContext) -> Response:
+    """End the session. A sealed node cannot read the cookie, so it only removes it, and the token expires by itself."""
+    ctx.cookies.delete(session.COOKIE)
     warnings = []
     try:
         if ctx.session is not None:

@@ -1,5 +1,6 @@
 """The steps that all logins share: from the API's `auth` block, through the second factor, to the wanted page."""
 
+from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
@@ -11,6 +12,7 @@ from conclave.api.ui.addresses import LOGIN_PATH, ROOT, VAULT_PREFIX, address_of
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.context import PageContext
 from conclave.core.login.tickets import LIFETIME_SECONDS
+from conclave.sdk.errors import RequestError
 
 BY_TOKEN: Final = "token"  # noqa: S105  (the name of a method)
 MFA_COOKIE: Final = "mfa-login"
@@ -70,7 +72,13 @@ async def proceed(ctx: PageContext, attempt: Attempt, auth: dict[str, Any] | Non
 
 async def finish(ctx: PageContext, attempt: Attempt, token: str, *, owns_token: bool) -> Response:
     """Start the session, and lead to the wanted page, or else to a start page that the token can open."""
-    begun = await session.begin(attempt.client(ctx, token), ctx.cookies, owns_token=owns_token)
+    try:
+        begun = await session.begin(attempt.client(ctx, token), ctx.cookies, owns_token=owns_token)
+    except RequestError:
+        if owns_token:  # nobody will ever hold it
+            with suppress(RequestError):
+                await ctx.api.using(token=token, namespace="").write("auth/token/revoke-self")
+        raise
     ctx.cookies.delete(MFA_COOKIE)
     choices = urlencode({"kind": attempt.kind, "mount": attempt.mount, "role": attempt.role})
     ctx.cookies.set_text(REMEMBERED_COOKIE, quote(choices, safe=""), kept_seconds=REMEMBERED_SECONDS)

@@ -119,5 +119,12 @@ async def _resume_session(ctx: PageContext) -> None:
         raise SignedOut
     if not ctx.session.reaches(ctx.namespace):
         raise PermissionDenied(f'your token works only in the namespace "{ctx.session.namespace}" and below it')
-    await ctx.load_mounts()
+    try:
+        await ctx.load_mounts()
+    except PermissionDenied as error:
+        if session.is_invalid_token(error):
+            raise
+        raise PermissionDenied(
+            "your token cannot be used from this address or in this namespace, or its entity is disabled"
+        ) from None
     ctx.session = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)

@@ -9,6 +9,8 @@ from conclave.api.ui import csrf, session
 from conclave.api.ui.addresses import LOGIN_PATH, UNSEAL_PATH
 from conclave.api.ui.client import Denied
 from conclave.api.ui.context import PageContext
+from conclave.core.request.namespace_routing import NAMESPACE_LOCKED
+from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.sdk.errors import NotFound, PermissionDenied, RequestError, Sealed, kind_of
 
 _EXPLAIN: Final = "sys/policies/explain"
@@ -53,6 +55,8 @@ async def failure_page(ctx: PageContext, error: RequestError) -> Response:
     if isinstance(error, NoMount):
         return await _no_mount_page(ctx)
     status = STATUS[kind_of(error)]
+    if any(message.startswith((NAMESPACE_LOCKED, NAMESPACE_SEALED)) for message in error.messages):
+        return _render(ctx, status, "This namespace is unavailable", error=error, is_unavailable=False)
     return _render(ctx, status, _TITLES.get(status, "That did not work"), error=error)
 
 
@@ -69,15 +73,12 @@ def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Respons
     is_kept = _CREDENTIALS.isdisjoint(ctx.form)
     typed = [(name, value) for name, value in ctx.form.multi_items() if is_kept and name != csrf.FIELD]
     empty = {"error": None, "remedy": None, "denied": None, "why": None, "may_be_missing": False}
-    values["is_unavailable"] = status == 503
+    values.setdefault("is_unavailable", status == 503)
     return ctx.render("failure.html", status=status, title=title, typed=typed, **(empty | values))
 
 
 async def _denial_page(ctx: PageContext, denied: Denied) -> Response:
     """Name the denied request. Only a token that may call `sys/policies/explain` learns anything about the rules."""
-    if not ctx.sidebar and denied.path == "sys/internal/ui/mounts":
-        error = PermissionDenied("your token cannot be used in this namespace, or from this address")
-        return _render(ctx, 403, _TITLES[403], error=error)
     return _render(ctx, 403, _TITLES[403], denied=denied, why=await _why(ctx, denied))
 
 

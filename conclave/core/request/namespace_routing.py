@@ -22,6 +22,7 @@ from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
 
 NOT_FOUND: Final = "namespace not found"
 UNAVAILABLE: Final = "operation unavailable in namespaces"
+NAMESPACE_LOCKED: Final = "API access to this namespace has been locked by an administrator"
 ONLY_IN_ROOT: Final = "operation only available in root namespace"
 IGNORING_PATHS: Final = frozenset({"sys/leader", "sys/seal-status"})
 """Paths that ignore the header, because `status` reads them."""
@@ -111,10 +112,7 @@ def check_open(view: StateView, path: str = "") -> None:
         if each.is_abandoned or (each.is_deleting and not path.startswith(_LEASES_PATHS)):
             raise NotFound(NOT_FOUND)
         if each.lock and not (each is namespace and path.rstrip("/") == _UNLOCK_PATH):
-            raise Unavailable(
-                "API access to this namespace has been locked by an administrator - "
-                f'"{each.path}" must be unlocked to gain access.'
-            )
+            raise Unavailable(f'{NAMESPACE_LOCKED} - "{each.path}" must be unlocked to gain access.')
     if view.is_sealed:
         raise Sealed(NAMESPACE_SEALED)
     if is_only_in_root(path):

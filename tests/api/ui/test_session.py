@@ -25,3 +25,29 @@ def test_a_login_that_cannot_become_a_session_leaves_no_token(site, person):
 
     assert "has a use limit" in text_of(response)
     assert site.status("LIST", f"sys/leases/lookup/auth/{mount}/login/ann") == 404
+
+
+def test_a_disabled_entity_is_told_why_and_continues_when_it_is_enabled(site, person):
+    mount, visitor = site.auth("userpass"), person()
+    site.write(f"auth/{mount}/users/ann", password="right")
+    auth = site.write(f"auth/{mount}/login/ann", password="right")["auth"]
+    visitor.sign_in(auth["client_token"])
+
+    site.write(f"identity/entity/id/{auth['entity_id']}", disabled=True)
+    assert "its entity is disabled" in text_of(visitor.get("sys/account"))
+    assert visitor.submit("sys/account", "copy").status_code == 403
+
+    site.write(f"identity/entity/id/{auth['entity_id']}", disabled=False)
+    assert visitor.submit("sys/account", "copy").text == auth["client_token"]
+
+
+def test_a_locked_namespace_is_not_called_an_outage_of_the_cluster(site, admin):
+    name = site.name("team")
+    site.write(f"sys/namespaces/{name}")
+    site.write(f"sys/namespaces/api-lock/lock/{name}")
+
+    response = admin.get(f"?namespace={name}")
+
+    assert response.status_code == 503
+    assert "This namespace is unavailable" in text_of(response)
+    assert "cluster" not in text_of(response)

@@ -23,7 +23,7 @@ _TITLES: Final = {
     503: "The cluster is unavailable",
 }
 _CREDENTIALS: Final = frozenset({"password", "share", "token"})
-"""A form with one of these fields is never sent back."""
+"""A form with one of these fields, also as the control of a `Form`, is never sent back."""
 
 
 class SignedOut(PermissionDenied):
@@ -70,7 +70,7 @@ def _interrupted(
 
 
 def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Response:
-    is_kept = _CREDENTIALS.isdisjoint(ctx.form)
+    is_kept = _CREDENTIALS.isdisjoint(name.rpartition(".")[2] for name in ctx.form)
     typed = [(name, value) for name, value in ctx.form.multi_items() if is_kept and name != csrf.FIELD]
     empty = {"error": None, "remedy": None, "denied": None, "why": None, "may_be_missing": False}
     values.setdefault("is_unavailable", status == 503)

@@ -106,3 +106,11 @@ def test_a_server_imports_the_interface_only_when_it_is_used():
     script = "import sys, conclave.server.main; print([m for m in sys.modules if m in ('conclave.api.ui', 'jinja2')])"
 
     assert subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout == "[]\n"
+
+
+@pytest.mark.parametrize("field", ["password", "field.password", "token", "field.token", "share"])
+def test_a_failed_form_with_a_credential_is_not_sent_back(person, field):
+    response = person().submit("sys/wrapping/unwrap", "no-such-action", **{field: "the-credential"})
+
+    assert response.status_code == 403
+    assert "the-credential" not in response.text

@@ -49,8 +49,8 @@ class PageContext:
         self.form = Fields()
         self.path = ""
         self.namespace = clean_value(self.query.get("namespace", "")).strip("/")
-        is_proxied_tls = request.headers.get("x-forwarded-proto", request.headers.get("origin", "")).startswith("https")
-        self.is_secure = caller.has_tls or is_proxied_tls
+        proxied_scheme = request.headers.get("x-forwarded-proto", request.headers.get("origin", ""))
+        self.is_secure = caller.has_tls or proxied_scheme.lower().startswith("https")
         self.is_sealed = not listener.rules.cookie_key
         self.cookies = Cookies(request.cookies, listener.rules.cookie_key, is_secure=self.is_secure)
         self.session = self.cookies.get(session.COOKIE, session.Session)
@@ -83,8 +83,7 @@ class PageContext:
     @property
     def origin(self) -> str:
         """This server as the browser addresses it: "https://vault.example.com"."""
-        host = self.request.headers.get("x-forwarded-host") or self.request.headers.get("host", "")
-        return f"{'https' if self.is_secure else 'http'}://{host}"
+        return f"{'https' if self.is_secure else 'http'}://{csrf.host_of(self.request.headers)}"
 
     @property
     def address(self) -> str:

@@ -30,13 +30,18 @@ def token_for(cookie: str) -> str:
     return cookie if _TOKEN.fullmatch(cookie) else secrets.token_urlsafe(32)
 
 
+def host_of(headers: Mapping[str, str]) -> str:
+    """Return the host that the browser has addressed. Each proxy of a chain appends to `X-Forwarded-Host`."""
+    return headers.get("x-forwarded-host", "").partition(",")[0].strip() or headers.get("host", "")
+
+
 def check_origin(headers: Mapping[str, str]) -> None:
     """Raise `Forged` if the browser names another origin."""
     site, origin = headers.get("sec-fetch-site"), headers.get("origin")
     if site is not None:
         is_own = site == "same-origin"
     else:
-        is_own = origin is None or origin.partition("://")[2] in (headers.get("host"), headers.get("x-forwarded-host"))
+        is_own = origin is None or origin.partition("://")[2] in (headers.get("host"), host_of(headers))
     if not is_own:
         raise Forged("this form comes from another origin; a proxy must pass on Host, or set X-Forwarded-Host")
 

@@ -114,3 +114,11 @@ def test_a_failed_form_with_a_credential_is_not_sent_back(person, field):
 
     assert response.status_code == 403
     assert "the-credential" not in response.text
+
+
+def test_behind_two_proxies_the_first_names_the_origin(admin):
+    headers = {"x-forwarded-host": "vault.test, inner.test", "x-forwarded-proto": "HTTPS, http"}
+    admin.headers.update({**headers, "origin": "https://vault.test"})
+
+    assert "https://vault.test/v1/sys/mounts" in text_of(admin.get(""))
+    assert admin.submit("sys/login", "keep-alive").status_code == 200

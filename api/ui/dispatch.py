@@ -80,7 +80,7 @@ async def _page(ctx: PageContext) -> Response:
     if raw_path := scope["raw_path"].removeprefix(translate.UI_PREFIX):
         ctx.path = translate.path_of(translate.PREFIX + raw_path, scope["query_string"])
     if ctx.is_post and (found := routing.find(routing.WHOLE_PATH, routing.FOREIGN_POST, "", ctx.path)):
-        fields = await submission.read_form(ctx.request, submission.ANONYMOUS_FORM_BYTES_MAX, ctx.listener.unfinished)
+        fields = await submission.read_form(ctx.request, submission.ANONYMOUS_FORM_BYTES_MAX, ctx.listener)
         return await found[0].handler(ctx, fields, **found[1])
     if ctx.is_post:
         await _take_form(ctx)
@@ -109,7 +109,7 @@ async def _take_form(ctx: PageContext) -> None:
     """Read the form of a POST, unless it may be forged."""
     csrf.check_origin(ctx.request.headers)
     bytes_max = submission.FORM_BYTES_MAX if ctx.session else submission.ANONYMOUS_FORM_BYTES_MAX
-    form = await submission.read_form(ctx.request, bytes_max, ctx.listener.unfinished)
+    form = await submission.read_form(ctx.request, bytes_max, ctx.listener)
     csrf.check_token(ctx.cookies.get_text(csrf.COOKIE), form.get(csrf.FIELD, ""))
     ctx.form = form
 

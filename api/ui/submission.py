@@ -7,7 +7,7 @@ from urllib.parse import parse_qsl
 from starlette.datastructures import ImmutableMultiDict
 from starlette.requests import Request as HttpRequest
 
-from conclave.api.listener_context import Unfinished
+from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol.translate import FORM
 from conclave.sdk.errors import InvalidRequest, TooLarge, UnsupportedContent
 
@@ -20,24 +20,30 @@ FORM_FIELDS_MAX: Final = 5000
 Fields = ImmutableMultiDict[str, str]
 
 
-async def read_form(request: HttpRequest, bytes_max: int, unfinished: Unfinished) -> Fields:
+async def read_form(request: HttpRequest, bytes_max: int, listener: ListenerContext) -> Fields:
     """Return the fields of a POST. Browsers send each line break as CRLF; here it is LF.
 
     Raises:
-        RequestError: the body is not a form, or exceeds a limit.
+        RequestError: the body is not a form, exceeds a limit, or arrives too late.
     """
     if request.headers.get("content-type", "").partition(";")[0].strip().lower() != FORM:
         raise UnsupportedContent(f"a form must be sent as {FORM}")
-    body = bytearray()
+    too_large = TooLarge(f"this form is larger than its limit of {bytes_max >> 10} KiB")
+    if int(request.headers.get("content-length", 0)) > bytes_max:
+        raise too_large
+    body, unfinished = bytearray(), listener.unfinished
     try:
-        async for piece in request.stream():
-            body += piece
-            unfinished.bytes += len(piece)
-            if len(body) > bytes_max:
-                raise TooLarge(f"this form is larger than its limit of {bytes_max >> 10} KiB")
-            if unfinished.bytes > unfinished.bytes_max:
-                raise unfinished.rejection()
+        async with asyncio.timeout(listener.read_seconds_max or None):
+            async for piece in request.stream():
+                body += piece
+                unfinished.bytes += len(piece)
+                if len(body) > bytes_max:
+                    raise too_large
+                if unfinished.bytes > unfinished.bytes_max:
+                    raise unfinished.rejection()
         return _parse(body) if len(body) < 16 << 10 else await asyncio.to_thread(_parse, body)
+    except TimeoutError:
+        raise InvalidRequest(f"the form did not arrive within {listener.read_seconds_max} seconds") from None
     finally:
         unfinished.bytes -= len(body)
 

@@ -1,13 +1,15 @@
 """The way of a request: addresses, headers, limits, and what happens without a session."""
 
+import http.client
 import re
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 
 from conclave.api.ui.submission import ANONYMOUS_FORM_BYTES_MAX, FORM_FIELDS_MAX
-from tests.support.ui import Person, running_site, text_of
+from tests.support.ui import Person, running_site, text_of, ui_cluster
 
 
 @pytest.mark.parametrize("path", ["/", "/ui", "/ui/", "/ui//"])
@@ -122,3 +124,29 @@ def test_behind_two_proxies_the_first_names_the_origin(admin):
 
     assert "https://vault.test/v1/sys/mounts" in text_of(admin.get(""))
     assert admin.submit("sys/login", "keep-alive").status_code == 200
+
+
+def response_to_an_unsent_form(node, length):
+    with closing(http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=20)) as connection:
+        headers = {"content-type": "application/x-www-form-urlencoded", "content-length": length}
+        connection.request("POST", "/ui/sys/unseal", headers=headers)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+
+
+def test_a_form_that_announces_too_much_is_rejected_before_it_is_sent(site):
+    assert response_to_an_unsent_form(site.node, ANONYMOUS_FORM_BYTES_MAX + 1)[0] == 413
+
+
+def test_the_read_timeout_of_the_listener_applies_to_forms(tmp_path):
+    cluster = ui_cluster(tmp_path)
+    node = cluster.nodes[0]
+    node.config.write_text(node.config.read_text().replace("tls_disable", 'http_read_timeout = "1s"\ntls_disable'))
+    try:
+        node.start()
+        status, page = response_to_an_unsent_form(node, 10)
+    finally:
+        cluster.stop()
+
+    assert status == 400
+    assert "did not arrive within" in page

@@ -88,7 +88,7 @@ class _KnownMounts:
         if not self.are_all(namespace):
             namespace, rest = here, start
         may_list = self._acl.check(self._prefix(namespace) + "sys/namespaces/", Operation.LIST)
-        if self._view.within(namespace).is_sealed:
+        if self._view.within(namespace).is_sealed or any(each.lock for each in namespaces.lineage(namespace)):
             return None
         if is_open and "/" not in rest and may_list and namespaces.has_children(namespace):
             return None

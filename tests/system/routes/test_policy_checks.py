@@ -79,3 +79,14 @@ def test_a_token_learns_nothing_about_mounts_and_namespaces_that_it_does_not_see
 )
 def test_an_empty_or_oversized_text_is_rejected(vault, text, cause):
     assert cause in rejection(vault.write("sys/policies/check", {"policy": text}))
+
+
+def test_the_mounts_of_a_locked_namespace_stay_hidden(vault):
+    vault.write("sys/namespaces/team", {})
+    vault.write("team/sys/mounts/kv", {"type": "kv-v2"})
+    text = rule("team/kv/app") + rule("team/none/app")
+    assert len(checked(vault, text)["warnings"]) == 2
+
+    vault.write("sys/namespaces/api-lock/lock/team", {})
+
+    assert checked(vault, text)["warnings"] == []

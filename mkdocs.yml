@@ -43,6 +43,7 @@ nav:
   - Conclave: index.md
   - Tutorials:
       - Quick start: tutorials/quickstart.md
+      - A tour of the web interface: tutorials/web-interface.md
       - Set up a production cluster: tutorials/setup.md
       - Kubernetes in fifteen minutes: tutorials/kubernetes.md
       - Your own certificate authority: tutorials/own-ca.md
@@ -130,6 +131,7 @@ nav:
       - Consensus: internals/consensus.md
       - Storage: internals/storage.md
       - Writing an engine: internals/writing-an-engine.md
+      - The web interface: internals/web-interface.md
       - Releases and stability: internals/releases.md
       - Testing: internals/testing.md
       - Benchmarks: internals/benchmarks.md

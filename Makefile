@@ -46,7 +46,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-18s%s\n", $$1, $$2 }' Makefile
 
 ##@ Check and test
-.PHONY: test test-long test-ui check docs
+.PHONY: test test-long test-ui check docs screenshots
 
 test: tools ## run the checks and the tests
 	scripts/test
@@ -64,6 +64,10 @@ check: tools ## run scripts/check, the gate for a commit
 
 docs: tools ## build the manual
 	scripts/docs
+
+screenshots: tools ## regenerate the pictures of the web interface
+	scripts/servers
+	$(BIN)/python -m tests.e2e.ui.screenshots
 
 ##@ Simulate and inject faults
 .PHONY: simulate chaos kills failover orphans seals steady revocations

@@ -1,0 +1,94 @@
+"""Regenerates the pictures of the manual from a cluster of three nodes with sample data: `make screenshots`."""
+
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+
+from playwright.sync_api import expect
+
+from tests.e2e.ui.browser import DESKTOP, chromium
+from tests.support.ui import running_site
+
+PICTURES = Path(__file__).parents[3] / "docs" / "tutorials" / "pictures"
+PASSWORD = "sample-password"
+SECRETS = {
+    "shop/orders-db": {"host": "orders.db.example.com", "username": "orders", "password": PASSWORD, "port": 5432},
+    "shop/payments": {"api_key": PASSWORD, "webhook_secret": PASSWORD},
+    "shop/staging/orders-db": {"username": "orders", "password": PASSWORD},
+    "platform/registry": {"username": "ci", "password": PASSWORD},
+    "platform/smtp": {"username": "orders-mail", "password": PASSWORD},
+}
+POLICIES = {
+    "admin": 'path "*" {\n  capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"]\n}\n',
+    "shop": 'path "secret/data/shop/*" {\n  capabilities = ["read"]\n}\n\n'
+    'path "secret/metadata/shop/*" {\n  capabilities = ["list"]\n}\n',
+}
+FAULTY_POLICY = '# The CLI hides "data/", and a policy needs it.\npath "secret/shop/*" {\n  capabilities = ["read"]\n}\n'
+
+
+def main():
+    PICTURES.mkdir(exist_ok=True)
+    with sample_site() as site, chromium() as browser:
+        page = browser.new_page(viewport=DESKTOP, color_scheme="light")
+        page.goto(f"{site.address}/ui/sys/login?with=userpass")
+        page.get_by_label("Username").fill("operator")
+        page.get_by_label("Password").fill(PASSWORD)
+        page.get_by_label("Password").press("Enter")
+        page.wait_for_url(f"{site.address}/ui/")
+        for name, arrange in {"secret": secret, "search": search, "policy": policy, "cluster": cluster}.items():
+            arrange(page, site)
+            page.screenshot(path=PICTURES / f"{name}.png", animations="disabled")
+
+
+def secret(page, site):
+    page.goto(f"{site.address}/ui/secret/data/shop/orders-db")
+    page.get_by_role("button", name="Reveal host").click()
+    expect(page.get_by_text("orders.db.example.com")).to_be_visible()
+    page.get_by_text("Command line and API").click()
+
+
+def search(page, site):
+    page.goto(f"{site.address}/ui/sys/search?query=orders")
+
+
+def policy(page, site):
+    page.goto(f"{site.address}/ui/sys/policies/acl/shop?view=edit")
+    page.locator("textarea").fill(FAULTY_POLICY + "\n" + POLICIES["shop"].partition("\n\n")[2])
+    expect(page.get_by_text("Line 2").first).to_be_visible()
+
+
+def cluster(page, site):
+    page.emulate_media(color_scheme="dark")
+    page.goto(f"{site.address}/ui/sys/cluster")
+    for second in range(45):  # traffic for the charts
+        for _ in range(20 + second * 7 % 30):
+            site.read("secret/data/shop/payments")
+        page.wait_for_timeout(1000)
+
+
+@contextmanager
+def sample_site():
+    with tempfile.TemporaryDirectory() as directory:
+        snapshots = f'snapshots {{\n path = "{directory}/snapshots"\n interval = "1m"\n}}'
+        with running_site(Path(directory), 3, f'cluster_name = "production"\n{snapshots}') as site:
+            site.write("sys/audit/file", type="file", options={"file_path": f"{directory}/audit.log"})
+            fill(site)
+            yield site
+
+
+def fill(site):
+    for path, data in SECRETS.items():
+        site.write(f"secret/data/{path}", data=data)
+    site.write("secret/data/shop/orders-db", data=SECRETS["shop/orders-db"] | {"password": PASSWORD[::-1]})
+    site.write("secret/metadata/shop/orders-db", custom_metadata={"owner": "shop-team"})
+    site.write("secret/metadata/platform/smtp", custom_metadata={"used-by": "orders"})
+    for name, text in POLICIES.items():
+        site.write(f"sys/policies/acl/{name}", policy=text)
+    for kind in ("database", "pki", "transit"):
+        site.write(f"sys/mounts/{kind}", type=kind)
+    site.write("sys/auth/userpass", type="userpass", config={"listing_visibility": "unauth"})
+    site.write("auth/userpass/users/operator", password=PASSWORD, token_policies=["admin"])
+
+
+if __name__ == "__main__":
+    main()

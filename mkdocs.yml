@@ -160,3 +160,4 @@ nav:
           - "0022: three linked packages": internals/adr/0022-three-linked-packages.md
           - "0023: tuning that is left out": internals/adr/0023-tuning-that-is-left-out.md
           - "0024: search": internals/adr/0024-search.md
+          - "0025: a server-rendered web interface": internals/adr/0025-a-server-rendered-interface.md

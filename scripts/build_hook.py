@@ -23,6 +23,7 @@ REVISION_FILE: Final = "conclave/revision.py"
 REVISION_VARIABLE: Final = "CONCLAVE_REVISION"
 """The output of `git log -1 --format='%H %ct'`, for builds that have neither git nor an archive that names the commit."""
 _RELATIVE_LINK: Final = re.compile(r"(?<!!)\[([^\]]+)\]\((?![a-z]+:|#)([^)]+)\)")
+_PICTURE: Final = re.compile(r"^!\[([^\]]+)\]\((?![a-z]+:)([^)]+)\)\n+", re.MULTILINE)
 _DIAGRAM: Final = re.compile(r"^```mermaid\n.*?^```\n+", re.DOTALL | re.MULTILINE)
 _REMOTE: Final = re.compile(r"(?:https://(?:[^/@]*@)?|(?:ssh://)?git@)([\w.-]+)[:/](?!/)([\w./~-]+?)(?:\.git)?/?")
 
@@ -99,6 +100,7 @@ def repository(root: Path) -> str:
 def description(root: Path, address: str) -> str:
     """Return the README for readers who do not see the repository beside it."""
     text = _DIAGRAM.sub("", (root / "README.md").read_text(encoding="utf-8"))
+    text = _PICTURE.sub(rf"![\1]({address}/raw/HEAD/\2)\n\n" if address else "", text)
     return _RELATIVE_LINK.sub(rf"[\1]({address}/blob/HEAD/\2)" if address else r"\1", text)
 
 

@@ -9,6 +9,8 @@ from conclave.agent.proxy import cache, listeners
 from conclave.api import connection, listener_context
 from conclave.api.protocol import head, translate
 from conclave.api.sockets import client_certificates
+from conclave.api.ui import cookies, session, submission
+from conclave.api.ui.pages.kv import form as kv_form
 from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.config.schema import REQUEST_SECONDS_MAX, Listener
 from conclave.core.audit import broker
@@ -59,8 +61,10 @@ from conclave.sdk.auth import token_fields
 from conclave.sdk.connectors import http_client
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
+from conclave.system import access
 from conclave.system.routes import namespace_seals, search
 from conclave.system.routes import namespaces as namespace_routes
+from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
 
@@ -83,6 +87,7 @@ FIGURES: dict[str, list[float]] = {
     "storage path": [tree.DEPTH_MAX],
     "path of a mount": [mounts.PATH_CHARACTERS_MAX],
     "policy": [policies.POLICY_CHARACTERS_MAX, policies.NAME_CHARACTERS_MAX],
+    "`sys/policies/access`": [access.EXAMINED_MAX, access.SHOWN_MAX, access.SHOWN_MAX, SURVEYED_PATH_CHARACTERS_MAX],
     "token, role or user": [token_fields.POLICIES_MAX, cidrs.CIDRS_MAX],
     "metadata of a token": [tokens.NAMES_MAX],
     "list in a token role": [token_roles.NAMES_MAX],
@@ -177,6 +182,9 @@ FIGURES: dict[str, list[float]] = {
     ],
     "claims": [claims.TEMPLATE_CHARACTERS_MAX, claims.CLAIMS_BYTES_MAX],
     "parameter of `authorize` or `token`": [authorize.PARAMETER_CHARACTERS_MAX],
+    "form of a page": [submission.FORM_BYTES_MAX, submission.FORM_FIELDS_MAX, submission.ANONYMOUS_FORM_BYTES_MAX],
+    "session": [session.IDLE_SECONDS_MAX // 3600, cookies.VALUE_CHARACTERS_MAX],
+    "editors of a secret": [kv_form.ROWS_MAX, kv_form.KEYS_MAX],
     "configuration, template source, `file`": [FILE_BYTES_MAX],
     "one rendering": [AGENT_BUDGET.steps, AGENT_BUDGET.value_characters, AGENT_BUDGET.characters],
     "agent's listener": [listeners.CONNECTIONS_MAX, listeners.HEAD_BYTES_MAX, listeners.SILENCE_SECONDS_MAX],

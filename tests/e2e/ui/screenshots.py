@@ -23,7 +23,9 @@ POLICIES = {
     "shop": 'path "secret/data/shop/*" {\n  capabilities = ["read"]\n}\n\n'
     'path "secret/metadata/shop/*" {\n  capabilities = ["list"]\n}\n',
 }
-FAULTY_POLICY = '# The CLI hides "data/", and a policy needs it.\npath "secret/shop/*" {\n  capabilities = ["read"]\n}\n'
+FAULTY_POLICY = (
+    '# The CLI hides "data/", and a policy needs it.\npath "secret/shop/*" {\n  capabilities = ["read"]\n}\n'
+)
 
 
 def main():

@@ -1,6 +1,6 @@
 """The stored certificates and revocations of a mount, arranged so that no operation has to read them all.
 
-    certs-dated/40/6b/1f/c4/07/9a/<serial>  a certificate whose serial number starts with its expiry (`serials.py`)
+    certs-dated/40/6b/1f/c4/07/9a/<serial>  a certificate whose serial number starts with its expiry (`encoding/serials.py`)
     certs/1a/2/<serial>                     any other certificate, below the first digits of its serial number
     certs-by-time/006b/1f/c4/07/<serial>    empty, for such a certificate; the directories spell the second of its expiry
     revoked-dated/…, revoked/…, revoked-by-time/…   the same for revocations

@@ -49,7 +49,7 @@ def test_links_reach_every_name_and_no_page_has_a_value(site, admin, version):
         ({"+/shop/*": "read list"}, "data/shop/prod/mail"),
         ({"data/shop/orders-db": "read", "data/shop/not-yet": "read"}, "data/shop/orders-db"),
         ({"metadata/": "list", "+/shop/prod/*": "read list"}, "data/shop/prod/mail"),
-        ({"*": "read list", "+/hr/*": "deny"}, "data/shop/orders-db"),
+        ({"*": "read list", "data/hr/*": "deny", "metadata/hr/*": "deny", "subkeys/*": "deny"}, "data/shop/orders-db"),
         ({"metadata/shop/*": "list"}, "metadata/shop/prod/"),
         ({"data/shop/*": "create"}, "data/shop/?view=new"),
         ({"data/shop/orders-db": "update"}, "data/shop/orders-db?view=edit"),

@@ -27,6 +27,7 @@
     document.body.replaceWith(page.body);
     const first = ["[aria-invalid]", "[data-result]", "[autofocus]:not(dialog *)", "#main"];
     first.map((selector) => document.querySelector(selector)).find(Boolean).focus();
+    if (document.activeElement.matches("[data-result]")) document.activeElement.scrollIntoView({ block: "nearest" });
     document.dispatchEvent(new Event("conclave:content"));
   }
 

@@ -11,10 +11,10 @@ from typing import Final
 
 from dotenv.parser import Binding, parse_stream
 
-from conclave.formats.text import TextError, clean_value, plain_lines
+from conclave.formats.text import FILE_BYTES_MAX, TextError, clean_value, plain_lines
 
 LINES_MAX: Final = 20_000
-SPACES_MAX: Final = 256
+SPACES_MAX: Final = 128
 """Spaces in a row; the parser's time grows with their square."""
 
 _MANY_SPACES: Final = re.compile(rf"(?<![^\S\n])[^\S\n]{{{SPACES_MAX + 1}}}")
@@ -48,6 +48,8 @@ def parse_dotenv(text: str, source: str) -> dict[str, str]:
 
 
 def _check_limits(text: str, source: str) -> None:
+    if len(text) > FILE_BYTES_MAX:
+        raise TextError(source, f"more than {FILE_BYTES_MAX} characters")
     if text.count("\n") > LINES_MAX:
         raise TextError(source, f"more than {LINES_MAX} lines")
     if spaces := _MANY_SPACES.search(text):

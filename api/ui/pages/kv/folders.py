@@ -44,7 +44,12 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
     if store.may_list(permissions, folder) or (
         folder and not rules and not any(may)
     ):  # a denial names the missing rule
-        listing = await _listing(store, folder, after, is_required=bool(folder) and not rules)
+        try:
+            listing = await _listing(store, folder, after, is_required=bool(folder) and not rules)
+        except InvalidRequest as error:
+            if store.mount.kind != "cubbyhole":
+                raise
+            return ctx.render("kv/no_cubbyhole.html", error=error)  # the sidebar also leads batch tokens here
     entries, next_after = await _entries(store, folder, listing or _starting_points(rules, after), rules)
     return ctx.render(
         "kv/folder.html",
@@ -54,6 +59,7 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
         crumbs=store.crumbs(permissions, folder),
         entries=entries,
         next_after=next_after,
+        is_searchable=bool(store.mount.engine and store.mount.engine.searchable),
         is_listed=listing is not None,
         patterns=sorted(rule for rule in rules if not starting_point(rule))[:PAGE_NAMES],
         can_create=may.create or any("create" in rules[rule] for rule in rules if "/" not in rule),

@@ -17,8 +17,8 @@ from starlette.responses import Response
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.filters import pretty_json
 from conclave.api.ui.pages.kv.draft import Draft, Row
-from conclave.api.ui.pages.kv.store import Secret, Snapshot, Store
-from conclave.api.ui.pages.kv.values import key_in, parse_typed_json
+from conclave.api.ui.pages.kv.store import Secret, Snapshot, Store, folder_of
+from conclave.api.ui.pages.kv.values import UNKNOWN, key_in, parse_typed_json
 from conclave.formats.dotenv import parse_dotenv
 from conclave.formats.text import TextError, decode_text
 from conclave.sdk.errors import InvalidRequest, TooLarge
@@ -117,11 +117,12 @@ class Editor:
             self.dotenv = ""
 
     def show_as_json(self, stored: Mapping[str, Any]) -> bool:
-        """Change to the JSON editor, with all values; False if a row is invalid."""
+        """Change to the JSON editor, with all values; False if one is invalid or unknown."""
         data = self.draft.data(stored)
-        if data is not None:
-            self.mode, self.json = "json", pretty_json(data)
-        return data is not None
+        if data is None or UNKNOWN in data.values():
+            return False
+        self.mode, self.json = "json", pretty_json(data)
+        return True
 
     def render(self, status: int = 200, **values: Any) -> Response:
         start = Start(self.secret is None, self.mode, self.version, self._salt, dict(self.draft.base))
@@ -133,6 +134,7 @@ class Editor:
             secret=self.secret,
             start=msgspec.json.encode(start).decode(),
             blank=Row(),
+            folder=folder_of(self.store.ctx.path.removeprefix(self.store.path("data", ""))),
             **{"conflict": None, "may_exist": False} | values,
         )
 

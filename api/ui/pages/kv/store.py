@@ -150,7 +150,7 @@ class Secret:
         self.store = store
         self.name = name
         self.title = last_part(name)
-        self.folder = name.removesuffix(self.title)
+        self.folder = folder_of(name)
         self.full_name = store.mount.path + name  # as the command line takes it
         self.permissions = permissions
         self.may = store.rights(permissions, name)
@@ -284,6 +284,11 @@ def is_folder(name: str) -> bool:
 def last_part(name: str) -> str:
     """Return "c" for "a/b/c", and "b/" for "a/b/"."""
     return name[name.rfind("/", 0, -1) + 1 :]
+
+
+def folder_of(name: str) -> str:
+    """Return "a/b/" for "a/b/c", and for "a/b/" itself."""
+    return name[: name.rfind("/") + 1]
 
 
 def folders_above(name: str) -> list[str]:

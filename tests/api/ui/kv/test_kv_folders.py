@@ -91,6 +91,12 @@ def test_a_token_without_the_default_policy_can_open_its_secret(site, person, sh
     assert "password" in text_of(visitor.get(f"{shop}/data/?view=go&query=shop/orders-db"))
 
 
+def test_a_batch_token_is_told_that_it_has_no_cubbyhole(site, person):
+    response = person(site.token(type="batch")).get("cubbyhole/")
+
+    assert (response.status_code, "has no cubbyhole" in text_of(response)) == (200, True)
+
+
 def test_a_forbidden_folder_or_secret_is_denied(site, person, shop):
     visitor = person(site.token(policy(shop, {"+/shop/*": "read list"})))
 

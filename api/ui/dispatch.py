@@ -108,7 +108,8 @@ async def _page(ctx: PageContext) -> Response:
 async def _take_form(ctx: PageContext) -> None:
     """Read the form of a POST, unless it may be forged."""
     csrf.check_origin(ctx.request.headers)
-    bytes_max = submission.FORM_BYTES_MAX if ctx.session else submission.ANONYMOUS_FORM_BYTES_MAX
+    may_be_large = ctx.session is not None and ctx.path != LOGIN_PATH
+    bytes_max = submission.FORM_BYTES_MAX if may_be_large else submission.ANONYMOUS_FORM_BYTES_MAX
     form = await submission.read_form(ctx.request, bytes_max, ctx.listener)
     csrf.check_token(ctx.cookies.get_text(csrf.COOKIE), form.get(csrf.FIELD, ""))
     ctx.form = form

@@ -14,7 +14,7 @@ from conclave.sdk.errors import InvalidRequest, TooLarge, UnsupportedContent
 FORM_BYTES_MAX: Final = 4 << 20
 """Escapes can triple the size of a secret, which has at most 1 MiB."""
 ANONYMOUS_FORM_BYTES_MAX: Final = 128 << 10
-"""Without a session: enough for the OpenPGP keys of an initialisation."""
+"""Without a session, and for logins: enough for the OpenPGP keys of an initialisation."""
 FORM_FIELDS_MAX: Final = 5000
 
 Fields = ImmutableMultiDict[str, str]

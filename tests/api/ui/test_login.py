@@ -181,3 +181,11 @@ def test_a_login_that_is_no_longer_valid_starts_again(site, person):
 
     assert "log in again" in text_of(send_codes(visitor, methods, phone=""))
     assert "sign in again" in text_of(send_codes(visitor, methods, phone=""))
+
+
+@pytest.mark.parametrize(("length", "status", "reason"), [(50_000, 400, "too long"), (500_000, 413, "larger than")])
+def test_a_very_long_namespace_is_rejected_also_with_a_session(admin, length, status, reason):
+    response = admin.submit("sys/login", "namespace", namespace="n" * length)
+
+    assert response.status_code == status
+    assert reason in text_of(response)

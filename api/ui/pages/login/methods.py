@@ -17,6 +17,8 @@ from conclave.core.tokens.store import RESERVED_PREFIXES
 from conclave.formats.text import clean_value, one_word
 from conclave.sdk.errors import InvalidCredentials, InvalidRequest, PermissionDenied, RequestError
 
+_ADDRESS_CHARACTERS_MAX: Final = 8000
+"""Proxies commonly reject longer ones (RFC 9110, section 4.1)."""
 _WRONG: Final = "the username or the password is wrong"
 _INVALID: Final = "this token is not valid: it is mistyped, expired or revoked"
 _UNUSABLE: Final = "this token cannot be used from this address, its entity is disabled, or its namespace is sealed"
@@ -39,7 +41,10 @@ async def login_page_of_vault(ctx: PageContext) -> Response:
 
 @action(LOGIN_PATH, "namespace", authenticated=False)
 async def show_methods_of_namespace(ctx: PageContext) -> Response:
-    return ctx.redirect(form.submitted(ctx, BY_TOKEN).address(**{"with": ctx.form.get("with", "")}))
+    address = form.submitted(ctx, BY_TOKEN).address(**{"with": ctx.form.get("with", "")})
+    if len(address) > _ADDRESS_CHARACTERS_MAX:
+        return await form.blank(ctx, InvalidRequest("this namespace is too long for an address"))
+    return ctx.redirect(address)
 
 
 @action(LOGIN_PATH, "token", authenticated=False)

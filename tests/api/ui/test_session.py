@@ -51,3 +51,18 @@ def test_a_locked_namespace_is_not_called_an_outage_of_the_cluster(site, admin):
     assert response.status_code == 503
     assert "This namespace is unavailable" in text_of(response)
     assert "cluster" not in text_of(response)
+
+
+def test_a_session_outlasts_a_restore_and_a_rekey_and_ends_with_a_token_that_is_not_restored(tmp_path):
+    with running_site(tmp_path) as site, Person(site.address) as earlier, Person(site.address) as later:
+        earlier.sign_in(site.root_token)
+        snapshot, headers = f"{site.address}/v1/sys/storage/raft/snapshot", {"x-vault-token": site.root_token}
+        saved = earlier.get(snapshot, headers=headers).content
+        assert later.sign_in(site.token()).url.path == "/ui/"
+
+        assert earlier.post(snapshot, content=saved, headers=headers).status_code == 204
+        nonce = site.write("sys/rekey/init", secret_shares=1, secret_threshold=1)["nonce"]
+        assert site.write("sys/rekey/update", key=site.cluster.key, nonce=nonce)["complete"]
+
+        assert earlier.get("sys/account").url.path == "/ui/sys/account"
+        assert later.get("sys/account").url.path == "/ui/sys/login"

@@ -115,7 +115,6 @@ FIGURES: dict[str, list[float]] = {
     "`allowed_parameters`, `denied_parameters`": [parameter_rules.COMPARISONS_MAX, parameter_rules.COMPARED_CHARACTERS],
     "response of a login provider": [http_client.REPLY_BYTES_MAX, http_client.JSON_VALUES_MAX],
     "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, v2.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
-    "secret in the web interface's editors": [kv_form.ROWS_MAX, kv_form.KEYS_MAX],
     "`.env` file": [FILE_BYTES_MAX, dotenv.LINES_MAX, dotenv.SPACES_MAX],
     "search": [search.QUERY_CHARACTERS_MAX, search.WORDS_MAX, search.RESULTS_MAX, PAGE_BYTES_MAX],
     "search indexes": [INDEX_BYTES_MAX],

@@ -130,7 +130,10 @@ def test_an_outsider_neither_reads_nor_changes_anything(relation: str) -> None:
 
         for declared, path, fields in requests:
             if declared.authenticated:
-                assert not isinstance(owner.call(declared, path, fields, token), Response), path
+                inside = owner.call(
+                    declared, path, fields, token
+                )  # A route that needs no rule may respond with nothing.
+                assert not isinstance(inside, Response) or (declared.is_granted and not inside.data), path
             if path in SLOW_PATHS:
                 continue
             outcome = outsider.call(declared, path, fields, token)

@@ -336,7 +336,10 @@ def request_data(request: Request) -> dict[str, Any]:
 
 def _response_data(subject: Subject, response: Response, style: Style, clear: Collection[str]) -> Any:
     data = response.data
-    decoded = decode_as_sent(bytes(data)) if isinstance(data, Raw) else msgspec.to_builtins(data)
+    try:
+        decoded = decode_as_sent(bytes(data)) if isinstance(data, Raw) else msgspec.to_builtins(data)
+    except TypeError:  # parts of it are JSON text, as in an OpenAPI document
+        decoded = decode_as_sent(msgspec.json.encode(data))
     if style.elides_lists and subject.operation.is_listing and isinstance(decoded, dict):
         decoded = {key: len(value) if key in ("keys", "key_info") else value for key, value in decoded.items()}
     return hidden(decoded, style, clear)

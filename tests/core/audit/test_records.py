@@ -208,6 +208,14 @@ def test_a_number_that_no_double_holds_is_shown_as_it_was_sent() -> None:
     assert b'"data":{"b":1e999}' in response
 
 
+def test_json_text_within_a_response_is_hashed() -> None:
+    response = Response({"paths": {"get": Raw(b'{"summary":"secret"}')}})
+
+    line = encode(response_record(subject(token_record(), "default"), 1, STYLE, response))
+
+    assert json.decode(line)["response"]["data"]["paths"]["get"]["summary"].startswith(PREFIX)
+
+
 @given(key=binary(min_size=32, max_size=32), text=text())
 def test_a_text_is_hashed_by_hmac(key: bytes, text: str) -> None:
     assert hasher(key)(text) == PREFIX + hmac.digest(key, text.encode(), "sha256").hex()

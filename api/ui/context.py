@@ -12,8 +12,9 @@ from conclave.api.ui import csrf, navigation, rendering, session
 from conclave.api.ui.addresses import address_of
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.cookies import Cookies
-from conclave.api.ui.mounts import Mount, mount_at, mounts_of
+from conclave.api.ui.mounts import Mount, mount_at, mounts_of, subject_of
 from conclave.api.ui.submission import Fields
+from conclave.api.ui.tabs import Tab, tabs_of
 from conclave.formats.text import clean_value
 
 NOTICE_SECONDS_MAX: Final = 60
@@ -39,6 +40,8 @@ class PageContext:
         session: None before a login.
         api: calls with the session's token, in the namespace.
         mounts: those that the token sees; empty on pages that need no session.
+        subject: the mount that the page is about.
+        tabs: those of the subject that the token may open.
     """
 
     def __init__(self, listener: ListenerContext, request: HttpRequest) -> None:
@@ -58,15 +61,20 @@ class PageContext:
         self.api = ApiClient(listener, caller, token, self.namespace, home)
         self.mounts: list[Mount] = []
         self.sidebar: dict[str, list[navigation.Entry]] = {}
+        self.subject: Mount | None = None
+        self.tabs: list[Tab] = []
 
     async def load_mounts(self) -> None:
-        """Fetch the mounts and the entries of the sidebar, which also checks the session's token.
+        """Fetch the mounts, the entries of the sidebar and the tabs, which also checks the session's token.
 
         Raises:
             RequestError: the token is invalid or belongs to another namespace, or the cluster is unavailable.
         """
         self.mounts = mounts_of(await self.api.read("sys/internal/ui/mounts"))
-        permissions = await self.api.permissions(navigation.NEEDED_PATHS)
+        self.subject = subject_of(self.mounts, self.path)
+        tabs = tabs_of(self.subject) if self.subject else []
+        permissions = await self.api.permissions([*navigation.NEEDED_PATHS, *(tab.path for tab in tabs if tab.needs)])
+        self.tabs = [tab for tab in tabs if tab.is_allowed(permissions)]
         self.sidebar = navigation.sidebar(self.mounts, permissions, is_in_root=not self.namespace)
 
     @property
@@ -102,11 +110,25 @@ class PageContext:
         """Return the address of a page in this namespace; `view` selects another view."""
         return address_of(path, self.namespace, **query)
 
+    def mount_trail(self) -> list[tuple[str, str]]:
+        """Return the first breadcrumbs of a page below a mount: the list of mounts, and the mount."""
+        mount = self.subject or self.mount
+        if not mount.is_auth:
+            return [("Secrets engines", self.url("")), (mount.path, self.url(mount.path))]
+        may_list = any(entry.path == "sys/auth" for entry in self.sidebar.get("Access", ()))
+        return [("Auth methods", self.url("sys/auth") if may_list else ""), (mount.path, self.url(mount.path))]
+
     def render(self, template: str, /, *, status: int = 200, **values: Any) -> Response:
         """Return a page; its template gets these values, and this context as `ctx`."""
         notice = self.cookies.get("notice", Notice)
         self.cookies.delete("notice")
-        common = {"ctx": self, "notice": notice, "current_entry": navigation.current(self.sidebar, self.path)}
+        view = self.query.get("view", "")
+        common = {
+            "ctx": self,
+            "notice": notice,
+            "current_entry": navigation.current(self.sidebar, self.path),
+            "current_tab": next((tab.label for tab in self.tabs if tab.is_at(self.path, view)), ""),
+        }
         return HTMLResponse(rendering.render(template, common | values), status)
 
     def redirect(self, address: str, notice: str = "", warnings: Iterable[str] = ()) -> Response:

@@ -74,7 +74,7 @@ def _render(ctx: PageContext, status: int, title: str, **values: Any) -> Respons
     typed = [(name, value) for name, value in ctx.form.multi_items() if is_kept and name != csrf.FIELD]
     empty = {"error": None, "remedy": None, "denied": None, "why": None, "may_be_missing": False}
     values.setdefault("is_unavailable", status == 503)
-    return ctx.render("failure.html", status=status, title=title, typed=typed, **(empty | values))
+    return ctx.render("failure.html", status=status, title=title, typed=typed, current_tab="", **(empty | values))
 
 
 async def _denial_page(ctx: PageContext, denied: Denied) -> Response:

@@ -114,6 +114,18 @@ class Control:
             return separator.join(str(item).strip("\n") for item in value)
         return format_short(value) if self.field.is_seconds and isinstance(value, int) else str(value)
 
+    def check_unused(self, noun: str, *, exists: bool | None) -> None:
+        """Check the name of a new record, which a write would replace. `exists` is None if the token cannot tell.
+
+        Raises:
+            InvalidRequest: the name is in use; or it may be, and the person has not yet accepted that.
+        """
+        if exists:
+            raise InvalidRequest(f"this name is in use; choose another, or open that {noun}")
+        if exists is None and not self.is_waived:
+            self.waiver = f"Overwrite the {noun} with this name, if there is one"
+            raise InvalidRequest("your token cannot check whether this name is in use")
+
     def fill(self, submitted: Mapping[str, str]) -> None:
         """Take the submitted text. It is compared with the text that the person saw, since the record may have changed."""
         self.text = submitted.get(self.key, "false" if self.widget is Widget.CHECKBOX else self.text)

@@ -1,6 +1,6 @@
 """The mounts that a token sees, from `sys/internal/ui/mounts`, and the declarations of their engines."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from conclave import engines, methods
@@ -21,6 +21,10 @@ class Mount(NamedTuple):
     @property
     def is_auth(self) -> bool:
         return self.path.startswith(AUTH_PREFIX)
+
+    @property
+    def tuning_path(self) -> str:
+        return f"sys/{self.path}tune" if self.is_auth else f"sys/mounts/{self.path}tune"
 
     @property
     def engine(self) -> type[Engine] | None:
@@ -47,3 +51,8 @@ def mounts_of(tables: Mapping[str, Mapping[str, Any]]) -> list[Mount]:
 def mount_at(mounts: Iterable[Mount], path: str) -> Mount | None:
     """Return the mount that a path belongs to; mounts never contain each other."""
     return next((mount for mount in mounts if f"{path}/".startswith(mount.path)), None)
+
+
+def subject_of(mounts: Sequence[Mount], path: str) -> Mount | None:
+    """Return the mount that a page is about: the one that it tunes, or else the one that its path belongs to."""
+    return next((mount for mount in mounts if mount.tuning_path == path), None) or mount_at(mounts, path)

@@ -46,7 +46,14 @@ SECTIONS: Final = {
             (("auth/token/accessors/", "list"), ("auth/token/create", "update"), ("auth/token/lookup", "update")),
             ("auth/token/",),
         ),
-        Entry("Leases", "clock", "sys/leases/lookup/", (("sys/leases/lookup/", "list"),), ("sys/leases/",)),
+        Entry(
+            "Leases",
+            "clock",
+            "sys/leases/lookup/",
+            # The default policy's rule for `sys/leases/lookup` can deny the top level to one who may list all below it.
+            (("sys/leases/lookup/", "list"), ("sys/leases/lookup/auth/", "list")),
+            ("sys/leases/",),
+        ),
     ),
     "System": (
         Entry("Cluster", "cluster", "sys/cluster", is_only_in_root=True),
@@ -81,8 +88,8 @@ def icon_of(mount: Mount) -> str:
 def sidebar(mounts: Sequence[Mount], permissions: Permissions, *, is_in_root: bool) -> dict[str, list[Entry]]:
     """Return the entries of each section that has any."""
     shown = secrets_engines(mounts)[:MOUNTS_SHOWN_MAX]
-    start = Entry("All engines", "grid", "", covers=("sys/search/",))
-    sections = {"Secrets": [start, *(Entry(m.path, icon_of(m), m.path) for m in shown)]}
+    start = Entry("All engines", "grid", "", covers=("sys/mounts/", "sys/search/"))
+    sections = {"Secrets": [start, *(Entry(m.path, icon_of(m), m.path, covers=(m.tuning_path,)) for m in shown)]}
     for title, entries in SECTIONS.items():
         sections[title] = [
             entry

@@ -25,12 +25,40 @@ async function documentOf(response) {
   return new DOMParser().parseFromString(await response.text(), "text/html");
 }
 
+/** Return the text of a pending response, with its byte-order mark. Rejects with the cause of a failure. */
+async function answerOf(pending) {
+  const response = await pending.catch(() => Promise.reject(new Error("The node does not respond.")));
+  if (!response.ok) throw new Error((await documentOf(response)).querySelector("[data-failure]")?.textContent ?? "The value is unavailable.");
+  return { text: new TextDecoder("utf-8", { ignoreBOM: true }).decode(await response.arrayBuffer()), headers: response.headers };
+}
+
+/** Return the bytes of a chosen file. Rejects with the cause if it is too large or unreadable. */
+async function bytesOf(file, kibibytesMax) {
+  if (file.size > kibibytesMax << 10) throw new Error(`This file is larger than ${kibibytesMax < 1024 ? `${kibibytesMax} KiB` : `${kibibytesMax >> 10} MiB`}.`);
+  return new Uint8Array(await file.arrayBuffer().catch(() => Promise.reject(new Error("This file cannot be read."))));
+}
+
+function base64Of(bytes) {
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+}
+
+/** Have the browser save a text as a file, without a request. */
+function saveFile(name, text) {
+  const href = URL.createObjectURL(new Blob([`${text.trimEnd()}\n`], { type: "application/octet-stream" }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}
+
 /** Show a short message for a moment, and have screen readers say it. */
 function announce(text, milliseconds = 2000) {
   const toast = document.getElementById("announcement");
   toast.textContent = text;
   clearTimeout(announce.timer);
   announce.timer = setTimeout(() => toast.replaceChildren(), milliseconds);
+}
+
+function announceError(error) {
+  announce(error.message, 6000);
 }
 
 document.addEventListener("keydown", (event) => {

@@ -1,11 +1,6 @@
 // Saves values as files without another request, and shows TOTP codes with their countdown.
 {
-  on("click", "[data-save-as]", (button) => {
-    const text = button.closest(".value").querySelector("[data-value]").textContent;
-    const href = URL.createObjectURL(new Blob([`${text.trimEnd()}\n`], { type: "application/octet-stream" }));
-    Object.assign(document.createElement("a"), { href, download: button.dataset.saveAs }).click();
-    setTimeout(() => URL.revokeObjectURL(href), 60_000);
-  });
+  on("click", "[data-save-as]", (button) => saveFile(button.dataset.saveAs, button.closest(".value").querySelector("[data-value]").textContent));
 
   const timers = new WeakMap();
 
@@ -18,16 +13,14 @@
 
   async function reveal(form) {
     try {
-      const response = await post(form).catch(() => Promise.reject(new Error("The node does not respond.")));
-      if (!response.ok) throw new Error((await documentOf(response)).querySelector("[data-failure]")?.textContent ?? "The code is unavailable.");
-      const code = await response.text();
+      const { text: code, headers } = await answerOf(post(form));
       if (form.querySelector("[data-code]").ariaPressed !== "true") return; // masked in the meantime
       form.querySelector("[data-value]").textContent = code;
       form.classList.remove("masked");
-      countDown(form, Date.now() + 1000 * response.headers.get("X-Seconds-Left"));
+      countDown(form, Date.now() + 1000 * headers.get("X-Seconds-Left"));
     } catch (error) {
       mask(form);
-      announce(error.message, 6000);
+      announceError(error);
     }
   }
 

@@ -1,6 +1,6 @@
 // Secrets: folders that expand in place, the rows of the editors, and a warning before unsaved changes are lost.
 {
-  const FILE_BYTES_MAX = 1 << 20;
+  const FILE_KIBIBYTES_MAX = 1024;
 
   on("click", ".tree [data-expand]", async (button) => {
     const item = button.closest("li");
@@ -36,13 +36,10 @@
     const form = button.form;
     const field = (name) => button.closest("li").querySelector(`[name=${name}]`);
     const body = new URLSearchParams({ csrf: form.elements.csrf.value, action: "reveal", format: "editor", key: field("origin").value });
-    const response = await fetch(form.getAttribute("action"), { method: "POST", body }).catch(() => null);
-    if (!response) return announce("The node does not respond.", 6000);
-    if (!response.ok) return announce((await documentOf(response)).querySelector("[data-failure]")?.textContent ?? "The value is unavailable.", 6000);
-    const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(await response.arrayBuffer());
-    if (field("value").value) return; // typed while the value was on its way
-    Object.assign(field("value"), { value: text, placeholder: "Value" }).focus();
-    field("type").value = response.headers.get("X-Value-Type");
+    const answer = await answerOf(fetch(form.getAttribute("action"), { method: "POST", body })).catch(announceError);
+    if (!answer || field("value").value) return; // typed while the value was on its way
+    Object.assign(field("value"), { value: answer.text, placeholder: "Value" }).focus();
+    field("type").value = answer.headers.get("X-Value-Type");
     field("stored").value = "";
     button.remove();
   });
@@ -51,18 +48,13 @@
   on("input", ".editor-rows textarea", (value) => value.closest("li").querySelector("[data-reveal-row]")?.toggleAttribute("hidden", value.value !== ""));
 
   // The server decodes the bytes, so that it can name a wrong encoding.
-  on("change", ".editor [data-dotenv-file]", (input) => {
+  on("change", ".editor [data-dotenv-file]", async (input) => {
     const { form, files: [file] } = input;
-    if (!file) return;
-    if (file.size > FILE_BYTES_MAX) return announce("This file is larger than 1 MiB.", 6000);
-    const reader = new FileReader();
-    reader.onerror = () => announce("This file cannot be read.", 6000);
-    reader.onload = () => {
-      form.elements.dotenv_file.value = reader.result.split(",")[1] ?? "";
-      form.requestSubmit(form.querySelector("button[value=import]"));
-      form.elements.dotenv_file.value = input.value = "";
-    };
-    reader.readAsDataURL(file);
+    const bytes = file && await bytesOf(file, FILE_KIBIBYTES_MAX).catch(announceError);
+    if (!bytes) return;
+    form.elements.dotenv_file.value = base64Of(bytes);
+    form.requestSubmit(form.querySelector("button[value=import]"));
+    form.elements.dotenv_file.value = input.value = "";
   });
 
   on("input", "form.editor", (form) => form.classList.add("unsaved"));

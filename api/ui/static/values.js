@@ -9,7 +9,7 @@
       value.classList.toggle("masked", !isRevealing);
       button.ariaPressed = String(isRevealing);
     } catch (error) {
-      announce(error.message, 6000);
+      announceError(error);
     }
   });
 
@@ -18,15 +18,13 @@
       await copy(textOf(button.closest(".value")));
       announce("Copied");
     } catch (error) {
-      announce(error.message, 6000);
+      announceError(error);
     }
   });
 
   async function textOf(value) {
     if (!value.matches("form")) return value.querySelector("[data-value]").textContent;
-    const response = await post(value).catch(() => Promise.reject(new Error("The node does not respond.")));
-    if (response.ok) return new TextDecoder("utf-8", { ignoreBOM: true }).decode(await response.arrayBuffer());
-    throw new Error((await documentOf(response)).querySelector("[data-failure]")?.textContent ?? "The value is unavailable.");
+    return (await answerOf(post(value))).text;
   }
 
   async function copy(pending) {

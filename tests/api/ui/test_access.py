@@ -296,6 +296,18 @@ def test_an_irrevocable_lease_is_shown_with_its_error_and_forced(site, admin, is
     assert lease_id not in forced.text
 
 
+def test_an_administrator_with_the_default_policy_reaches_leases_by_the_prefixes_of_mounts(site, person):
+    _, prefix = leased_token(site)
+    administrator = person(site.token(rule("*", "read", "list", "update", "sudo")))
+
+    assert "/ui/sys/leases/lookup/" in links_of(administrator.get(""))
+    top = links_of(administrator.get("sys/leases/lookup/"))
+    assert "/ui/sys/leases/lookup/auth/" in top
+    assert "/ui/sys/leases/lookup/secret/" not in top
+    assert "/ui/sys/leases/lookup/auth/token/" in links_of(administrator.get("sys/leases/lookup/auth/"))
+    assert "expires in 1 hour" in text_of(administrator.get(prefix))
+
+
 def test_an_unknown_lease_is_reported(admin):
     rejected = admin.submit("sys/leases/lookup/", "lookup", {"lease_id": "no/such"})
 

@@ -112,3 +112,17 @@ def test_a_reader_sees_the_settings_without_a_form(site, person):
 
     assert "Max lease TTL" in shown
     assert not {"Save", "Move", "Disable"} & set(shown.split())
+
+
+def test_every_tab_of_a_mount_has_its_header_and_marks_it_in_the_sidebar(site, admin):
+    mount = site.name("0-pki")  # among the first mounts, which the sidebar shows
+    site.write(f"sys/mounts/{mount}", type="pki")
+    header = f"Secrets engines {mount}/ pki"
+
+    for path in (f"{mount}/", f"{mount}/roles/", f"{mount}/?view=api", f"sys/mounts/{mount}/tune"):
+        page = admin.get(path)
+
+        assert text_of(page).startswith(header)
+        assert "Overview Roles Issuers Keys All settings Mount settings" in text_of(page)
+        assert f'<a href="/ui/{path}" aria-current="page">' in page.text
+        assert f'<a href="/ui/{mount}/" aria-current="true">' in page.text

@@ -116,7 +116,7 @@ def test_an_entity_gets_an_alias_a_twin_and_a_group(site, page):
     follow(page, "Entities")
     assert faults_of(page) == []
 
-    follow(page, "Create an entity")
+    follow(page, "New entity")
     assert faults_of(page) == []
     submit(page, "Create", {"Name": name})
     page.get_by_label("Auth method", exact=True).select_option(f"auth/{mount}/")

@@ -10,7 +10,7 @@ def test_a_record_is_added_edited_and_deleted(site, page):
     mount = site.mount("rabbitmq")
     page.goto(f"{site.address}/ui/{mount}/")
 
-    page.get_by_role("link", name="Add to Roles").click()
+    page.get_by_role("link", name="New role").click()
     page.get_by_label("Name", exact=True).fill("größe")
     page.get_by_label("Tags").fill("monitoring")
     page.get_by_role("button", name="Create").click()

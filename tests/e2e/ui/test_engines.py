@@ -62,7 +62,7 @@ def test_a_new_authority_is_set_up_signs_a_request_and_revokes_it(site, page):
     follow(page, "Generate a root")
     page.get_by_label("Common name").fill("Example Root")
     press(page, "Generate")
-    follow(page, "Create a role")
+    follow(page, "New role")
     page.get_by_label("Name", exact=True).fill("web")
     page.get_by_label("Allowed domains", exact=True).fill("example.com")
     page.get_by_label("Allow subdomains").check()

@@ -13,6 +13,7 @@ from conclave.api.ui.pages.access import related
 from conclave.api.ui.routing import action, page
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.descriptions import Field
+from conclave.sdk.names import AUTH_PREFIX
 
 _IRREVOCABLE: Final = "sys/leases"
 _LOOKUP: Final = "sys/leases/lookup"
@@ -20,6 +21,7 @@ _RENEW: Final = "sys/leases/renew"
 _REVOKE: Final = "sys/leases/revoke"
 _REVOKE_PREFIX: Final = "sys/leases/revoke-prefix"
 _FORCE: Final = "sys/leases/revoke-force"
+_WITHOUT_LEASES: Final = frozenset(("cubbyhole", "identity", "kv", "kv-v2", "system", "totp", "transit"))
 _OF_TOKEN: Final = re.compile(r"/h[0-9a-f]{64}[^/]*\Z")
 """The id of a token's lease ends with a hash; it is neither the token nor its accessor."""
 
@@ -129,7 +131,7 @@ def _address(ctx: PageContext, permissions: Permissions, prefix: str) -> str:
 
 
 def _trail(ctx: PageContext, permissions: Permissions, name: str) -> list[tuple[str, str]]:
-    parents = [(prefix.split("/")[-2], _address(ctx, permissions, prefix)) for prefix in _parents(name)]
+    parents = [(prefix.split("/")[-2] + "/", _address(ctx, permissions, prefix)) for prefix in _parents(name)]
     return [("Leases", ctx.url(f"{_LOOKUP}/")), *parents]
 
 
@@ -138,12 +140,28 @@ async def _parent_address(ctx: PageContext, name: str) -> str:
     return _address(ctx, await ctx.api.permissions([f"{_LOOKUP}/{parent}"]), parent) or ctx.url(f"{_LOOKUP}/")
 
 
+async def _listing(ctx: PageContext, prefix: str) -> Listing | None:
+    """Return the names below a prefix; None if the token may list nothing.
+
+    The default policy's rule for `sys/leases/lookup` also decides on listing the top level, and takes precedence over
+    `*`. A token that is denied there gets the prefixes of the mounts that it may list.
+    """
+    path = f"{_LOOKUP}/{prefix}"
+    if prefix or (await ctx.api.permissions([path])).allows_with_sudo(path, "list"):
+        return await ctx.api.listing(path, ctx.query.get("after", ""), related.ROWS_MAX)
+    prefixes = [AUTH_PREFIX, *(mount.path for mount in ctx.mounts if mount.kind not in _WITHOUT_LEASES)]
+    permissions = await ctx.api.permissions(path + each for each in prefixes)
+    allowed = [each for each in prefixes if permissions.allows_with_sudo(path + each, "list")]
+    if AUTH_PREFIX in allowed:
+        allowed = [AUTH_PREFIX, *(each for each in allowed if not each.startswith(AUTH_PREFIX))]
+    names, next_after = related.page_of(ctx, allowed)
+    return Listing(names, {}, next_after) if allowed else None
+
+
 async def _render_prefix(ctx: PageContext, prefix: str, form: Form) -> Response:
     """Show the leases below a prefix. The top level opens for every token, because it also looks up a lease by its id."""
-    path = f"{_LOOKUP}/{prefix}"
-    can_list = bool(prefix) or (await ctx.api.permissions([path])).allows_with_sudo(path, "list")
-    after = ctx.query.get("after", "")
-    listing = await ctx.api.listing(path, after, related.ROWS_MAX) if can_list else Listing([], {}, "")
+    found = await _listing(ctx, prefix)
+    listing = found or Listing([], {}, "")
     prefixes = [prefix + name for name in listing.names if name.endswith("/")]
     revocation, forced = f"{_REVOKE_PREFIX}/{prefix}", f"{_FORCE}/{prefix}"
     lists = [f"{_LOOKUP}/{each}" for each in (*_parents(prefix), *prefixes)]
@@ -159,7 +177,7 @@ async def _render_prefix(ctx: PageContext, prefix: str, form: Form) -> Response:
         trail=_trail(ctx, permissions, prefix),
         addresses={each: _address(ctx, permissions, each) for each in prefixes},
         leases=await related.look_up_all(ctx, _LOOKUP, "lease_id", lease_ids),
-        can_list=can_list,
+        can_list=found is not None,
         can_look_up=can_look_up,
         can_revoke=permissions.allows_with_sudo(revocation, "update"),
         can_force=permissions.allows_with_sudo(forced, "update"),

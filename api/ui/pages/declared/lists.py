@@ -38,6 +38,7 @@ async def list_page(place: Place, collection: Collection) -> Response:
         title=folder or collection.title,
         trail=place.trail(collection if folder else None),
         entries=entries,
+        noun=collection.noun,
         columns=list(dict.fromkeys(name for entry in entries for name in entry.cells))[:COLUMNS_MAX],
         next_after=listing.next_after,
         new_address=new_address(place, collection, folder),
@@ -105,8 +106,8 @@ async def new_page(place: Place, collection: Collection) -> Response:
     trail = place.trail(collection)
     if collection.path and trail[-1][1] and not (await place.listing(collection, limit=1)).names:
         trail[-1] = (collection.title, "")  # an empty list would only lead back here
-    back = trail[-1][1] or trail[0][1]
-    title = f"Add to {collection.title}"
+    back = trail[-1][1] or place.url("")
+    title = f"New {collection.noun}"
     return place.render("form", status=form.status, title=title, trail=trail, form=form, is_new=True, back=back)
 
 
@@ -124,23 +125,18 @@ async def _create(place: Place, collection: Collection, form: Form, values: dict
 
 async def _is_free(place: Place, collection: Collection, form: Form, name: str) -> bool:
     """Check that a write with this name would create an item; if not, the form says why."""
-    control = form.controls[_NAME.name]
     found = place.outline.endpoint_at(collection.item_path(name))
     if found is None or found[0] is not collection.item or name.endswith("/"):
-        problem = (
-            "this name would address another path; choose one without a slash"
-            if "/" in name
-            else "this name is reserved"
-        )
-    elif (exists := await _exists(place, collection, name)) is None and not control.is_waived:
-        problem = "your token cannot check whether this name is in use"
-        control.waiver = "Overwrite an item with this name, if there is one"
-    elif exists:
-        problem = "this name is in use; choose another, or edit that item"
-    else:
-        return True
-    form.reject(InvalidRequest(problem), _NAME.name)
-    return False
+        problem = "would address another path; choose one without a slash" if "/" in name else "is reserved"
+        form.reject(InvalidRequest(f"this name {problem}"), _NAME.name)
+        return False
+    exists = await _exists(place, collection, name)
+    try:
+        form.controls[_NAME.name].check_unused(collection.noun, exists=exists)
+    except InvalidRequest as error:
+        form.reject(error, _NAME.name)
+        return False
+    return True
 
 
 async def _exists(place: Place, collection: Collection, name: str) -> bool | None:

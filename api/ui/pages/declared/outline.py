@@ -125,6 +125,12 @@ class Collection(Struct, frozen=True, eq=False):
     operations: dict[Endpoint, str] = {}
 
     @property
+    def noun(self) -> str:
+        """The name of one item within a sentence: "password policy", "OIDC client"."""
+        singular = re.sub(r"(?<=alias)es\Z|s\Z", "", re.sub(r"ies\Z", "y", self.title))
+        return singular if singular[:2].isupper() else singular[:1].lower() + singular[1:]
+
+    @property
     def has_folders(self) -> bool:
         return self.item is not None and self.item.pattern.endswith("...}")
 
@@ -269,4 +275,4 @@ def _owner(endpoint: Endpoint, collections: Iterable[Collection]) -> tuple[Colle
 
 
 def _plural(title: str) -> str:
-    return title if title.endswith("s") else f"{title}s"
+    return title if title.endswith("s") else re.sub(r"(?<![aeou])y\Z", "ie", title) + "s"

@@ -4,7 +4,6 @@ from typing import Final, NamedTuple
 
 from starlette.responses import Response
 
-from conclave.api.ui import navigation
 from conclave.api.ui.client import Listing
 from conclave.api.ui.pages.declared import lists
 from conclave.api.ui.pages.declared.outline import Collection
@@ -18,6 +17,7 @@ class Preview(NamedTuple):
     """The start of a collection; `entries` is None if the token may only add to it."""
 
     title: str
+    noun: str
     entries: list[lists.Entry] | None
     address: str
     new_address: str
@@ -25,34 +25,29 @@ class Preview(NamedTuple):
 
 
 async def overview_page(place: Place) -> Response:
-    outline, mount = place.outline, place.mount
+    outline = place.outline
     collections = [each for each in outline.collections if each.is_offered]
     settings = [each for each in outline.settings if each.pattern in outline.offered]
     operations = {each: each.path({}) for each in outline.operations}
-    tuning = f"sys/{mount.path}tune" if mount.is_auth else f"sys/mounts/{mount.path}tune"
     paths = [*map(listed_path, collections), *(each.pattern for each in settings), *operations.values()]
     paths += [f"{path}/" for path in operations.values()]
     await place.load_permissions(paths)
     listings = {each: await _first_names(place, each) for each in collections}
     for each, listing in listings.items():
         paths += lists.needed_paths(each, listing or Listing([], {}, ""))
-    await place.load_permissions(paths, None, tuning, "sys/auth")
+    await place.load_permissions(paths)
     previews = [_preview(place, *each) for each in listings.items()]
-    is_engine = mount in navigation.secrets_engines([mount])
-    can_tune = (is_engine or mount.is_auth) and place.allows_outside(tuning, "read", needs_sudo=mount.is_auth)
-    methods = place.ctx.url("sys/auth") if place.allows_outside("sys/auth", "read", needs_sudo=False) else ""
     return place.render(
         "overview",
         title=place.title,
-        trail=[("Auth methods", methods)] if mount.is_auth else [("Secrets engines", place.ctx.url(""))] * is_engine,
-        previews=sorted((each for each in previews if each.address or each.new_address), key=_empty_last),
+        trail=place.trail()[:-1],
+        previews=sorted((each for each in previews if each.address or each.new_address), key=_rank),
         settings=sorted(
             Link(each.title(), place.url(each.pattern), each.pattern)
             for each in settings
             if place.allows(each.read, each.pattern)
         ),
         operations=sorted(place.operation_links(operations)),
-        tuning_address=place.ctx.url(tuning) if can_tune else "",
     )
 
 
@@ -68,6 +63,7 @@ async def _first_names(place: Place, collection: Collection) -> Listing | None:
 def _preview(place: Place, collection: Collection, listing: Listing | None) -> Preview:
     return Preview(
         collection.title,
+        collection.noun,
         listing and lists.entries_of(place, collection, listing),
         place.url(collection.list_path) if listing else "",
         lists.new_address(place, collection),
@@ -75,5 +71,6 @@ def _preview(place: Place, collection: Collection, listing: Listing | None) -> P
     )
 
 
-def _empty_last(preview: Preview) -> tuple[bool, str]:
-    return not preview.entries, preview.title
+def _rank(preview: Preview) -> tuple[bool, bool, str]:
+    """Put the lists that people add to first, and of those the ones with items."""
+    return not preview.new_address, not preview.entries, preview.title

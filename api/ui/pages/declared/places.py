@@ -46,10 +46,10 @@ class Place:
 
     # -- permissions --
 
-    async def load_permissions(self, paths: Iterable[str], collection: Collection | None = None, *others: str) -> None:
-        """Fetch the capabilities at some paths, at a collection's list, and at other paths outside the mount."""
+    async def load_permissions(self, paths: Iterable[str], collection: Collection | None = None) -> None:
+        """Fetch the capabilities at some paths, and at a collection's list."""
         listed = [listed_path(collection)] if collection else []
-        self._permissions = await self.ctx.api.permissions([*map(self.whole, (*paths, *listed)), *others])
+        self._permissions = await self.ctx.api.permissions(map(self.whole, (*paths, *listed)))
 
     def allows(self, call: Call | None, path: str, *capabilities: str) -> bool:
         """Whether the token may send a call in this namespace; by default, a write may create or update."""
@@ -57,11 +57,8 @@ class Place:
             return False
         kind = call.declared.operation
         wanted = capabilities or (("create", "update") if kind is Operation.UPDATE else (kind.value,))
-        return self.allows_outside(self.whole(path), *wanted, needs_sudo=call.declared.sudo)
-
-    def allows_outside(self, path: str, *capabilities: str, needs_sudo: bool) -> bool:
-        allows = self._permissions.allows
-        return allows(path, *capabilities) and (not needs_sudo or allows(path, "sudo"))
+        allows, whole = self._permissions.allows, self.whole(path)
+        return allows(whole, *wanted) and (not call.declared.sudo or allows(whole, "sudo"))
 
     def allows_list(self, collection: Collection, folder: str = "") -> bool:
         return self.allows(collection.listing, listed_path(collection, folder))
@@ -126,7 +123,7 @@ class Place:
 
     def trail(self, collection: Collection | None = None, name: str = "") -> list[tuple[str, str]]:
         """Return the breadcrumbs: the mount, then a collection, then one of its items."""
-        trail = [(self.title, self.url(""))]
+        trail = self.ctx.mount_trail() if self.ctx.tabs else [(self.title, self.url(""))]
         if collection and collection.path:
             trail.append((collection.title, self.url(collection.list_path) if self.allows_list(collection) else ""))
         if collection and name:

@@ -55,8 +55,11 @@ def row_of(field: Field, value: Any) -> Row:
 def _readable(field: Field, value: Any) -> Any:
     if isinstance(value, str) and _TIME.fullmatch(value):
         return filters.moment(value)
+    is_duration = field.is_seconds or _DURATION_NAME.search(field.name)
+    if is_duration and value in (0, "0s") and value is not False:
+        return "Not set"
     if type(value) is int and value > 0:
-        if field.is_seconds or _DURATION_NAME.search(field.name):
+        if is_duration:
             return filters.duration(value)
         if _TIME_NAME.search(field.name) and value > 10**9:
             return filters.moment(value)

@@ -13,6 +13,8 @@ from conclave.api.ui.client import Denied, Listing
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.engines.rights import Rights
 from conclave.api.ui.routing import page
+from conclave.api.ui.rules import granted_below
+from conclave.core.policy.acl import is_pattern
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 
@@ -78,26 +80,17 @@ class Overview(NamedTuple):
 
     sections: list[Section]
     rights: Rights
-    settings_tabs: list[tuple[str, str]]
-
-
-class OwnRules(NamedTuple):
-    """The paths below the mount that the token's policies grant."""
-
-    exact: Sequence[str] = ()
-    prefixes: Sequence[str] = ()
 
 
 async def overview_of(
     ctx: PageContext, *collections: Collection, paths: Sequence[str] = (), after: str = "", limit: int = ITEMS_MAX
 ) -> Overview:
     """Return the items of some collections, and the rights at further paths."""
-    tune = f"/sys/mounts/{ctx.mount.path}tune"
     general = (path for each in collections for path in (f"{each.directory}/", *each.paths_of(ANY_NAME)))
-    rights = await Rights.of(ctx, [*paths, tune, *general])
+    rights = await Rights.of(ctx, [*paths, *general])
     listings = {each: await _listing(ctx, rights, each, after, limit) for each in collections}
-    own = OwnRules() if all(listings.values()) else await _own_rules(ctx)
-    shown = {each: listed or _named(each, own.exact, after, limit) for each, listed in listings.items()}
+    own = {} if all(listings.values()) else await granted_below(ctx, ctx.mount.path)
+    shown = {each: listed or _named(each, own, after, limit) for each, listed in listings.items()}
     named = (path for each, listing in shown.items() for name in listing.names for path in each.paths_of(name))
     granted = await Rights.of(ctx, named)
     sections = []
@@ -115,10 +108,9 @@ async def overview_of(
                 each.uses if is_listed else _uses_by_wildcard(each, rights, own),
             )
         )
-    if not any(each.is_shown for each in sections):  # The API omits a rule such as `+/creds/app`.
+    if not any(each.is_shown for each in sections):  # The token may be unable to read its own rules.
         sections = [each._replace(typed_uses=each.collection.uses) for each in sections]
-    tabs = [("All settings", ctx.url(ctx.mount.path, view="api")), ("Mount", rights.link(tune, "read"))]
-    return Overview(sections, rights, tabs)
+    return Overview(sections, rights)
 
 
 async def item_for(
@@ -171,31 +163,18 @@ async def _listing(ctx: PageContext, rights: Rights, collection: Collection, aft
     return None
 
 
-async def _own_rules(ctx: PageContext) -> OwnRules:
-    assert ctx.session is not None, "the page needs a session"
-    home = ctx.session.namespace  # The default policy applies only there.
-    mount = f"{ctx.namespace.removeprefix(home)}/{ctx.mount.path}".lstrip("/")
-    described = await ctx.api.using(namespace=home).try_read("sys/internal/ui/resultant-acl") or {}
-
-    def granted(rules: Mapping[str, Any]) -> list[str]:
-        allowing = (path for path, rule in rules.items() if "deny" not in rule["capabilities"])
-        return [path.removeprefix(mount) for path in allowing if path.startswith(mount)]
-
-    return OwnRules(granted(described.get("exact_paths", {})), granted(described.get("glob_paths", {})))
-
-
-def _uses_by_wildcard(collection: Collection, rights: Rights, own: OwnRules) -> tuple[Use, ...]:
+def _uses_by_wildcard(collection: Collection, rights: Rights, own: Iterable[str]) -> tuple[Use, ...]:
     return tuple(
         use
         for use in collection.uses
         if rights.allows(f"{use.directory}/{ANY_NAME}", *use.capabilities)
-        or any(prefix.startswith(f"{use.directory}/") for prefix in own.prefixes)
+        or any(is_pattern(rule) and rule.startswith(f"{use.directory}/") for rule in own)
     )
 
 
 def _named(collection: Collection, paths: Iterable[str], after: str, limit: int) -> Listing:
     found = {name for path in paths if (name := path.partition("/")[2]) > after and path in collection.paths_of(name)}
-    names = sorted(name for name in found if "/" not in name and name not in (".", ".."))
+    names = sorted(name for name in found if "/" not in name and name not in (".", "..") and not is_pattern(name))
     return Listing(names[:limit], {}, names[limit - 1] if len(names) > limit else "")
 
 

@@ -199,7 +199,7 @@ async def _address_if_stored(ctx: PageContext, reply: Reply) -> str:
 @page(_GENERATE_ROOT, engine="pki")
 @action(_GENERATE_ROOT, "generate", engine="pki")
 async def generate_root(ctx: PageContext) -> Response:
-    tune = f"/sys/mounts/{ctx.mount.path}tune"
+    tune = f"/{ctx.mount.tuning_path}"
     rights = await Rights.of(ctx, [_GENERATE_ROOT, tune])
     rights.require(_GENERATE_ROOT, "update")
     form = Form.of(

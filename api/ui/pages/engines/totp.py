@@ -6,7 +6,7 @@ from starlette.responses import PlainTextResponse, Response
 
 from conclave.api.ui.client import Reply
 from conclave.api.ui.context import PageContext
-from conclave.api.ui.forms import Control, Form, Widget
+from conclave.api.ui.forms import Form, Widget
 from conclave.api.ui.pages.engines.items import ANY_NAME, Collection, Use, checked_name, item_for, overview_of
 from conclave.api.ui.routing import action, page
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
@@ -93,7 +93,7 @@ async def _create(ctx: PageContext, form: Form, **fixed: int) -> tuple[str, Repl
         return None
     try:
         name = checked_name(values.pop("name"))
-        await _check_free(ctx, name, form.controls["name"])
+        form.controls["name"].check_unused("key", exists=await _exists(ctx, name))
     except InvalidRequest as error:
         form.reject(error, "name")
         return None
@@ -101,15 +101,12 @@ async def _create(ctx: PageContext, form: Form, **fixed: int) -> tuple[str, Repl
     return None if reply is None else (name, reply)
 
 
-async def _check_free(ctx: PageContext, name: str, control: Control) -> None:
-    """The API replaces a key without a warning, and its secret cannot be read back."""
+async def _exists(ctx: PageContext, name: str) -> bool | None:
+    """Tell whether a key exists; None if the token may not read it."""
     try:
         await ctx.api.read(f"{ctx.mount.path}keys/{name}")
     except NotFound:
-        return
+        return False
     except PermissionDenied:
-        if control.is_waived:
-            return
-        control.waiver = "Overwrite a key with this name, if there is one"
-        raise InvalidRequest("your token cannot check whether this name is in use") from None
-    raise InvalidRequest("a key with this name exists; choose another name, or delete that key")
+        return None
+    return True

@@ -33,9 +33,9 @@ class Entry(NamedTuple):
 
 async def folder_page(ctx: PageContext, folder: str) -> Response:
     store = Store(ctx)
-    list_path, config, tune = store.path("metadata", folder), f"{store.mount.path}config", _tune_path(store)
+    list_path = store.path("metadata", folder)
     permissions = await ctx.api.permissions(
-        [list_path, config, tune, *store.paths_above(folder), *store.paths_of(folder + _ANY_NAME)]
+        [list_path, *store.paths_above(folder), *store.paths_of(folder + _ANY_NAME)]
     )
     rules = await rules_below(store, folder)
     may = store.rights(permissions, folder + _ANY_NAME)
@@ -63,13 +63,8 @@ async def folder_page(ctx: PageContext, folder: str) -> Response:
         is_listed=listing is not None,
         patterns=sorted(rule for rule in rules if not starting_point(rule))[:PAGE_NAMES],
         can_create=may.create or any("create" in rules[rule] for rule in rules if "/" not in rule),
-        config_url=ctx.url(config) if store.is_versioned and permissions.allows(config, "read") else "",
-        tune_url=ctx.url(tune) if store.mount.kind != "cubbyhole" and permissions.allows(tune, "read") else "",
+        current_tab="" if folder else "Secrets",
     )
-
-
-def _tune_path(store: Store) -> str:
-    return f"sys/mounts/{store.mount.path}tune"
 
 
 async def _listing(store: Store, folder: str, after: str, *, is_required: bool) -> Listing | None:

@@ -1,25 +1,12 @@
 """The parts of a mount that the token's policies name. They lead a person through folders that cannot be listed."""
 
-from typing import Final
-
 from conclave.api.ui.pages.kv.store import Store
-from conclave.core.policy.acl import rule_below
-
-_TABLES: Final = {"exact_paths": "", "glob_paths": "*", "segment_wildcard_paths": ""}
-"""The tables of the resultant ACL, and the ending that each leaves out of its paths."""
+from conclave.api.ui.rules import granted_below
 
 
 async def rules_below(store: Store, folder: str) -> dict[str, set[str]]:
     """Return the capabilities that rules grant within a folder, by their paths below it: "db", "shop/*", "+/mail"."""
-    acl = await store.ctx.api.try_read("sys/internal/ui/resultant-acl", segment_wildcards="true") or {}
-    areas = store.paths_of(folder)
-    found: dict[str, set[str]] = {}
-    for table, ending in _TABLES.items():
-        for path, rule in acl.get(table, {}).items():
-            rests = () if "deny" in rule["capabilities"] else (rule_below(path + ending, area) for area in areas)
-            for rest in filter(None, rests):
-                found.setdefault(rest, set()).update(rule["capabilities"])
-    return found
+    return await granted_below(store.ctx, *store.paths_of(folder))
 
 
 def starting_point(rule: str) -> str:

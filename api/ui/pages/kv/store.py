@@ -131,11 +131,9 @@ class Store:
 
     def crumbs(self, permissions: Permissions, name: str) -> list[tuple[str, str]]:
         """Return the labels and addresses above a name. The root folder has a page for every token."""
-        trail = [("Secrets", self.ctx.url(""))]
-        for folder in folders_above(name):
-            is_linked = not folder or self.may_list(permissions, folder)
-            trail.append((last_part(folder or self.mount.path)[:-1], self.url(folder) if is_linked else ""))
-        return trail
+        folders = filter(None, folders_above(name))
+        linked = [(last_part(each), self.url(each) if self.may_list(permissions, each) else "") for each in folders]
+        return [*self.ctx.mount_trail(), *linked]
 
     async def secret(self, name: str, *more_paths: str) -> "Secret":
         """Return a secret; its `permissions` also cover `more_paths`."""

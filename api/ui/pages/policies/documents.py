@@ -7,6 +7,8 @@ from starlette.responses import Response
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.pages.policies.findings import findings_of, lines_of
 from conclave.api.ui.routing import action, page
+from conclave.api.ui.rules import granted_below
+from conclave.core.policy.acl import is_pattern
 from conclave.core.policy.policies import CEILING
 from conclave.sdk.errors import NotFound
 from conclave.sdk.names import DEFAULT, ROOT
@@ -41,8 +43,8 @@ async def list_policies(ctx: PageContext) -> Response:
 
 async def _may_write_some(ctx: PageContext) -> bool:
     """Whether the token may write policies with certain names, such as `team-*`."""
-    rules = (await ctx.api.try_read("sys/internal/ui/resultant-acl") or {}).get("glob_paths", {})
-    return any(path.startswith(POLICIES) and "update" in rule["capabilities"] for path, rule in rules.items())
+    rules = await granted_below(ctx, POLICIES)
+    return any(rule != "*" and is_pattern(rule) and "update" in granted for rule, granted in rules.items())
 
 
 @page(POLICY)

@@ -73,9 +73,7 @@ def test_a_token_that_may_not_list_gets_the_names_in_its_policies(site, person):
     assert visitor.get(f"{mount}/sign/web").status_code == 403
 
 
-@pytest.mark.parametrize(
-    ("pattern", "uses"), [("{}/issue/+", ["issue"]), ("{}/issue/we*", ["issue"]), ("+/issue/web", ["issue", "sign"])]
-)
+@pytest.mark.parametrize(("pattern", "uses"), [("{}/issue/+", ["issue"]), ("{}/issue/we*", ["issue"])])
 def test_a_token_with_a_wildcard_types_the_name(site, person, pattern, uses):
     mount = pki_mount(site)
     visitor = person(site.token(rule(pattern.format(mount), "update")))
@@ -84,6 +82,14 @@ def test_a_token_with_a_wildcard_types_the_name(site, person, pattern, uses):
     page = visitor.get(f"{mount}/", params={"view": "use", "use": "issue", "name": " web\u200b"})
 
     assert (page.status_code, page.url.path) == (200, f"/ui/{mount}/issue/web")
+
+
+def test_a_rule_for_every_mount_names_its_item(site, person):
+    mount = pki_mount(site)
+
+    page = person(site.token(rule("+/issue/web", "update"))).get(f"{mount}/")
+
+    assert {link for link in links_of(page) if "web" in link} == {f"/ui/{mount}/issue/web"}
 
 
 @pytest.mark.parametrize("name", ["", "..", "../../sys/seal"])

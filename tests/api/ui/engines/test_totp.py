@@ -41,7 +41,7 @@ def test_a_key_is_imported_from_a_url_or_its_letters(site, admin, mount, source)
     assert site.write(f"{mount}/code/mail", code=site.read(f"{mount}/code/bank")["code"])["data"]["valid"]
 
 
-@pytest.mark.parametrize(("name", "message"), [("bank", "A key with this name exists"), ("a/b", "contain a slash")])
+@pytest.mark.parametrize(("name", "message"), [("bank", "This name is in use"), ("a/b", "contain a slash")])
 def test_a_taken_or_invalid_name_is_rejected(site, admin, mount, name, message):
     page = admin.submit(f"{mount}/keys/", "generate", {"name": name, "issuer": "Shop", "account_name": "bob"})
 
@@ -61,7 +61,7 @@ def test_a_generated_key_is_shown_once(site, admin, mount):
 def test_a_token_that_cannot_check_the_name_must_accept_an_overwrite(site, person, mount):
     visitor, fields = person(site.token(rule(f"{mount}/keys/*", "update"))), {"name": "bank", "key": "JBSWY3DP"}
 
-    assert "Overwrite a key with this name" in text_of(visitor.submit(f"{mount}/keys/", "import", fields))
+    assert "Overwrite the key with this name" in text_of(visitor.submit(f"{mount}/keys/", "import", fields))
     assert site.read(f"{mount}/keys/bank")["account_name"] == "ada"
     visitor.submit(f"{mount}/keys/", "import", fields, **{"waive.name": "on"})
 

@@ -1,0 +1,24 @@
+"""The paths that the token's own policies name. They lead a person to what cannot be listed."""
+
+from typing import Final
+
+from conclave.api.ui.context import PageContext
+from conclave.core.policy.acl import rule_below
+
+_TABLES: Final = {"exact_paths": "", "glob_paths": "*", "segment_wildcard_paths": ""}
+"""The tables of the resultant ACL, and the ending that each leaves out of its paths."""
+
+
+async def granted_below(ctx: PageContext, *folders: str) -> dict[str, set[str]]:
+    """Return the capabilities that rules grant within some folders, by their paths below them: "db", "shop/*", "+/mail"."""
+    assert ctx.session is not None, "the page needs a session"
+    home = ctx.session.namespace  # The default policy allows the call only there.
+    acl = await ctx.api.using(namespace=home).try_read("sys/internal/ui/resultant-acl", segment_wildcards="true") or {}
+    areas = [f"{ctx.namespace.removeprefix(home)}/{folder}".lstrip("/") for folder in folders]
+    found: dict[str, set[str]] = {}
+    for table, ending in _TABLES.items():
+        for path, rule in acl.get(table, {}).items():
+            rests = () if "deny" in rule["capabilities"] else (rule_below(path + ending, area) for area in areas)
+            for rest in filter(None, rests):
+                found.setdefault(rest, set()).update(rule["capabilities"])
+    return found

@@ -55,9 +55,9 @@ test-long: tools ## run the slow tests that `make test` leaves out
 	scripts/servers
 	$(BIN)/pytest -q -n 2 -m long
 
-test-ui: tools ## run all tests of the web interface in Chromium
+test-ui: tools ## run all tests of the web interface, also in Chromium
 	scripts/servers
-	$(BIN)/pytest -q -n 2 --dist loadfile tests/e2e/ui
+	$(BIN)/pytest -q -n 2 --dist loadfile tests/api/ui tests/e2e/ui
 
 check: tools ## run scripts/check, the gate for a commit
 	scripts/check

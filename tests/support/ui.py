@@ -60,7 +60,7 @@ class Site:
 
 @contextmanager
 def running_site(directory, node_count=1, more_config=""):
-    """Yield the site of an unsealed cluster with kv-v2 at secret/."""
+    """Yield the site of an unsealed cluster with kv-v2 at secret/. A traceback in a node's log fails the last test."""
     cluster = ui_cluster(directory, node_count, more_config)
     try:
         cluster.start()
@@ -69,6 +69,9 @@ def running_site(directory, node_count=1, more_config=""):
     finally:
         for node in cluster.alive():
             node.end()
+    for node in cluster.nodes:
+        log = node.log.read_text()
+        assert "Traceback" not in log, log[log.find("Traceback") :][:5000]
 
 
 def ui_cluster(directory, node_count=1, more_config=""):

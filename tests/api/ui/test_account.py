@@ -3,6 +3,8 @@
 import re
 from html import unescape
 
+import pytest
+
 from tests.e2e.processes.nodes import wait_until
 from tests.support.logins import PASSWORD, code_of, new_namespace, new_userpass
 from tests.support.ui import text_of
@@ -48,6 +50,7 @@ def test_a_token_is_renewed_on_request(site, person):
     assert "last_renewal" in site.write("auth/token/lookup", token=token)["data"]
 
 
+@pytest.mark.ui
 def test_an_open_page_renews_its_token_and_learns_of_its_end(site, person):
     token = site.token(ttl="6s")
     visitor = person(token)

@@ -143,13 +143,18 @@ def test_built_in_policies_offer_only_what_is_possible(admin):
 
 
 def test_a_reader_gets_links_only_to_readable_policies_and_no_actions(site, person):
-    own, other = stored(site, "# own"), stored(site, "# other")
+    own, other = site.name("0-own"), site.name("0-other")  # on the first page, however many policies the site has
+    for name in (own, other):
+        site.write(LIST + name, policy="# no rules")
     reader = person(site.token(rule(LIST, "list") + rule(LIST + own)))
 
     listed, shown = reader.get(LIST), reader.get(LIST + own)
 
     assert other in text_of(listed)
-    assert {link for link in links_of(listed) if "policies/" in link} == {f"/ui/{LIST}", f"/ui/{LIST}{own}"}
+    assert {link for link in links_of(listed) if "policies/" in link and "after=" not in link} == {
+        f"/ui/{LIST}",
+        f"/ui/{LIST}{own}",
+    }
     assert not re.search("Edit|Delete|Try a request", text_of(shown))
 
 

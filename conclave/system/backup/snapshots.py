@@ -32,23 +32,20 @@ import logging
 import os
 import shutil
 import tempfile
-from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from hashlib import blake2b
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, TypeVar
 
 from msgspec import structs
 
-from conclave.cluster.errors import NotLeader
 from conclave.cluster.features import Feature
 from conclave.cluster.replica import SnapshotStatus
-from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import REKEY_RESULT
 from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
-from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState
+from conclave.core.state.state_machine import RESTORING, ReplicatedState
 from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, TooLarge, Unavailable
@@ -67,7 +64,8 @@ from conclave.storage.snapshot.archive import META_VERSION, Checking, Server, ne
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
 from conclave.storage.state.store import StateReader
 from conclave.storage.state.transaction import Transaction
-from conclave.storage.state.writeset import KEY_BYTES_MIN, Stage
+from conclave.storage.state.writeset import KEY_BYTES_MIN
+from conclave.system.backup.staging import portions_of, replacing_state
 from conclave.system.lifecycle import AUTHORITY_KEY
 from conclave.system.unseal.pgp_keys import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
 from conclave.system.unseal.root_key_rotation import ROOT_KEYS, earlier_root_keys
@@ -79,11 +77,6 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-STAGED_BYTES: Final = 512 * 1024
-"""Size of the records in one entry, unless a single one is larger: the log can take this much between two requests."""
-IN_FLIGHT_MAX: Final = 4
-"""Entries in flight at the same time: enough to keep the disks busy."""
-RECORD_OVERHEAD_BYTES: Final = 8
 DISK_RESERVE_BYTES: Final = 256 << 20
 """Disk space that a restore leaves free, because the log and the state continue to grow."""
 SPACE_CHECK_BYTES: Final = 16 << 20
@@ -102,10 +95,8 @@ NOT_ALONE: Final = (
     "the snapshot was taken from a cluster with other keys, which the other members of this cluster could not open; "
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories"
 )
-BROKEN_OFF: Final = "leadership was lost while the snapshot was being restored; nothing has changed, try again"
 CORRUPT_HERE: Final = "the state of this node is corrupt: save a snapshot on another node"
 NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
-NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has changed"
 
 OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT)
 """The cluster's own records, which a restore does not replace."""
@@ -125,7 +116,7 @@ class Snapshots:
 
     def __init__(self, vault: "Vault", spool_directory: Path | None = None) -> None:
         self._vault = vault
-        self._spool_directory = spool_directory or Path(tempfile.gettempdir())
+        self.spool_directory = spool_directory or Path(tempfile.gettempdir())
         self._is_receiving = False
         self._open_files: set[SavedFile] = set()
         self._status = SnapshotStatus()
@@ -205,7 +196,7 @@ class Snapshots:
             raise Unavailable(RESTORING)
         self._is_receiving = True
         store = self._vault.store
-        spool = new_spool(self._spool_directory)
+        spool = new_spool(self.spool_directory)
         try:
             await self._receive(upload, spool)
             keys = self._vault.serving_keys()
@@ -239,7 +230,7 @@ class Snapshots:
 
     def _require_space(self, received_bytes: int) -> None:
         """Check that there is space for two more copies, in the log and beside the live state."""
-        if shutil.disk_usage(self._spool_directory).free < DISK_RESERVE_BYTES + 2 * received_bytes:
+        if shutil.disk_usage(self.spool_directory).free < DISK_RESERVE_BYTES + 2 * received_bytes:
             raise TooLarge("there is no space on this node's disk for the snapshot")
 
     async def check(self, file: IO[bytes]) -> int:
@@ -284,9 +275,7 @@ class Snapshots:
     async def _bring_in(self, spool: IO[bytes], keys: Keys, keyring: Keyring | None) -> None:
         """Stage a verified file on every node, then swap. Without a keyring, use the file's own keys, and seal this node."""
         vault = self._vault
-        freeze = vault.store.freeze(changes_keys=keyring is None)
-        staging = _Staging(vault.store, freeze)
-        try:
+        with replacing_state(vault, changes_keys=keyring is None) as staging:
             if vault.serving_keys() is not keys:  # the results of the check may be outdated
                 raise Unavailable(RESTORING)
             if keyring is None:
@@ -295,15 +284,9 @@ class Snapshots:
                 staging.before_swap = self._require_alone
             else:
                 own = own_records(vault.store.writing(), keys, keyring, vault.store.now_ns())
-            await staging.run(_entries(self._records(spool, Checking(spool)), own))
+            await staging.run(portions_of(self._records(spool, Checking(spool)), own))
             if keyring is None:
                 await self._keep_now()
-        except NotLeader as error:
-            raise Unavailable(BROKEN_OFF) from error
-        finally:
-            vault.store.thaw(freeze)
-            if vault.is_active:
-                vault.background.start()  # it was stopped during the restore; it also cleans up after a failure
 
     def _require_alone(self) -> None:
         """Check that this node is the only member of its cluster, and that none is joining; the freeze keeps it so."""
@@ -439,67 +422,6 @@ class _KeyCheck:
         return None
 
 
-class _Staging:
-    """Writes records to the log, a few entries at a time.
-
-    Args:
-        store: where to propose the entries.
-        freeze: the exclusive right to propose.
-
-    Attributes:
-        before_swap: called after the last staged record; an exception ends the restore.
-    """
-
-    def __init__(self, store: ReplicatedState, freeze: Freeze) -> None:
-        self._store = store
-        self._freeze = freeze
-        self.before_swap: Callable[[], None] = lambda: None
-        self._in_flight: deque[asyncio.Future[ProposalResult]] = deque()
-        self._count = 0
-
-    async def run(self, portions: AsyncIterator[Pairs]) -> None:
-        """Stage portions of records, one per entry, then replace the state by them.
-
-        Raises:
-            NotLeader: leadership was lost; nothing has changed.
-            Unavailable: an entry did not finish in time; the message tells the consequence.
-            InternalError: some records are missing; nothing has changed.
-        """
-        self._stage(Stage.BEGIN, [])
-        async for puts in portions:
-            await self._wait(IN_FLIGHT_MAX - 1)
-            self._stage(Stage.PUTS, puts)
-        await self._wait(0)
-        self.before_swap()
-        await self._swap()
-
-    def _stage(self, stage: Stage, puts: Pairs) -> None:
-        future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
-        self._store.stage(self._freeze, stage, puts, _setter(future))
-        self._in_flight.append(future)
-        self._count += len(puts)
-
-    async def _wait(self, left_count: int) -> None:
-        """Wait until at most this many entries are in flight."""
-        while len(self._in_flight) > left_count:
-            result = await self._in_flight.popleft()
-            if result is ProposalResult.UNKNOWN:
-                raise Unavailable("the cluster did not take the snapshot in time; nothing has changed, try again")
-            if result is not ProposalResult.COMMITTED:
-                raise NotLeader("leadership was lost during the restore")
-
-    async def _swap(self) -> None:
-        future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
-        index = self._store.swap(self._freeze, self._count, _setter(future))
-        result = await future
-        if result is ProposalResult.UNKNOWN:
-            raise Unavailable(UNKNOWN_OUTCOME)
-        if result is not ProposalResult.COMMITTED:
-            raise NotLeader("leadership was lost before the swap")
-        if self._store.overlay.swapped_at != index:
-            raise InternalError(NOT_WHOLE)
-
-
 def _file_version(cluster_version: int) -> int:
     """Return the version of a cluster's snapshots. Programs without this feature restore `META_VERSION` only."""
     return cluster_version if cluster_version >= Feature.VERSIONED_SNAPSHOTS.version else META_VERSION
@@ -527,28 +449,6 @@ def own_records(view: Transaction, keys: Keys, keyring: Keyring, now_ns: int) ->
         elif name in SHARE_BACKUPS:
             own[key] = None
     return own
-
-
-async def _entries(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes | None]) -> AsyncIterator[Pairs]:
-    """Yield records in portions for one entry each; those of `own` come first, and replace the snapshot's."""
-    portion: Pairs = [(key, value) for key, value in own.items() if value is not None]
-    size_bytes = sum(len(key) + len(value) + RECORD_OVERHEAD_BYTES for key, value in portion)
-    async for pairs in records:
-        for key, value in pairs:
-            if key in own:
-                continue
-            record_bytes = len(key) + len(value) + RECORD_OVERHEAD_BYTES
-            if portion and size_bytes + record_bytes > STAGED_BYTES:
-                yield portion
-                portion, size_bytes = [], 0
-            portion.append((key, value))
-            size_bytes += record_bytes
-    if portion:
-        yield portion
-
-
-def _setter(future: "asyncio.Future[ProposalResult]") -> Callable[[ProposalResult], None]:
-    return lambda result: None if future.done() else future.set_result(result)
 
 
 def _writing(spool: IO[bytes], piece: bytes) -> Callable[[], object]:

@@ -8,7 +8,7 @@ from conclave.core.audit.large_records import LARGE_BODY_BYTES
 from conclave.core.request.pacing import SLICE_WRITES, Pacer
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import Sealed, Unavailable
-from conclave.system.backup.snapshots import STAGED_BYTES
+from conclave.system.backup.staging import STAGED_BYTES
 from conclave.workers.ipc.ring import MEMORY_BYTES
 from tests.core.audit.test_large_records import SMALL, Hashing
 from tests.core.request.test_pacing import start

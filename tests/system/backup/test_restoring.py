@@ -16,7 +16,7 @@ from conclave.sdk.errors import Redirected, RequestError
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.storage.wal.memory import MemoryLog
-from conclave.system.backup import snapshots
+from conclave.system.backup import snapshots, staging
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinTarget
 from tests.core.node.test_three_vaults import Member, Trio, asking, come_true, trio
@@ -66,7 +66,7 @@ async def reborn(cluster: Trio, dead: Member) -> Member:
 @pytest.fixture
 def small_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a small state take many entries."""
-    monkeypatch.setattr(snapshots, "STAGED_BYTES", 2000)
+    monkeypatch.setattr(staging, "STAGED_BYTES", 2000)
 
 
 class Death:
@@ -224,14 +224,14 @@ async def test_a_leader_that_dies_while_it_restores_leaves_one_state_on_all_node
 async def test_the_log_is_cut_up_to_where_staging_began_and_no_further_before_the_swap(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    is_staged, may_swap, swap = asyncio.Event(), asyncio.Event(), snapshots._Staging._swap
+    is_staged, may_swap, swap = asyncio.Event(), asyncio.Event(), staging.Staging._swap
 
-    async def held(staging: snapshots._Staging) -> None:
+    async def held(staged: staging.Staging) -> None:
         is_staged.set()
         await may_swap.wait()
-        await swap(staging)
+        await swap(staged)
 
-    monkeypatch.setattr(snapshots._Staging, "_swap", held)
+    monkeypatch.setattr(staging.Staging, "_swap", held)
     monkeypatch.setattr(
         housekeeping, "compaction_index", lambda facts, **_: compaction_index(facts, trailing_entries=1)
     )

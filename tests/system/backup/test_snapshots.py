@@ -13,7 +13,8 @@ from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, TooLarge, Unavailable
 from conclave.storage.state.writeset import Stage
 from conclave.system.backup import snapshots
-from conclave.system.backup.snapshots import BROKEN_OFF, DOWNLOADS_MAX, FOREIGN
+from conclave.system.backup.snapshots import DOWNLOADS_MAX, FOREIGN
+from conclave.system.backup.staging import BROKEN_OFF
 from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of, on_loop, started_vault
 from tests.system.snapshot_files import (

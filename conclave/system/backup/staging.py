@@ -1,0 +1,133 @@
+"""Replaces the whole state through the log, for a restore or an import: every node has the old state or the new one.
+
+`storage/state/overlay.py` holds the staged records; see docs/internals/adr/0009-restoring-through-the-log.md.
+"""
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from typing import Final
+
+from conclave.cluster.errors import NotLeader
+from conclave.core.node.forwarding import UNKNOWN_OUTCOME
+from conclave.core.node.vault import Vault
+from conclave.core.state.state_machine import Freeze, ProposalResult, ReplicatedState
+from conclave.sdk.errors import InternalError, Unavailable
+from conclave.storage.snapshot.stream import Pairs
+from conclave.storage.state.writeset import Stage
+
+STAGED_BYTES: Final = 512 * 1024
+"""Size of the records in one entry, unless a single one is larger: the log can take this much between two requests."""
+IN_FLIGHT_MAX: Final = 4
+"""Entries in flight at the same time: enough to keep the disks busy."""
+RECORD_OVERHEAD_BYTES: Final = 8
+
+BROKEN_OFF: Final = "leadership was lost while the snapshot was being restored; nothing has changed, try again"
+NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has changed"
+
+
+@contextlib.contextmanager
+def replacing_state(vault: Vault, *, changes_keys: bool = False) -> Iterator["Staging"]:
+    """Stop all other writes while the block stages a new state.
+
+    Raises:
+        NotLeader: this node does not lead.
+        Unavailable: another restore is in progress, or leadership was lost.
+    """
+    freeze = vault.store.freeze(changes_keys=changes_keys)
+    try:
+        yield Staging(vault.store, freeze)
+    except NotLeader as error:
+        raise Unavailable(BROKEN_OFF) from error
+    finally:
+        vault.store.thaw(freeze)
+        if vault.is_active:
+            vault.background.start()  # it was stopped during the freeze; it also cleans up after a failure
+
+
+class Staging:
+    """Writes records to the log, a few entries at a time.
+
+    Args:
+        store: where to propose the entries.
+        freeze: the exclusive right to propose.
+
+    Attributes:
+        before_swap: called after the last staged record; an exception ends the restore.
+    """
+
+    def __init__(self, store: ReplicatedState, freeze: Freeze) -> None:
+        self._store = store
+        self._freeze = freeze
+        self.before_swap: Callable[[], None] = lambda: None
+        self._in_flight: deque[asyncio.Future[ProposalResult]] = deque()
+        self._count = 0
+
+    async def run(self, portions: AsyncIterator[Pairs]) -> None:
+        """Stage portions of records, one per entry, then replace the state by them.
+
+        Raises:
+            NotLeader: leadership was lost; nothing has changed.
+            Unavailable: an entry did not finish in time; the message tells the consequence.
+            InternalError: some records are missing; nothing has changed.
+        """
+        self._stage(Stage.BEGIN, [])
+        async for puts in portions:
+            await self._wait(IN_FLIGHT_MAX - 1)
+            self._stage(Stage.PUTS, puts)
+        await self._wait(0)
+        self.before_swap()
+        await self._swap()
+
+    async def settle(self) -> None:
+        """Wait until the staged entries are applied, and with them everything that was proposed before the freeze."""
+        await self._wait(0)
+
+    def _stage(self, stage: Stage, puts: Pairs) -> None:
+        future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
+        self._store.stage(self._freeze, stage, puts, _setter(future))
+        self._in_flight.append(future)
+        self._count += len(puts)
+
+    async def _wait(self, left_count: int) -> None:
+        """Wait until at most this many entries are in flight."""
+        while len(self._in_flight) > left_count:
+            result = await self._in_flight.popleft()
+            if result is ProposalResult.UNKNOWN:
+                raise Unavailable("the cluster did not take the snapshot in time; nothing has changed, try again")
+            if result is not ProposalResult.COMMITTED:
+                raise NotLeader("leadership was lost during the restore")
+
+    async def _swap(self) -> None:
+        future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
+        index = self._store.swap(self._freeze, self._count, _setter(future))
+        result = await future
+        if result is ProposalResult.UNKNOWN:
+            raise Unavailable(UNKNOWN_OUTCOME)
+        if result is not ProposalResult.COMMITTED:
+            raise NotLeader("leadership was lost before the swap")
+        if self._store.overlay.swapped_at != index:
+            raise InternalError(NOT_WHOLE)
+
+
+async def portions_of(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes | None]) -> AsyncIterator[Pairs]:
+    """Yield records in portions for one entry each; those of `own` come first, and replace the snapshot's."""
+    portion: Pairs = [(key, value) for key, value in own.items() if value is not None]
+    size_bytes = sum(len(key) + len(value) + RECORD_OVERHEAD_BYTES for key, value in portion)
+    async for pairs in records:
+        for key, value in pairs:
+            if key in own:
+                continue
+            record_bytes = len(key) + len(value) + RECORD_OVERHEAD_BYTES
+            if portion and size_bytes + record_bytes > STAGED_BYTES:
+                yield portion
+                portion, size_bytes = [], 0
+            portion.append((key, value))
+            size_bytes += record_bytes
+    if portion:
+        yield portion
+
+
+def _setter(future: "asyncio.Future[ProposalResult]") -> Callable[[ProposalResult], None]:
+    return lambda result: None if future.done() else future.set_result(result)

@@ -40,6 +40,7 @@ class Feature(Enum):
     KV_UPGRADE = 4, "the upgrade of a kv mount with secrets"
     PGP_KEYS = 4, "PGP encryption"
     VAULT_BACKUPS = 4, "a transit backup of Vault or OpenBao"
+    IMPORT = 4, "an import"
     VAULT_POLICIES = 4, "a policy with words or syntax that older nodes cannot parse"
 
     def __init__(self, version: int, subject: str) -> None:

@@ -58,7 +58,9 @@ MERGE_PATCH: Final = "application/merge-patch+json"
 FORM: Final = "application/x-www-form-urlencoded"
 
 METRICS_PATH: Final = "sys/metrics"
-STREAMED_PATHS: Final = frozenset({"sys/monitor", "sys/storage/raft/snapshot", "sys/storage/raft/snapshot-force"})
+STREAMED_PATHS: Final = frozenset(
+    {"sys/import", "sys/monitor", "sys/storage/raft/snapshot", "sys/storage/raft/snapshot-force"}
+)
 """Paths whose bodies are sent and received piece by piece, without a limit on the whole."""
 SPECIAL_PATHS: Final = STREAMED_PATHS | {METRICS_PATH}
 """Paths with special responses: streamed, or without an envelope."""

@@ -86,6 +86,7 @@ REGISTRY: Final = {
     "operator bootstrap": _AT + "bootstrap:bootstrap",
     "operator diagnose": _AT + "diagnose:diagnose",
     "operator generate-root": _AT + "generate_root:generate_root",
+    "operator import": _AT + "importing:import_snapshot",
     "operator init": _AT + "operator:init",
     "operator key-status": _AT + "operator:key_status",
     "operator members": _AT + "operator:members",

@@ -149,14 +149,15 @@ class Client:
                 raise rejection(HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url), "")
         return Feed(exchange.response, exchange.sock)
 
-    def upload(self, path: str, source: IO[bytes], length_bytes: int) -> None:
-        """Send a file as the body of a POST, piece by piece."""
-        sent = self._build("POST", path, None, source)
+    def upload(self, path: str, source: IO[bytes], length_bytes: int, params: Mapping[str, Any] | None = None) -> bytes:
+        """Send a file as the body of a POST, piece by piece; return the body of the response."""
+        sent = self._build("POST", path, params, source)
         sent.headers["Content-Length"] = str(length_bytes)
         self._reject_dry_run()
         response = self._send(sent)
         if response.status >= http.client.BAD_REQUEST:
             raise rejection(response, self.settings.namespace)
+        return response.body
 
     def _build(
         self, method: str, path: str, params: Mapping[str, Any] | None, body: bytes | IO[bytes] | None

@@ -11,6 +11,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 * `connectors`: clients of external systems
 * `hints`: what the web interface cannot derive from an operation's declaration
 * `search`: the declaration of secrets that `sys/search` finds
+* `importing`: the translation of an engine's records from a snapshot of Vault or OpenBao
 * `names`: the names that Vault's API fixes
 
 Start reading with `engine.py`.

@@ -522,6 +522,8 @@ class Engine:
     """A secrets engine or auth method; all its state is in `ctx.storage`."""
 
     type: ClassVar[str]
+    importer: ClassVar[str] = ""
+    """Its `sdk.importing.Importer`, as "module:Class"; only an import loads it. Without one, its mounts are left out."""
     swept: ClassVar[str] = ""
     """A directory of its storage ("secret/") with records that expire; empty for none."""
     searchable: ClassVar[Searchable | None] = None

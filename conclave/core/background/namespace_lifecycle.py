@@ -37,9 +37,17 @@ from conclave.sdk.errors import InvalidRequest
 
 
 def create(
-    parent: StateView, name: str, metadata: dict[str, str], seal: NamespaceSeal | None = None, key: bytes | None = None
+    parent: StateView,
+    name: str,
+    metadata: dict[str, str],
+    seal: NamespaceSeal | None = None,
+    key: bytes | None = None,
+    *,
+    ids: tuple[str, str] = ("", ""),
 ) -> Namespace:
     """Create a child with the built-in mounts and the default policy; with a seal and its key, it starts sealed.
+
+    An import passes the `ids` that it had: id and uuid.
 
     Raises:
         InvalidRequest: the name is not available, or the parent is too deep.
@@ -51,12 +59,12 @@ def create(
     mount_path = MountTable(parent.area(AREA_MOUNTS)).in_the_way(f"{name}/")
     if mount_path:
         raise InvalidRequest(f"new namespace conflicts with existing mount: {mount_path}")
-    namespace_id = ""
+    namespace_id, uuid = ids
     while parent.namespaces.get(namespace_id) is not None:
         namespace_id = new_base62(parent.random, ID_CHARACTERS)
     namespace = Namespace(
         id=namespace_id,
-        uuid=new_uuid(parent.random),
+        uuid=uuid or new_uuid(parent.random),
         path=f"{above.path}{name}/",
         ancestors=(*above.ancestors, above.id),
         seal_ids=above.seal_ids if seal is None else (*above.seal_ids, namespace_id),

@@ -81,6 +81,7 @@ class Totp(Engine):
     """Time-based one-time passwords (RFC 6238)."""
 
     type = "totp"
+    importer = "conclave.engines.totp.importing:TotpImporter"
 
     @operation("keys/{name}", update=CreateKey, body_bytes_max=BODY_BYTES_MAX)
     @hints(edits=False)

@@ -22,6 +22,7 @@ from conclave.system.routes.ceremonies import CeremonyOperations
 from conclave.system.routes.configuration import ConfigurationOperations, no_configuration
 from conclave.system.routes.explanations import ExplainOperations
 from conclave.system.routes.health import HealthOperations
+from conclave.system.routes.imports import ImportOperations
 from conclave.system.routes.inspection import Diagnostics, InspectionOperations
 from conclave.system.routes.keyring import KeyringOperations
 from conclave.system.routes.leases import LeaseOperations
@@ -78,6 +79,7 @@ class System(
     NamespaceSealOperations,
     NamespaceLockOperations,
     SearchOperations,
+    ImportOperations,
 ):
     """The engine of `sys/`.
 
@@ -97,6 +99,7 @@ class System(
         "experiments",
         "generate-root",
         "ha-status",
+        "import",
         "internal/",
         "leases",
         "metrics",

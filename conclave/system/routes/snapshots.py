@@ -13,8 +13,11 @@ other operation.
 Source: Vault's API page "sys/storage/raft"; recorded from a real server, which rejects invalid files with 500 instead of 400.
 """
 
+from collections.abc import AsyncIterator, Awaitable, Callable
+
 from conclave.core.node.forwarding import NO_LEADER
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.core.node.vault import Vault
+from conclave.sdk.engine import Context, Engine, Request, Response, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle
@@ -44,17 +47,26 @@ class SnapshotOperations(Engine):
         return await self._restore(ctx, is_forced=True)
 
     async def _restore(self, ctx: Context, *, is_forced: bool) -> Response:
-        vault, request = self.lifecycle.vault, ctx.request
-        if request.upload is None:
-            raise InvalidRequest("the request's body must be a snapshot")
-        if vault.is_active:
-            await self.snapshots.restore(request.upload, is_forced=is_forced)
+        async def restore(upload: AsyncIterator[bytes]) -> Response:
+            await self.snapshots.restore(upload, is_forced=is_forced)
             return Response()
-        if request.forwarded_by:
-            raise Unavailable(NO_LEADER)  # the client has to find the leader again
-        if request.is_forwarding_rejected:
-            raise vault.writes.redirect(request)
-        outcome = await vault.uploads.send(request)
-        if isinstance(outcome, RequestError):
-            raise outcome
-        return outcome
+
+        return await upload_to_leader(self.lifecycle.vault, ctx.request, restore)
+
+
+async def upload_to_leader(
+    vault: Vault, request: Request, receive: Callable[[AsyncIterator[bytes]], Awaitable[Response]]
+) -> Response:
+    """Pass a request's streamed body to a function if this node leads, and else forward the request."""
+    if request.upload is None:
+        raise InvalidRequest("the request's body must be a snapshot")
+    if vault.is_active:
+        return await receive(request.upload)
+    if request.forwarded_by:
+        raise Unavailable(NO_LEADER)  # the client has to find the leader again
+    if request.is_forwarding_rejected:
+        raise vault.writes.redirect(request)
+    outcome = await vault.uploads.send(request)
+    if isinstance(outcome, RequestError):
+        raise outcome
+    return outcome

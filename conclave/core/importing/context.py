@@ -1,0 +1,195 @@
+"""The contexts of an import: that of the whole run, of each namespace, and of each mount.
+
+The core's own importers also use what the SDK's `ImportContext` hides, through `core_import`.
+"""
+
+import threading
+from collections.abc import Mapping
+from types import TracebackType
+from typing import Any, Final
+
+from typing_extensions import override
+
+from conclave.core.context.caches import Caches
+from conclave.core.context.plans import Plan
+from conclave.core.context.request_context import RequestContext, Runtime
+from conclave.core.importing.report import Report
+from conclave.core.routing.locations import Location
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.view import StateView
+from conclave.formats.import_stream import Header
+from conclave.formats.protobuf import DecodeError
+from conclave.sdk.engine import Engine, Operation, Request
+from conclave.sdk.errors import RequestError
+from conclave.sdk.importing import ImportContext, Importer, Record, Source, Unsupported
+from conclave.storage.errors import LimitExceeded
+from conclave.storage.state.scratch import Scratch
+
+RECREATE: Final = "create it again after the import"
+_UNEXPECTED_FORM: Final = (ValueError, LookupError, TypeError, OverflowError, DecodeError)
+"""Their messages may quote a secret, so the report has only a general sentence."""
+
+
+class Interrupted(Exception):
+    """The import was told to stop."""
+
+
+class Import:
+    """One run.
+
+    Attributes:
+        source: all records of the snapshot.
+        view: the root namespace in the scratch state.
+        namespaces: by id, parents first.
+        must_stop: set by another thread.
+    """
+
+    def __init__(self, header: Header, source: Source, scratch: Scratch, view: StateView, runtime: Runtime) -> None:
+        self.header = header
+        self.source = source
+        self.scratch = scratch
+        self.view = view
+        self.runtime = runtime
+        self.report = Report()
+        self.namespaces: dict[str, NamespaceImport] = {}
+        self.must_stop = threading.Event()
+        self.open_items = 0
+
+    def item(self, path: str, kind: str = "", *records: Record) -> "Item":
+        """Import one object, like `ImportContext.item`; its path starts at the root namespace."""
+        return Item(self, path, kind, records)
+
+
+class Item:
+    """The `with` block of one object. A class, because it is used for each of millions."""
+
+    __slots__ = ("_kind", "_path", "_records", "_run", "_savepoint")
+
+    def __init__(self, run: Import, path: str, kind: str, records: tuple[Record, ...]) -> None:
+        self._run = run
+        self._path = path
+        self._kind = kind
+        self._records = records
+
+    def __enter__(self) -> None:
+        if self._run.must_stop.is_set():
+            raise Interrupted
+        self._run.open_items += 1
+        self._savepoint = self._run.scratch.savepoint()
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: TracebackType | None) -> bool:
+        run = self._run
+        run.open_items -= 1
+        if error is None:
+            self._count()
+        elif explanation := _explained(error):
+            run.scratch.roll_back(self._savepoint)
+            run.report.skip(self._path, *explanation)
+        else:
+            return False
+        if not run.open_items:
+            run.scratch.settle()
+        return True
+
+    def _count(self) -> None:
+        report = self._run.report
+        if self._kind:
+            report.counts[self._kind] += 1
+        if unread := [name for record in self._records for name in record.unread()]:
+            reason = f"Conclave does not know these settings, and drops them: {', '.join(unread)}"
+            report.note(self._path, reason, "check that none of them is a restriction that you rely on")
+
+
+def _explained(error: BaseException) -> tuple[str, str] | None:
+    """Return the reason and the remedy for an object's error; None if it ends the import."""
+    if isinstance(error, Unsupported):
+        return error.reason, error.remedy
+    if isinstance(error, (RequestError, LimitExceeded)):
+        return f"Conclave rejects it: {'; '.join(map(str, error.args))}", RECREATE
+    if isinstance(error, _UNEXPECTED_FORM):
+        return f"its record has an unexpected form ({type(error).__name__})", RECREATE
+    return None
+
+
+class NamespaceImport:
+    """One namespace.
+
+    Attributes:
+        source: its area in the snapshot, with `core/`, `sys/`, `logical/` and `auth/`.
+        mounts: the imported ones, by path.
+        skipped_mounts: the type of each one that is left out, by path.
+    """
+
+    def __init__(self, run: Import, source: Source, view: StateView) -> None:
+        self.run = run
+        self.source = source
+        self.view = view
+        self.path = view.namespace.path
+        self.mounts: dict[str, MountImport] = {}
+        self.skipped_mounts: dict[str, str] = {}
+
+    def item(self, path: str, kind: str = "", *records: Record) -> Item:
+        """Import one object, like `ImportContext.item`; its path starts at this namespace."""
+        return Item(self.run, self.path + path, kind, records)
+
+    def mount_at(self, path: str) -> "MountImport | None":
+        """Return the imported mount that a path belongs to."""
+        end = path.find("/")
+        while end >= 0:
+            if mount := self.mounts.get(path[: end + 1]):
+                return mount
+            end = path.find("/", end + 1)
+        return None
+
+
+class MountImport(RequestContext, ImportContext):
+    """One mount; the core's implementation of `ImportContext`."""
+
+    def __init__(
+        self, namespace: NamespaceImport, mount: Mount, entry: Mapping[str, Any], engine: Engine, importer: Importer
+    ) -> None:
+        view = namespace.view
+        info = mount.info(view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
+        plan = Plan(engine, None, {}, Location(mount.path, mount, "", view.namespace), info)
+        request = Request("", Operation.UPDATE, mount.path, namespace=namespace.path)
+        super().__init__(plan, request, view, None, Caches(), namespace.run.runtime)
+        self.namespace = namespace
+        self.run = namespace.run
+        self.record = mount
+        self.importer = importer
+        self._entry = entry
+        self._source = namespace.source.below(f"{'auth' if mount.is_auth else 'logical'}/{entry['uuid']}/")
+        self._prefix = namespace.path + mount.path
+
+    @property
+    @override
+    def source(self) -> Source:
+        return self._source
+
+    @property
+    @override
+    def source_entry(self) -> Mapping[str, Any]:
+        return self._entry
+
+    @property
+    @override
+    def is_from_openbao(self) -> bool:
+        return self.run.header.product == "openbao"
+
+    @override
+    def item(self, path: str, kind: str = "", *records: Record) -> Item:
+        return Item(self.run, self._prefix + path, kind, records)
+
+    @override
+    def note(self, path: str, text: str, remedy: str = "") -> None:
+        self.run.report.note(self._prefix + path, text, remedy)
+
+    @override
+    def skip(self, path: str, reason: str, remedy: str) -> None:
+        self.run.report.skip(self._prefix + path, reason, remedy)
+
+
+def core_import(context: ImportContext) -> MountImport:
+    """Return the context of a mount with the members that the SDK hides."""
+    assert isinstance(context, MountImport), "the core creates the context of every importer"
+    return context

@@ -1,0 +1,51 @@
+"""The result of an import or of a dry run: counts by kind, and everything that needs the operator's attention."""
+
+from collections import Counter
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+FINDINGS_MAX: Final = 20_000
+"""Of each list; further ones are only counted."""
+
+
+class Finding(Struct, frozen=True):
+    path: str  # in the API, from the root namespace
+    reason: str
+    remedy: str
+
+
+class Report:
+    """Collects the result.
+
+    Attributes:
+        skipped: objects that are left out.
+        changed: imported objects that behave differently.
+    """
+
+    def __init__(self) -> None:
+        self.counts: Counter[str] = Counter()
+        self.skipped: list[Finding] = []
+        self.changed: list[Finding] = []
+        self.unlisted_count = 0
+
+    def skip(self, path: str, reason: str, remedy: str) -> None:
+        self._add(self.skipped, Finding(path, reason, remedy))
+
+    def note(self, path: str, text: str, remedy: str = "") -> None:
+        self._add(self.changed, Finding(path, text, remedy))
+
+    def _add(self, findings: list[Finding], finding: Finding) -> None:
+        if len(findings) < FINDINGS_MAX:
+            findings.append(finding)
+        else:
+            self.unlisted_count += 1
+
+    def describe(self) -> dict[str, Any]:
+        return {
+            "counts": dict(sorted(self.counts.items())),
+            "skipped": msgspec.to_builtins(self.skipped),
+            "changed": msgspec.to_builtins(self.changed),
+            "unlisted": self.unlisted_count,
+        }

@@ -1,0 +1,87 @@
+"""The body of `sys/import`: the decrypted records of a snapshot of Vault or OpenBao. Pure.
+
+    header | block | block | … | end
+
+Each frame is its length (4 bytes, big endian) and msgpack. A block maps paths to values; all paths of a stream ascend.
+The end is a frame of length 0, so a stream that was cut off never looks complete.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+VERSION: Final = 1
+BLOCK_BYTES: Final = 4096
+"""A block ends at this size. The server decrypts a whole block to find one record."""
+FRAME_BYTES_MAX: Final = 64 << 20
+"""Vault's requests have at most 32 MiB, and Base64 adds a third."""
+
+_LENGTH_BYTES: Final = 4
+
+
+class Header(Struct, frozen=True):
+    """The origin of the records."""
+
+    version: int
+    product: str  # "vault" or "openbao"
+    cluster_id: str
+    index: int  # of the source's log
+    record_count: int  # of the snapshot, for progress; the stream leaves some out
+
+
+def encode(header: Header, records: Iterable[tuple[str, bytes]]) -> Iterator[bytes]:
+    """Yield the frames of a stream."""
+    yield _frame(header)
+    block: dict[str, bytes] = {}
+    size_bytes = 0
+    for path, value in records:
+        block[path] = value
+        size_bytes += len(path) + len(value)
+        if size_bytes >= BLOCK_BYTES:
+            yield _frame(block)
+            block, size_bytes = {}, 0
+    if block:
+        yield _frame(block)
+    yield bytes(_LENGTH_BYTES)
+
+
+def _frame(content: object) -> bytes:
+    encoded = msgspec.msgpack.encode(content)
+    return len(encoded).to_bytes(_LENGTH_BYTES) + encoded
+
+
+decode_header: Final = msgspec.msgpack.Decoder(Header).decode
+decode_block: Final = msgspec.msgpack.Decoder(dict[str, bytes]).decode
+
+
+class FrameReader:
+    """Splits the pieces of a stream into the contents of its frames."""
+
+    def __init__(self) -> None:
+        self._received = bytearray()
+        self.has_ended = False
+
+    def take(self, piece: bytes) -> list[bytes]:
+        """Return the frames that a piece completes, without the end.
+
+        Raises:
+            ValueError: a frame is too long, or bytes follow the end.
+        """
+        received, frames, start = self._received, [], 0
+        received += piece
+        while not self.has_ended and len(received) - start >= _LENGTH_BYTES:
+            length = int.from_bytes(received[start : start + _LENGTH_BYTES])
+            if length > FRAME_BYTES_MAX:
+                raise ValueError(f"a frame has more than {FRAME_BYTES_MAX >> 20} MiB")
+            end = start + _LENGTH_BYTES + length
+            if end > len(received):
+                break
+            if length:
+                frames.append(bytes(received[start + _LENGTH_BYTES : end]))
+            self.has_ended, start = not length, end
+        del received[:start]
+        if self.has_ended and received:
+            raise ValueError("bytes follow its end")
+        return frames

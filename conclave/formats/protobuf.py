@@ -1,0 +1,66 @@
+"""Protocol Buffers messages that are declared in Python, for the few records of Vault that are not JSON.
+
+    Version = message("Version", data=(1, bytes), created=(2, Timestamp))
+    Entity = message("Entity", name=(3, str), metadata=(4, {str: str}), policies=(8, [str]))
+    version = Version.FromString(stored)
+
+A type is `str`, `bytes`, `bool`, `int` (any varint), another message, a list of one of these, or a map. Absent fields have
+their zero value, and unknown ones are ignored. Importing this module takes a while, so only importers do.
+"""
+
+import itertools
+from typing import Any, Final
+
+from google.protobuf import descriptor_pool, message_factory
+from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
+from google.protobuf.message import DecodeError as DecodeError  # noqa: PLC0414  (for callers)
+
+_SCALARS: Final = {
+    str: FieldDescriptorProto.TYPE_STRING,
+    bytes: FieldDescriptorProto.TYPE_BYTES,
+    bool: FieldDescriptorProto.TYPE_BOOL,
+    int: FieldDescriptorProto.TYPE_INT64,
+}
+_pool: Final = descriptor_pool.DescriptorPool()
+_packages: Final = (f"m{number}" for number in itertools.count())
+
+
+def message(name: str, /, **fields: tuple[int, Any]) -> Any:
+    """Return the class of a message; each field has its number and its type."""
+    package = next(_packages)  # so that names need not be unique
+    file = FileDescriptorProto(name=package, package=package, syntax="proto3")
+    declared = file.message_type.add(name=name)
+    for field_name, (number, kind) in fields.items():
+        if isinstance(kind, dict):
+            entry = declared.nested_type.add(name=f"{field_name.title().replace('_', '')}Entry")
+            entry.options.map_entry = True
+            ((key_kind, value_kind),) = kind.items()
+            _add_field(file, entry, "key", 1, key_kind)
+            _add_field(file, entry, "value", 2, value_kind)
+            _add_field(file, declared, field_name, number, [f".{package}.{name}.{entry.name}"])
+        else:
+            _add_field(file, declared, field_name, number, kind)
+    _pool.Add(file)
+    return message_factory.GetMessageClass(_pool.FindMessageTypeByName(f"{package}.{name}"))
+
+
+def _add_field(file: FileDescriptorProto, owner: DescriptorProto, name: str, number: int, kind: Any) -> None:
+    field = owner.field.add(name=name, number=number, label=FieldDescriptorProto.LABEL_OPTIONAL)
+    if isinstance(kind, list):
+        field.label, (kind,) = FieldDescriptorProto.LABEL_REPEATED, kind
+    field.type = _SCALARS.get(kind, FieldDescriptorProto.TYPE_MESSAGE)
+    if isinstance(kind, str):
+        field.type_name = kind
+    elif kind not in _SCALARS:
+        field.type_name = f".{kind.DESCRIPTOR.full_name}"
+        if kind.DESCRIPTOR.file.name not in file.dependency:
+            file.dependency.append(kind.DESCRIPTOR.file.name)
+
+
+Timestamp: Final = message("Timestamp", seconds=(1, int), nanos=(2, int))
+"""A time since 1970, or a duration."""
+
+
+def nanoseconds_of(timestamp: Any) -> int:
+    """Return a `Timestamp` in nanoseconds; 0 if it is absent, or Go's zero time."""
+    return max(0, int(timestamp.seconds * 1_000_000_000 + timestamp.nanos))

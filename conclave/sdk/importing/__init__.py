@@ -1,0 +1,32 @@
+"""The translation of an engine's records from a snapshot of Vault or OpenBao. Start with `importer.py`.
+
+An engine's `importer` names its class, which is in a file `importing.py` beside the engine.
+"""
+
+from conclave.formats.protobuf import Timestamp, message, nanoseconds_of
+from conclave.sdk.importing.importer import (
+    ImportContext,
+    ImportedLease,
+    ImportedLogin,
+    Importer,
+    SourceLease,
+    SourceLogin,
+    Unsupported,
+)
+from conclave.sdk.importing.record import Record
+from conclave.sdk.importing.source import Source
+
+__all__ = [
+    "ImportContext",
+    "ImportedLease",
+    "ImportedLogin",
+    "Importer",
+    "Record",
+    "Source",
+    "SourceLease",
+    "SourceLogin",
+    "Timestamp",
+    "Unsupported",
+    "message",
+    "nanoseconds_of",
+]

@@ -1,0 +1,79 @@
+"""The received records of an import: a sorted table in an unnamed file, under a key that only this process has."""
+
+import bisect
+import os
+from array import array
+from collections.abc import Iterator
+from functools import lru_cache
+from pathlib import Path
+from typing import Final
+
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from typing_extensions import override
+
+from conclave.formats.import_stream import decode_block
+from conclave.sdk.importing.source import SortedRecords
+from conclave.storage.snapshot.archive import new_spool
+
+BLOCKS_CACHED_MAX: Final = 64
+
+
+class Spool(SortedRecords):
+    """Encrypted blocks, as the stream has them; memory holds only the first path of each. One thread at a time may use it."""
+
+    def __init__(self, directory: Path) -> None:
+        self._file = new_spool(directory)
+        self._cipher = AESGCM(AESGCM.generate_key(256))
+        self._first_paths: list[str] = []
+        self._offsets = array("Q", [0])
+        self._last_path = ""
+        self._block = lru_cache(BLOCKS_CACHED_MAX)(self._read_block)
+        self.record_count = 0
+
+    @property
+    def size_bytes(self) -> int:
+        return self._offsets[-1]
+
+    def append(self, blocks: list[bytes]) -> None:
+        """Add blocks of the stream.
+
+        Raises:
+            ValueError: one is not a block, or its paths do not ascend.
+            OSError: the disk is full.
+        """
+        for block in blocks:
+            paths = list(decode_block(block))
+            if not paths or paths[0] <= self._last_path or paths != sorted(paths):
+                raise ValueError("its paths do not ascend")
+            written = self._file.write(self._cipher.encrypt(_nonce(len(self._first_paths)), block, None))
+            self._offsets.append(self._offsets[-1] + written)
+            self._first_paths.append(paths[0])
+            self._last_path = paths[-1]
+            self.record_count += len(paths)
+        self._file.flush()
+
+    @override
+    def get(self, path: str) -> bytes | None:
+        number = bisect.bisect_right(self._first_paths, path) - 1
+        return self._block(number).get(path) if number >= 0 else None
+
+    @override
+    def scan(self, start: str) -> Iterator[tuple[str, bytes]]:
+        first = max(0, bisect.bisect_right(self._first_paths, start) - 1)
+        for number in range(first, len(self._first_paths)):
+            records = self._block(number).items()
+            yield from (each for each in records if each[0] >= start) if number == first else records
+
+    def close(self) -> None:
+        self._block.cache_clear()
+        self._file.close()
+
+    def _read_block(self, number: int) -> dict[str, bytes]:
+        start, end = self._offsets[number], self._offsets[number + 1]
+        return decode_block(
+            self._cipher.decrypt(_nonce(number), os.pread(self._file.fileno(), end - start, start), None)
+        )
+
+
+def _nonce(block_number: int) -> bytes:
+    return block_number.to_bytes(12)

@@ -1,0 +1,34 @@
+"""The steps of a translation, in order. It runs in a thread, on a copy of the state."""
+
+import itertools
+from typing import Final
+
+from conclave.core.importing.context import Import, MountImport
+from conclave.system.importing import mounts, namespaces
+
+UNKNOWN_PATHS_SHOWN_MAX: Final = 5
+
+_LATER: Final = {"identity": 1, "token": 2, "cubbyhole": 3}
+"""Tokens refer to entities and to logins at other mounts, and cubbyholes to tokens."""
+
+
+def translate(run: Import) -> None:
+    """Write everything of the snapshot into the scratch state.
+
+    Raises:
+        InvalidRequest: the cluster has something in the way.
+        Interrupted: `run.must_stop` was set.
+    """
+    namespaces.import_namespaces(run)
+    for namespace in run.namespaces.values():
+        mounts.import_mounts(namespace)
+    every_mount = [mount for namespace in run.namespaces.values() for mount in namespace.mounts.values()]
+    for mount in sorted(every_mount, key=lambda each: _LATER.get(each.record.engine_key, 0)):
+        mount.importer.import_records(mount)
+        _report_unknown_records(mount)
+
+
+def _report_unknown_records(mount: MountImport) -> None:
+    if paths := list(itertools.islice(mount.source.other_paths(mount.importer.known_paths), UNKNOWN_PATHS_SHOWN_MAX)):
+        reason = f"it has records that Conclave does not know, such as {', '.join(paths)}"
+        mount.note("", reason, "compare the mount on both servers")

@@ -15,6 +15,7 @@ from conclave.sdk.importing.importer import (
 )
 from conclave.sdk.importing.record import Record
 from conclave.sdk.importing.source import Source
+from conclave.sdk.importing.token_settings import token_parameters, token_type
 
 __all__ = [
     "ImportContext",
@@ -29,4 +30,6 @@ __all__ = [
     "Unsupported",
     "message",
     "nanoseconds_of",
+    "token_parameters",
+    "token_type",
 ]

@@ -1,6 +1,6 @@
 """Auth methods, one module or package each. `REGISTRY` has them by the type of a mount.
 
-Start with `userpass.py`. `docs/internals/writing-an-engine.md` explains how to add one.
+Start with `userpass/`. `docs/internals/writing-an-engine.md` explains how to add one.
 """
 
 from typing import Final

@@ -25,7 +25,7 @@ def test_a_user_has_this_layout() -> None:
 
 
 def test_a_role_has_this_layout() -> None:
-    assert holds("98a169a16b" + NEWER + "c291a1630607c3", Role("i", "k", PARAMETERS, False, ["c"], 6, 7, True))
+    assert holds("99a169a16b" + NEWER + "c291a1630607c3a168", Role("i", "k", PARAMETERS, False, ["c"], 6, 7, True, "h"))
 
 
 def test_users_and_roles_of_the_first_release_are_read() -> None:

@@ -9,7 +9,7 @@ Storage: `role/<name>`, `role_id/<hash>` → name, `secret/<role key>/<hash>`, `
 Source: Vault's API page "AppRole auth method"; messages and JSON recorded from a real server.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Annotated, Any, Final
 
@@ -42,7 +42,7 @@ from conclave.sdk import (
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import check_unchanged
 from conclave.sdk.auth.token_fields import TokenFields
-from conclave.sdk.crypto import hash_text, new_uuid
+from conclave.sdk.crypto import hash_text, hmac_sha256, new_uuid
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX, decode_fields
 from conclave.sdk.fields.cidrs import are_within, check_cidrs, contains
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
@@ -72,6 +72,7 @@ class Role(Struct, array_like=True, frozen=True):
     secret_id_num_uses: int = 0
     secret_id_ttl_seconds: int = 0
     has_local_secret_ids: bool = False
+    imported_hmac_key: str = ""  # of the secret ids that came from Vault or OpenBao
 
 
 class SecretId(Struct, array_like=True, frozen=True):
@@ -151,9 +152,8 @@ class Credentials(Struct):
 class AppRole(Engine):
     """Logins of machines, with a role id and a secret id."""
 
-    """Roles for machines."""
-
     type = "approle"
+    importer = "conclave.methods.approle.importing:AppRoleImporter"
     unlisted = ("role/{role_name}/{field}",)
     preparable = frozenset({"login"})
     has_roles = True
@@ -246,7 +246,7 @@ class AppRole(Engine):
         role = _changed(ctx, before, body)
         if not role.binds_secret_id and not role.secret_id_bound_cidrs and not role.parameters.bound_cidrs:
             raise InvalidRequest("at least one constraint should be enabled on the role")
-        _save(ctx, role_name, role, clean_value(body.role_id) or role.role_id)
+        save_role(ctx, role_name, role, clean_value(body.role_id) or role.role_id)
         if role.parameters.max_ttl_seconds > ctx.mount.max_lease_ttl_seconds:
             ctx.warn(
                 "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' max TTL value will be "
@@ -277,7 +277,7 @@ class AppRole(Engine):
         """Set a role's id."""
         if not clean_value(body.role_id):
             raise InvalidRequest("missing role_id")
-        _save(ctx, role_name, _known(ctx, role_name), clean_value(body.role_id))
+        save_role(ctx, role_name, _known(ctx, role_name), clean_value(body.role_id))
         return Response()
 
     # secret ids
@@ -369,7 +369,7 @@ class AppRole(Engine):
         if not sent:
             raise InvalidRequest(f"missing {names[0]}")
         role = _changed(ctx, _known(ctx, role_name), WriteRole(**sent))
-        _save(ctx, role_name, role, role.role_id)
+        save_role(ctx, role_name, role, role.role_id)
         return Response()
 
     @operation("role/{role_name}/{field}", delete=True)
@@ -379,7 +379,7 @@ class AppRole(Engine):
         defaults = _describe(Role("", ""))
         fields: dict[str, Any] = {name: [] if defaults[name] is None else defaults[name] for name in _names(field)}
         role = _changed(ctx, role, WriteRole(**fields))
-        _save(ctx, role_name, role, role.role_id)
+        save_role(ctx, role_name, role, role.role_id)
         return Response()
 
     @operation("tidy/secret-id", update=True)
@@ -494,7 +494,7 @@ def _changed(ctx: Context, role: Role, sent: WriteRole) -> Role:
     )
 
 
-def _save(ctx: Context, role_name: str, role: Role, role_id: str) -> None:
+def save_role(ctx: Context, role_name: str, role: Role, role_id: str) -> None:
     """Store a role under its name and its role id."""
     name = role_name.lower().encode()
     owner = ctx.storage.get(f"role_id/{_hash(role_id)}")
@@ -538,8 +538,7 @@ def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSec
         raise InvalidRequest("ttl cannot be negative")
     if role.secret_id_ttl_seconds and (ttl == 0 or ttl > role.secret_id_ttl_seconds):
         raise InvalidRequest("ttl cannot be longer than the role's secret_id_ttl")
-    hashed = _hash(text, role.key)
-    if ctx.storage.get(_secret_path(role, hashed), SecretId) is not None:
+    if _secret(ctx, role, text)[1] is not None:
         raise InvalidRequest("SecretID is already registered")
     bound_cidrs, token_bound_cidrs = (
         check_cidrs(cidrs, keeps_length=True) for cidrs in (body.cidr_list, body.token_bound_cidrs)
@@ -560,8 +559,7 @@ def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSec
         bound_cidrs=bound_cidrs,
         token_bound_cidrs=token_bound_cidrs,
     )
-    ctx.storage.put(_secret_path(role, hashed), secret)
-    ctx.storage.put(f"accessor/{role.key}/{secret.accessor}", hashed.encode())
+    save_secret_id(ctx.storage, role, _hash(text, role.key), secret)
     return Response(
         {
             "secret_id": text,
@@ -570,6 +568,12 @@ def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSec
             "secret_id_ttl": lived,
         }
     )
+
+
+def save_secret_id(storage: Storage, role: Role, hashed: str, secret: SecretId) -> None:
+    """Store a secret id under its hash and its accessor."""
+    storage.put(_secret_path(role, hashed), secret)
+    storage.put(f"accessor/{role.key}/{secret.accessor}", hashed.encode())
 
 
 def _metadata(text: str) -> dict[str, str]:
@@ -589,12 +593,25 @@ def _metadata(text: str) -> dict[str, str]:
 def _secret(ctx: Context, role: Role, text: str) -> tuple[str, SecretId | None]:
     """Return the hash of a secret id, and its data; None if it does not exist."""
     hashed = ""
-    for spelling in _spellings(text):
-        hashed = _hash(spelling, role.key)
+    for hashed in _hashes(role, text):
         secret = ctx.storage.recall(_secret_path(role, hashed), SecretId)
         if secret is not None:
             return hashed, secret
     return hashed, None
+
+
+def _hashes(role: Role, text: str) -> Iterator[str]:
+    """Yield the hashes that a secret id may be stored under. Vault removes white space, but no invisible characters."""
+    for spelling in _spellings(text):
+        yield _hash(spelling, role.key)
+    if role.imported_hmac_key:
+        for spelling in dict.fromkeys((text, text.strip(), clean_value(text))):
+            yield imported_hash(role, spelling)
+
+
+def imported_hash(role: Role, text: str) -> str:
+    """Return the hash that Vault has for a secret id or the name of an imported role."""
+    return hmac_sha256(role.imported_hmac_key.encode(), text.encode()).hex()
 
 
 def _use(ctx: Context, role: Role, text: str) -> SecretId:

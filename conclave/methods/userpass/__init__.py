@@ -80,12 +80,13 @@ class Userpass(Engine):
     """Users with passwords."""
 
     type = "userpass"
+    importer = "conclave.methods.userpass.importing:UserpassImporter"
     unlisted = ("users/{username}/policies",)
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
         area, _, name = path.partition("/")
-        return ctx.storage.exists(_path(name)) if area == "users" and name and "/" not in name else None
+        return ctx.storage.exists(user_path(name)) if area == "users" and name and "/" not in name else None
 
     @override
     def login_alias(self, ctx: Context, path: str) -> str:
@@ -94,11 +95,11 @@ class Userpass(Engine):
 
     @override
     def knows_login(self, ctx: Context, alias: str) -> bool:
-        return ctx.storage.exists(_path(alias))
+        return ctx.storage.exists(user_path(alias))
 
     def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters | None:
         """Return the user's current settings for tokens, if the user still exists and has the same policies."""
-        user = ctx.storage.get(_path(token.path.removeprefix("login/")), User)
+        user = ctx.storage.get(user_path(token.path.removeprefix("login/")), User)
         if user is None:
             return None
         check_same_policies(token, user.parameters)
@@ -110,12 +111,12 @@ class Userpass(Engine):
         if not body.password:
             raise InvalidRequest("missing password")
         name = username.lower()
-        stored = ctx.storage.get(_path(name), User)
+        stored = ctx.storage.get(user_path(name), User)
         user = await ctx.in_thread(lambda: _verified(stored, body.password))
         check_origin(ctx, user.parameters)
 
         def confirm(storage: Storage) -> None:
-            if storage.get(_path(name), User) != user:  # deleted or changed during the comparison
+            if storage.get(user_path(name), User) != user:  # deleted or changed during the comparison
                 raise InvalidCredentials(_REJECTED)
 
         login = Login(name, name, user.parameters, {"username": name}, confirm=confirm)
@@ -130,7 +131,7 @@ class Userpass(Engine):
     @operation("users/{username}", read=True)
     def read_user(self, ctx: Context, username: str) -> Response:
         """Show a user, without the password."""
-        user = ctx.storage.get(_path(username), User)
+        user = ctx.storage.get(user_path(username), User)
         if user is None:
             raise NotFound
         return Response(token_fields.describe(_parameters(user)))
@@ -141,13 +142,13 @@ class Userpass(Engine):
         hashed = await _hashed(ctx, body.password, body.password_hash)
 
         def write(step: Context) -> Response:
-            before = step.storage.get(_path(username), User)
+            before = step.storage.get(user_path(username), User)
             if before is None and not hashed:
                 raise InvalidRequest(_NO_PASSWORD)
             user = before or User("")
             if hashed:
                 user = msgspec.structs.replace(user, password_hash=hashed)
-            step.storage.put(_path(username), _changed(user, body))
+            step.storage.put(user_path(username), _changed(user, body))
             return Response()
 
         return write
@@ -155,7 +156,7 @@ class Userpass(Engine):
     @operation("users/{username}", delete=True)
     def delete_user(self, ctx: Context, username: str) -> Response:
         """Remove a user; existing tokens live until they expire, and cannot be renewed."""
-        ctx.storage.delete(_path(username))
+        ctx.storage.delete(user_path(username))
         return Response()
 
     @operation("users/{username}/password", update=Password)
@@ -167,7 +168,7 @@ class Userpass(Engine):
             raise InvalidRequest(_NO_PASSWORD)
 
         def write(step: Context) -> Response:
-            step.storage.put(_path(username), msgspec.structs.replace(_known(step, username), password_hash=hashed))
+            step.storage.put(user_path(username), msgspec.structs.replace(_known(step, username), password_hash=hashed))
             return Response()
 
         return write
@@ -177,7 +178,7 @@ class Userpass(Engine):
         """Change a user's policies."""
         user = _known(ctx, username)
         sent = TokenFields(token_policies=body.token_policies, policies=body.policies)
-        ctx.storage.put(_path(username), _changed(user, sent))
+        ctx.storage.put(user_path(username), _changed(user, sent))
         return Response()
 
 
@@ -189,7 +190,8 @@ def _verified(user: User | None, password: str) -> User:
     return user
 
 
-def _path(username: str) -> str:
+def user_path(username: str) -> str:
+    """Return the storage path of a user."""
     return f"user/{username.lower()}"
 
 
@@ -205,7 +207,7 @@ def _changed(user: User, sent: TokenFields) -> User:
 
 
 def _known(ctx: Context, username: str) -> User:
-    user = ctx.storage.get(_path(username), User)
+    user = ctx.storage.get(user_path(username), User)
     if user is None:
         raise InvalidRequest("username does not exist")
     return user

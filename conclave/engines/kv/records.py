@@ -20,7 +20,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.engines.kv.authors import UPGRADE, Author, author_of, with_author
-from conclave.sdk import Context, Storage
+from conclave.sdk import Context, MountContext, Storage
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.formats import NANOSECONDS
 
@@ -112,8 +112,11 @@ def directories(ctx: Context, path: str) -> list[str]:
 def _unversioned(ctx: Context, path: str) -> Secret | None:
     since_ns = load_config(ctx).upgrade_ns
     data = ctx.storage.get(UNVERSIONED + path) if since_ns else None
-    if data is None:
-        return None
+    return None if data is None else upgraded(since_ns, data)
+
+
+def upgraded(since_ns: int, data: bytes = b"") -> Secret:
+    """Return the metadata of a secret that an upgrade has made version 1."""
     versions = {1: Version(since_ns, created_by=1)}
     return Secret(since_ns, since_ns, 1, 1, versions, newest_data=data, authors={1: UPGRADE}, updated_by=1)
 
@@ -167,6 +170,30 @@ def convert(ctx: Context, path: str) -> Secret | None:
 def save(ctx: Context, path: str, secret: Secret) -> None:
     """Store the metadata of a secret."""
     ctx.storage.put("meta/" + path, secret)
+
+
+class RestoredData:
+    """Stores a secret that comes with all its versions: `add` their data, the newest first, and then `save` it."""
+
+    __slots__ = ("_beside", "_ctx", "_free_bytes", "_path")
+
+    def __init__(self, ctx: MountContext, path: str) -> None:
+        self._ctx = ctx
+        self._path = path
+        self._beside: dict[int, bytes] = {}
+        self._free_bytes = BESIDE_BYTES_MAX
+
+    def add(self, number: int, data: bytes) -> None:
+        if len(data) <= self._free_bytes:
+            self._beside[number] = data
+            self._free_bytes -= len(data)
+        else:
+            self._ctx.storage.put(_version_name(self._path, number), data)
+
+    def save(self, secret: Secret) -> None:
+        newest = self._beside.pop(secret.current_version, b"")
+        older = dict(reversed(self._beside.items()))
+        save(self._ctx, self._path, msgspec.structs.replace(secret, newest_data=newest, older_data=older))
 
 
 def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: bytes, operation: str) -> Secret:

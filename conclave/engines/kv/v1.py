@@ -31,6 +31,7 @@ class KvV1(Engine):
     """Unversioned secrets by path."""
 
     type = "kv"
+    importer = "conclave.engines.kv.importing:KvV1Importer"
     preparable = frozenset({"write"})
     searchable = search.UNVERSIONED_ONLY
 

@@ -159,6 +159,7 @@ class Kv(Engine):
     """Versioned secrets by path."""
 
     type = "kv"
+    importer = "conclave.engines.kv.importing:KvImporter"
     unlisted = ("data/", "delete/", "destroy/", "detailed-metadata", "metadata", "subkeys/", "undelete/", "{path...}")
     preparable = frozenset({"write", "patch"})
     searchable = search.VERSIONED

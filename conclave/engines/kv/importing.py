@@ -1,0 +1,195 @@
+"""The secrets of a kv mount of Vault or OpenBao. Values keep their bytes, and names their spelling.
+
+Version 1 stores the JSON text under the name. Version 2 stores protobuf messages below the mount's `backend_aware_uuid`: the
+metadata under an encrypted path, but with the name inside, and each version under a salted hash of name and number.
+"""
+
+import hashlib
+from collections.abc import Callable
+from functools import lru_cache, partial
+from typing import Any, Final
+
+import msgspec
+from typing_extensions import override
+
+from conclave.engines.kv import records
+from conclave.engines.kv.authors import ACTOR_CHARACTERS_MAX, AUTHORS_MAX, Author
+from conclave.engines.kv.records import Config, Secret, Version
+from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
+from conclave.sdk.importing import ImportContext, Importer, Source, Timestamp, Unsupported, message, nanoseconds_of
+
+KIND: Final = "kv_secrets"
+VERSIONS_MAX: Final = 32_768
+"""Of one secret, so that its metadata fits into a record."""
+
+_Author: Final = message("Author", actor=(1, str), operation=(2, str), entity_id=(3, str), client_id=(4, str))
+_Version: Final = message(
+    "Version",
+    created=(1, Timestamp),
+    deletion=(2, Timestamp),
+    destroyed=(3, bool),
+    created_by=(4, bytes),
+    deleted_by=(5, bytes),
+)
+_Metadata: Final = message(
+    "Metadata",
+    name=(1, str),
+    versions=(2, {int: _Version}),
+    current_version=(3, int),
+    oldest_version=(4, int),
+    created=(5, Timestamp),
+    updated=(6, Timestamp),
+    max_versions=(7, int),
+    cas_required=(8, bool),
+    delete_version_after=(9, Timestamp),
+    custom_metadata=(10, {str: str}),
+    updated_by=(11, bytes),
+    metadata_cas_required=(400, bool),
+    metadata_version=(401, int),
+)
+_Data: Final = message("Data", text=(1, bytes))
+_Config: Final = message(
+    "Config",
+    max_versions=(1, int),
+    cas_required=(2, bool),
+    delete_version_after=(3, Timestamp),
+    metadata_cas_required=(400, bool),
+)
+_Upgrade: Final = message("Upgrade", done=(2, bool))
+
+_VERSIONED_PATHS: Final = ("archive/", "config", "metadata/", "policy/", "salt", "upgrading", "versions/")
+_check_json: Final = msgspec.json.Decoder(msgspec.Raw).decode
+
+
+class KvV1Importer(Importer):
+    known_paths = ("",)
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        for name, data in ctx.source.items():
+            with ctx.item(name, KIND):
+                ctx.storage.put(records.UNVERSIONED + name, _checked(data))
+
+
+class KvImporter(Importer):
+    known_paths = ("",)  # they depend on the mount, so it reports other records itself
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        prefix = f"{ctx.source_entry.get('backend_aware_uuid')}/"
+        source = ctx.source.below(prefix)
+        _import_config(ctx, source)
+        salt = source.get("salt") or b""
+        for _, stored in source.items("metadata/"):
+            with ctx.item("metadata/"):  # a record that cannot be decoded has no name
+                metadata = _Metadata.FromString(stored)
+                with ctx.item(f"data/{metadata.name}", KIND):
+                    _import_secret(ctx, metadata, partial(_data_of, source, salt + metadata.name.encode()))
+        is_upgraded = False
+        with ctx.item(""):
+            is_upgraded = _Upgrade.FromString(source.get("upgrading") or b"").done
+        if any(source.other_paths(_VERSIONED_PATHS)) or (is_upgraded and any(ctx.source.other_paths((prefix,)))):
+            ctx.note("", "it has records that belong to no secret", "compare the mount on both servers")
+        if not is_upgraded:
+            _finish_upgrade(ctx, prefix)
+
+
+def _import_config(ctx: ImportContext, source: Source) -> None:
+    if stored := source.get("config"):
+        with ctx.item("config"):
+            old = _Config.FromString(stored)
+            lifetime_seconds = _seconds(old.delete_version_after)
+            config = Config(old.max_versions, old.cas_required, lifetime_seconds, old.metadata_cas_required)
+            ctx.storage.put("config", config)
+
+
+def _import_secret(ctx: ImportContext, old: Any, data_of: Callable[[int], bytes | None]) -> None:
+    name, old_versions = old.name, old.versions
+    numbers, oldest = sorted(old_versions, reverse=True), old.oldest_version
+    if len(numbers) > VERSIONS_MAX:
+        del numbers[VERSIONS_MAX:]
+        oldest = numbers[-1]
+        ctx.skip(f"data/{name}", f"its versions below {oldest} exceed Conclave's limit", "export those that you need")
+    authors: dict[bytes, int] = {}
+    updated_by = _number_of(old.updated_by, authors)
+    versions: dict[int, Version] = {}
+    data = records.RestoredData(ctx, name)
+    for number in numbers:
+        version = old_versions[number]
+        is_destroyed = version.destroyed
+        if not is_destroyed:
+            try:
+                data.add(number, _checked(data_of(number)))
+            except Unsupported as error:
+                is_destroyed = True
+                ctx.skip(f"data/{name}", f"version {number} is imported as destroyed: {error.reason}", error.remedy)
+        versions[number] = Version(
+            nanoseconds_of(version.created),
+            nanoseconds_of(version.deletion),
+            is_destroyed,
+            _number_of(version.created_by, authors),
+            _number_of(version.deleted_by, authors),
+        )
+    secret = Secret(
+        created_ns=nanoseconds_of(old.created),
+        updated_ns=nanoseconds_of(old.updated),
+        current_version=old.current_version,
+        oldest_version=oldest,
+        versions=dict(reversed(versions.items())),
+        max_versions=old.max_versions,
+        cas_required=old.cas_required,
+        delete_version_after_seconds=_seconds(old.delete_version_after),
+        custom_metadata=dict(old.custom_metadata) if old.custom_metadata else None,
+        metadata_version=old.metadata_version,
+        metadata_cas_required=old.metadata_cas_required,
+        authors={number: _author_of(stored) for stored, number in authors.items()},
+        updated_by=updated_by,
+    )
+    data.save(secret)
+
+
+def _finish_upgrade(ctx: ImportContext, prefix: str) -> None:
+    """Import the secrets that an upgrade from version 1 has not reached; the source serves no request until it has."""
+    for name in ctx.source.other_paths((prefix,)):
+        if name.endswith("/") or not records.exists(ctx, name):
+            with ctx.item(f"data/{name}", KIND):
+                data = records.RestoredData(ctx, name)
+                data.add(1, _checked(ctx.source.get(name)))
+                data.save(records.upgraded(ctx.now_ns))
+
+
+def _data_of(source: Source, salted_name: bytes, number: int) -> bytes | None:
+    digest = hashlib.sha256(b"%b|%d" % (salted_name, number)).hexdigest()
+    stored = source.get(f"versions/{digest[:3]}/{digest[3:]}")
+    return None if stored is None else _Data.FromString(stored).text
+
+
+def _checked(data: bytes | None) -> bytes:
+    """Return a value that can be stored, and copied into responses as it is."""
+    if data is None:
+        raise Unsupported("the snapshot does not have its value", "write it again")
+    if len(data) > VALUE_BYTES_MAX:
+        raise Unsupported(f"its value has more than {VALUE_BYTES_MAX} bytes", "split it into several secrets")
+    try:
+        _check_json(data)
+    except (msgspec.DecodeError, RecursionError):
+        raise Unsupported("its value is not JSON, or is nested too deeply", "write it again") from None
+    return data.strip()
+
+
+def _number_of(author: bytes, numbers: dict[bytes, int]) -> int:
+    """Return an author's number within a secret, and add a new author if there is room; 0 means unknown."""
+    if author and len(numbers) < AUTHORS_MAX:
+        return numbers.setdefault(author, len(numbers) + 1)
+    return numbers.get(author, 0)
+
+
+@lru_cache(256)
+def _author_of(stored: bytes) -> Author:
+    old = _Author.FromString(stored)
+    return Author(old.actor[:ACTOR_CHARACTERS_MAX], old.operation, old.entity_id or old.client_id, bool(old.entity_id))
+
+
+def _seconds(duration: Any) -> int:
+    """Return a duration, rounded up, because 0 means unlimited."""
+    return int(duration.seconds + (duration.nanos > 0))

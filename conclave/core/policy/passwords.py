@@ -36,6 +36,7 @@ class StoredPasswordPolicy(Struct, frozen=True, array_like=True):
     """A stored policy document. New fields go last, with defaults."""
 
     text: str
+    entropy_source: str = ""
 
 
 class CharsetRule(Struct, frozen=True):

@@ -216,7 +216,7 @@ def parse_policy(
     except hcl.HclError as error:
         place = f"{error.line}:{error.column}" if error.column else f"line {error.line}"
         raise InvalidPolicy(f"At {place}: {error.problem}", error.problem, error.line) from None
-    return Policy(name.lower(), tuple(_parse_rule(block) for block in blocks))
+    return Policy(name.lower(), tuple(parse_rule(block) for block in blocks))
 
 
 def decode_text(text: str) -> str:
@@ -243,7 +243,8 @@ def _invalid_keys(items: Sequence[hcl.Item]) -> str:
     return f"{noun} occurred:\n{''.join(lines)}\n"
 
 
-def _parse_rule(block: hcl.Item) -> Rule:
+def parse_rule(block: hcl.Item) -> Rule:
+    """Parse one `path` block; raises `InvalidPolicy`."""
     path = block.labels[0]
     assert isinstance(block.value, hcl.Object), "blocks() returns only objects"
     if "{{" in path or "}}" in path:
@@ -538,8 +539,12 @@ class PolicyStore:
             raise InvalidRequest(f"check-and-set parameter {cas} did not match the current version {before.version}")
         written = StoredPolicy(name, text, before.version + 1, now_ns, is_required, expires_ns)
         written.__dict__["parsed"] = structs.replace(parsed, expires_ns=expires_ns)  # the property would parse it again
-        self._storage.put(_record_name(name), written)
+        self.put(written)
         return written
+
+    def put(self, policy: StoredPolicy) -> None:
+        """Store a policy whose document is known to be valid."""
+        self._storage.put(_record_name(policy.name), policy)
 
     def delete(self, name: str) -> None:
         """Remove a policy, if it exists.

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from conclave.crypto.primitives import hash_text
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.messages import ALL_HEADERS
 from conclave.sdk.names import ROOT_NAME
@@ -219,6 +220,11 @@ def qualified(text: str, namespace_id: str) -> str:
 def namespace_id_in(text: str) -> str:
     """Return the id in the suffix of a token or another id; empty for the root namespace."""
     return text[-ID_CHARACTERS:] if text[_DOT] == "." and text[-ID_CHARACTERS:].isalnum() else ""
+
+
+def lock_of(unlock_key: str) -> str:
+    """Return the stored form of the key that unlocks a namespace."""
+    return hash_text(unlock_key, "conclave-ns-lock")
 
 
 def check_name(name: str) -> None:

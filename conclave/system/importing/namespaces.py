@@ -1,24 +1,49 @@
 """The namespaces of OpenBao, with their ids, because tokens and leases end in them."""
 
+from msgspec import structs
+
 from conclave.core.background import namespace_lifecycle
 from conclave.core.importing.context import Import, NamespaceImport
+from conclave.core.routing.mounts import MountTable
+from conclave.core.routing.namespaces import lock_of
+from conclave.core.state.view import AREA_MOUNTS, StateView
+from conclave.sdk.importing import Record, Unsupported
+from conclave.system.importing.target import Obstacles
 
 
-def import_namespaces(run: Import) -> None:
+def import_namespaces(run: Import, obstacles: Obstacles) -> None:
     """Create all namespaces, and fill `run.namespaces`."""
     root = run.namespaces[""] = NamespaceImport(run, run.source, run.view)
-    _import_children(root)
+    _import_children(root, obstacles)
 
 
-def _import_children(parent: NamespaceImport) -> None:
-    run = parent.run
-    for uuid, record in parent.source.records("core/namespaces/"):
+def _import_children(parent: NamespaceImport, obstacles: Obstacles) -> None:
+    for _, record in parent.source.records("core/namespaces/"):
         name, child = record.text("path").rstrip("/").rpartition("/")[2], None
+        if obstacle := _obstacle_of(parent.view, name, record.text("id")):
+            obstacles.add(obstacle)
+            continue
         with parent.item(f"sys/namespaces/{name}", "namespaces", record):
-            metadata = record.text_map("custom_metadata")
-            ids = record.text("id"), record.text("uuid")
-            created = namespace_lifecycle.create(parent.view, name, metadata, ids=ids)
-            child = NamespaceImport(run, run.source.below(f"namespaces/{uuid}/"), run.view.within(created))
+            child = _create(parent, name, record)
         if child is not None:
-            run.namespaces[child.view.namespace.id] = child
-            _import_children(child)
+            parent.run.namespaces[child.view.namespace.id] = child
+            _import_children(child, obstacles)
+
+
+def _obstacle_of(view: StateView, name: str, namespace_id: str) -> str:
+    if other := view.namespaces.child(view.namespace, name) or view.namespaces.get(namespace_id):
+        return f"the namespace {other.path}"
+    mount_path = MountTable(view.area(AREA_MOUNTS)).in_the_way(f"{name}/")
+    return mount_path and f"the mount {mount_path}"
+
+
+def _create(parent: NamespaceImport, name: str, record: Record) -> NamespaceImport:
+    run, uuid = parent.run, record.text("uuid")
+    if record.flag("tainted"):
+        raise Unsupported("it was being created or deleted", "to keep it, take a new snapshot once it is created")
+    metadata = record.text_map("custom_metadata")
+    created = namespace_lifecycle.create(parent.view, name, metadata, ids=(record.text("id"), uuid))
+    if unlock_key := record.text("unlock_key"):
+        created = structs.replace(created, lock=lock_of(unlock_key))
+        run.view.namespaces.put(created)
+    return NamespaceImport(run, run.source.below(f"namespaces/{uuid}/"), run.view.within(created))

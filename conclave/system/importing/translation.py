@@ -4,7 +4,7 @@ import itertools
 from typing import Final
 
 from conclave.core.importing.context import Import, MountImport
-from conclave.system.importing import mounts, namespaces
+from conclave.system.importing import mounts, namespaces, policies, target
 
 UNKNOWN_PATHS_SHOWN_MAX: Final = 5
 
@@ -19,13 +19,23 @@ def translate(run: Import) -> None:
         InvalidRequest: the cluster has something in the way.
         Interrupted: `run.must_stop` was set.
     """
-    namespaces.import_namespaces(run)
-    for namespace in run.namespaces.values():
-        mounts.import_mounts(namespace)
+    _import_system(run)
     every_mount = [mount for namespace in run.namespaces.values() for mount in namespace.mounts.values()]
     for mount in sorted(every_mount, key=lambda each: _LATER.get(each.record.engine_key, 0)):
         mount.importer.import_records(mount)
         _report_unknown_records(mount)
+
+
+def _import_system(run: Import) -> None:
+    """Import what the engines rely on, and reject the import before their long work if anything is in its way."""
+    obstacles = target.Obstacles()
+    target.find_identities_and_roles(run, obstacles)
+    namespaces.import_namespaces(run, obstacles)
+    for namespace in run.namespaces.values():
+        mounts.import_mounts(namespace, obstacles)
+        policies.import_policies(namespace, obstacles)
+        policies.import_password_policies(namespace, obstacles)
+    obstacles.check()
 
 
 def _report_unknown_records(mount: MountImport) -> None:

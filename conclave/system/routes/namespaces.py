@@ -14,9 +14,9 @@ from conclave.core.background import namespace_lifecycle
 from conclave.core.context.caller import has_sudo
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.request.namespace_routing import NOT_FOUND
-from conclave.core.routing.namespaces import PIECE_NAMES, Namespace
+from conclave.core.routing.namespaces import PIECE_NAMES, Namespace, lock_of
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
-from conclave.crypto.primitives import hash_text, new_base62
+from conclave.crypto.primitives import new_base62
 from conclave.formats.text import clean_value
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
@@ -161,7 +161,7 @@ class NamespaceLockOperations(Engine):
         if namespace.lock:
             raise InvalidRequest(f'cannot lock namespace "{namespace.path}": is already locked')
         key = new_base62(ctx.random, UNLOCK_KEY_CHARACTERS)
-        ctx.view.namespaces.put(structs.replace(namespace, lock=_lock_of(key)))
+        ctx.view.namespaces.put(structs.replace(namespace, lock=lock_of(key)))
         return Response({"unlock_key": key})
 
     @operation("namespaces/api-lock/unlock", update=Unlock)
@@ -171,7 +171,7 @@ class NamespaceLockOperations(Engine):
         namespace, key = _lockable(ctx, path or body.path), clean_value(body.unlock_key)
         if not namespace.lock:
             raise InvalidRequest(f'namespace "{namespace.path}" is not locked')
-        if key and not hmac.compare_digest(_lock_of(key), namespace.lock):
+        if key and not hmac.compare_digest(lock_of(key), namespace.lock):
             raise InvalidRequest("incorrect unlock key")
         # Otherwise, the administrators of a namespace could lift a lock that is meant for them.
         is_above = ctx.token_record is not None and ctx.token_record.namespace_id != namespace.id
@@ -228,7 +228,3 @@ def _lockable(ctx: RequestContext, path: str) -> Namespace:
     if ctx.view.namespace.lock and namespace.id != ctx.view.namespace.id:
         raise InvalidRequest(f'namespace "{ctx.view.namespace.path}" must be unlocked first')
     return namespace
-
-
-def _lock_of(key: str) -> str:
-    return hash_text(key, "conclave-ns-lock")

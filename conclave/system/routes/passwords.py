@@ -26,12 +26,6 @@ class PasswordPolicyWrite(Struct):
     entropy_source: Annotated[str, Meta(description="Only `platform`: the operating system's source.")] = ""
 
 
-class _Stored(StoredPasswordPolicy, frozen=True):
-    """The whole record; generating a password needs only its start. New fields go last, with defaults."""
-
-    entropy_source: str = ""
-
-
 class PasswordOperations(Engine):
     """The password policies' part of `sys/`; mixed into `System`."""
 
@@ -63,7 +57,7 @@ class PasswordOperations(Engine):
         if body.entropy_source not in ("", "platform"):
             raise InvalidRequest(f"1 error occurred:\n\t* unsupported entropy source {body.entropy_source}\n\n")
         parse_password_policy(text)
-        ctx.storage.put(f"{DIRECTORY}/{name}", _Stored(text, body.entropy_source))
+        ctx.storage.put(f"{DIRECTORY}/{name}", StoredPasswordPolicy(text, body.entropy_source))
         return Response()
 
     @operation("policies/password/{name}", delete=True)
@@ -79,8 +73,8 @@ class PasswordOperations(Engine):
         return Response({"password": generate_password(parse_password_policy(_read(ctx, name).text), ctx.random)})
 
 
-def _read(ctx: Context, name: str) -> _Stored:
-    stored = ctx.storage.get(f"{DIRECTORY}/{name}", _Stored)
+def _read(ctx: Context, name: str) -> StoredPasswordPolicy:
+    stored = ctx.storage.get(f"{DIRECTORY}/{name}", StoredPasswordPolicy)
     if stored is None:
         raise NotFound("1 error occurred:\n\t* policy does not exist\n\n")
     return stored

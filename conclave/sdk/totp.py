@@ -28,6 +28,16 @@ QR_PIXELS_MAX: Final = 2000
 """The largest side of a QR code."""
 
 
+STORED_ALGORITHMS: Final = ("SHA1", "SHA256", "SHA512")
+"""By their numbers in Vault's records."""
+
+
+def secret_of(text: str) -> bytes:
+    """Return the secret in Base32 as Vault stores it, with or without padding; raises ValueError."""
+    bare = text.strip().rstrip("=").upper()
+    return base64.b32decode(bare + "=" * (-len(bare) % 8))
+
+
 class CodeKey(Struct, frozen=True, array_like=True):
     """The secret and settings shared with an authenticator. It is stored, so new fields go last, with defaults."""
 

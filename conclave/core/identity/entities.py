@@ -213,8 +213,7 @@ class Identities:
         for alias in moving:
             before = [*alias.merged_from_ids, source.id]
             self._put_alias(msgspec.structs.replace(alias, entity_id=target.id, merged_from_ids=before))
-        for merged_id in merged_ids:
-            self._storage.put(f"merged/{merged_id}", target.id.encode())
+        self.redirect(merged_ids, target.id)
         self.groups.replace_entity(source.id, target.id)
         self._forget_entity(source)
         kept = set(target.alias_ids) - {alias.id for alias in dropped}
@@ -225,6 +224,11 @@ class Identities:
                 merged_entity_ids=[*target.merged_entity_ids, *merged_ids],
             )
         )
+
+    def redirect(self, merged_ids: Iterable[str], heir_id: str) -> None:
+        """Give the tokens of merged entities to the remaining one."""
+        for merged_id in merged_ids:
+            self._storage.put(f"merged/{merged_id}", heir_id.encode())
 
     def _sort_aliases(self, source: Entity, target: Entity, kept_ids: set[str]) -> tuple[list[Alias], list[Alias]]:
         """Return the aliases that move to the other entity, and those of either that are dropped."""

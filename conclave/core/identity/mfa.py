@@ -100,7 +100,11 @@ class MfaRecords:
 
     def set_authenticator(self, entity_id: str, method_id: str, authenticator: Authenticator | None) -> None:
         """Store an entity's authenticator for a method; None removes it."""
-        self._put(f"mfa/secrets/{entity_id}", {**self.authenticators(entity_id), method_id: authenticator})
+        self.set_authenticators(entity_id, {**self.authenticators(entity_id), method_id: authenticator})
+
+    def set_authenticators(self, entity_id: str, authenticators: Mapping[str, Authenticator | None]) -> None:
+        """Replace all authenticators of an entity."""
+        self._put(f"mfa/secrets/{entity_id}", authenticators)
 
     def forget_entity(self, entity_id: str) -> None:
         """Remove all authenticators of an entity."""

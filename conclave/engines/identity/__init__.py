@@ -34,6 +34,7 @@ class Identity(
     """Entities and groups, the users of the server."""
 
     type = "identity"
+    importer = "conclave.engines.identity.importing:IdentityImporter"
     unlisted = ("entity", "group", "oidc/provider/{name}/", "mfa/method/{method_id}")
     sets_any_header = True  # OAuth prescribes some.
     swept = tickets.DIRECTORY

@@ -20,6 +20,8 @@ from conclave.sdk.formats import clean_value
 
 _ORIGIN: Final = re.compile(r"https?://(?:[\w.-]+|\[[0-9A-Fa-f:.]+\])(?::\d{1,5})?", re.ASCII)
 
+ISSUER_RECORD: Final = "oidc/issuer"
+
 
 @keeps_omitted
 class WriteIssuer(Struct):
@@ -41,7 +43,7 @@ class DiscoveryOperations(Engine):
     def write_issuer(self, ctx: Context, body: WriteIssuer) -> Response:
         """Set the issuer of identity tokens."""
         if body.issuer is not None:
-            ctx.storage.put("oidc/issuer", checked_origin(body.issuer).encode())
+            ctx.storage.put(ISSUER_RECORD, checked_origin(body.issuer).encode())
         if body.issuer:
             ctx.warn('If "issuer" is set explicitly, all tokens must be validated against that address.')
         return Response()
@@ -129,7 +131,7 @@ def _published(ctx: Context, names: Iterable[str]) -> list[dict[str, str]]:
 
 
 def _configured_origin(ctx: Context) -> str:
-    return (ctx.storage.recall("oidc/issuer", bytes) or b"").decode()
+    return (ctx.storage.recall(ISSUER_RECORD, bytes) or b"").decode()
 
 
 def _document(issuer: str, response_type: str) -> dict[str, Any]:

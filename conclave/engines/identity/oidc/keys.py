@@ -123,10 +123,15 @@ async def _change(ctx: Context, changed: Callable[[Context], Key]) -> Step:
             if len(pairs) < 2:
                 raise Unavailable("the key has just been changed; try again")
             key = structs.replace(key, pairs=pairs, rotated_ns=step.now_ns)
-        step.schedule(_TASK + key.name, key.rotated_ns + key.rotation_period_seconds * NANOSECONDS)
-        return key.save(step)
+        return save_key(step, key)
 
     return keep
+
+
+def save_key(ctx: MountContext, key: Key) -> Response:
+    """Store a key that has its pairs, and schedule its rotation."""
+    ctx.schedule(_TASK + key.name, key.rotated_ns + key.rotation_period_seconds * NANOSECONDS)
+    return key.save(ctx)
 
 
 def _retiring(ctx: Context, key: Key, ttl_seconds: int | None = None) -> Key:

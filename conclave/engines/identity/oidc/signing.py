@@ -66,9 +66,12 @@ class RetiredKey(Struct, frozen=True, array_like=True):
 
 def new_pair(algorithm: str, key_id: str) -> KeyPair:
     """Generate a key pair. It takes up to a second: use a thread."""
+    return pair_of(_GENERATORS[algorithm](), algorithm, key_id)
+
+
+def pair_of(key: PrivateKey, algorithm: str, key_id: str) -> KeyPair:
     import jwt  # noqa: PLC0415  (as above)
 
-    key = _GENERATORS[algorithm]()
     jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key(), as_dict=True)
     jwk.pop("key_ops", None)  # RFC 7517 advises against having both this and `use`
     der = key.private_bytes(serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())

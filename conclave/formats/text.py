@@ -137,6 +137,11 @@ def one_word(text: str) -> str:
     return _WITHIN.sub("", text)
 
 
+def printable(text: str) -> str:
+    """Return text for one line of a terminal: control characters and invisible ones become escapes."""
+    return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+
+
 def variable(environment: Mapping[str, str], *names: str) -> tuple[str, str]:
     """Return the first of these variables with a value, and its clean value; two empty strings if there is none.
 

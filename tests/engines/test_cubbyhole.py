@@ -1,4 +1,4 @@
-"""conclave/engines/cubbyhole.py through a whole server: what belongs to one token alone."""
+"""conclave/engines/cubbyhole/ through a whole server: what belongs to one token alone."""
 
 from tests.clients import client, is_done, rejection
 

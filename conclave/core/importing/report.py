@@ -22,12 +22,14 @@ class Report:
     Attributes:
         skipped: objects that are left out.
         changed: imported objects that behave differently.
+        notices: sentences about what any import means for the operator.
     """
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
         self.skipped: list[Finding] = []
         self.changed: list[Finding] = []
+        self.notices: list[str] = []
         self.unlisted_count = 0
 
     def skip(self, path: str, reason: str, remedy: str) -> None:
@@ -47,5 +49,6 @@ class Report:
             "counts": dict(sorted(self.counts.items())),
             "skipped": msgspec.to_builtins(self.skipped),
             "changed": msgspec.to_builtins(self.changed),
+            "notices": self.notices,
             "unlisted": self.unlisted_count,
         }

@@ -89,23 +89,27 @@ def register_token(view: StateView, record: TokenRecord, role: str = "") -> None
     """
     if record.is_batch:
         leases_of(view).quotas.check_capacity(record.path, role)
-    lease_id = record.lease_id
-    if not lease_id:
         return
-    lease = LeaseRecord(
-        id=lease_id,
+    lease = lease_of_token(record, role)
+    if lease.expires_ns:
+        leases_of(view).register(lease)
+    elif lease.id:
+        leases_of(view).keep(lease)
+
+
+def lease_of_token(record: TokenRecord, role: str) -> LeaseRecord:
+    """Return the lease of a service token; `role` is that of a login."""
+    return LeaseRecord(
+        id=record.lease_id,
         kind=LeaseKind.TOKEN,
         issued_ns=record.created_ns,
         expires_ns=record.expires_ns,
         token=record.name,
         is_renewable=record.is_renewable,
+        renewed_ns=record.renewed_ns,
         ttl_seconds=record.ttl_seconds,
         role=role,
     )
-    if lease.expires_ns:
-        leases_of(view).register(lease)
-    else:
-        leases_of(view).keep(lease)
 
 
 def renew_token(view: StateView, record: TokenRecord, expires_ns: int) -> TokenRecord:

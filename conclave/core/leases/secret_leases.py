@@ -139,6 +139,16 @@ def opened(view: StateView, pending: LeaseRecord) -> LeaseRecord:
 def register(view: StateView, record: LeaseRecord) -> None:
     """Store an active lease."""
     leases_of(view).register(record)
+    _attach_to_token(view, record)
+
+
+def add_imported(view: StateView, record: LeaseRecord) -> None:
+    """Store an active lease from an import, whatever its quota."""
+    leases_of(view).add_imported(record)
+    _attach_to_token(view, record)
+
+
+def _attach_to_token(view: StateView, record: LeaseRecord) -> None:
     if record.token:
         _held(view, record).put(f"{record.token}/{last_part(record.id)}", record.id.encode())
 

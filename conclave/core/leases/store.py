@@ -109,6 +109,13 @@ class Leases:
         self.quotas.check_capacity(lease.path, lease.role)
         self._schedule(lease)
 
+    def add_imported(self, lease: LeaseRecord) -> None:
+        """Store a lease from an import; it already exists, so no quota rejects it."""
+        if lease.expires_ns:
+            self._schedule(lease)
+        else:
+            self.keep(lease)
+
     def _schedule(self, lease: LeaseRecord) -> None:
         self.keep(lease)
         row = f"{lease.id}\0{lease.role}" if namespace_id_in(lease.id) else lease.id

@@ -113,11 +113,25 @@ def _put_away(view: StateView, text: str, *, ttl_seconds: int, creation_path: st
     )
     register_token(view, record)
     created = rfc3339(view.now_ns)
+    _store(view, record, text, _Info(creation_path, created, ttl_seconds))
+    return WrapInfo(token, record.accessor, ttl_seconds, created, creation_path)
+
+
+def add_imported(view: StateView, record: TokenRecord, text: str, creation_path: str, creation_time: str) -> None:
+    """Store the response of an imported wrapping token.
+
+    Raises:
+        ValueError: the text is not a response that `unwrap` can return.
+    """
+    msgspec.json.decode(text, type=_Wrapped)
+    _store(view, record, text, _Info(creation_path, creation_time, record.ttl_seconds))
+
+
+def _store(view: StateView, record: TokenRecord, text: str, info: _Info) -> None:
     place = cubbyhole_of(record.accessor)
     storage = _cubbyholes(view)
     storage.put(f"{place}/response", msgspec.json.encode(_Envelope(text)))
-    storage.put(f"{place}/wrapinfo", msgspec.json.encode(_Info(creation_path, created, ttl_seconds)))
-    return WrapInfo(token, record.accessor, ttl_seconds, created, creation_path)
+    storage.put(f"{place}/wrapinfo", msgspec.json.encode(info))
 
 
 def unwrap(ctx: RequestContext, text: str = "") -> Response:

@@ -1,1 +1,1 @@
-"""Tokens: their records, roles, TTLs and cubbyholes. `methods/tokens.py` has their API. Start with `store.py`."""
+"""Tokens: their records, roles, TTLs and cubbyholes. `methods/tokens/` has their API. Start with `store.py`."""

@@ -13,9 +13,10 @@ from a parent to its children. A batch token has no record: its text is the encr
 * One record, `ended-prefixes`, revokes all tokens of a mount at once: every token that was issued before its time, with
   a lease below its prefix, is invalid.
 * A token's parent may be in a namespace above. The index of children is always in the parent's namespace.
+* Tokens from an import are indexed tokens; `imported.py` reads the other forms of their text.
 
 Area `tokens`: `<name>` the records, `accessor/<accessor>`, `child/<parent>/<name>`, `ending/<name>` tokens to delete,
-`ended-prefixes`.
+`ended-prefixes`, `imported-keys`.
 Source: Vault's pages "Tokens" and "Token auth method (API)"; features measured on a real server.
 """
 
@@ -30,6 +31,14 @@ from msgspec import Struct
 
 from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.namespace_view import NamespaceRecords, namespace_id_of
+from conclave.core.tokens.imported import (
+    BATCH_KEYS,
+    BATCH_PREFIXES,
+    SHORT_CHARACTERS_MAX,
+    BatchKeys,
+    open_batch,
+    token_id_in,
+)
 from conclave.crypto.primitives import Random, hash_base62, hash_text, new_base62
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value
@@ -46,6 +55,8 @@ RESERVED_PREFIXES: Final = ("hvs.", "hvb.", "hvr.", "s.", "b.", "r.")
 """Prefixes that a token chosen by a client must not have."""
 TEXT_CHARACTERS: Final = 24
 """Random characters of a token and of an accessor: 142 bits."""
+UUID_CHARACTERS: Final = 36
+"""An imported accessor from before Vault 1.0 is a UUID."""
 DIRECT_PREFIX: Final = SERVICE_PREFIX + "A"
 """Starts every direct token, which leaves 136 random bits; and by chance, one indexed token in 62."""
 ACCESSOR_DIRECTORIES: Final = ("accessor", "")
@@ -93,6 +104,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     evidence: str = ""  # confidential data of the auth method, for renewals
     namespace_id: str = ""
     groups: list[str] | None = None  # the names of its login's external groups, for renewals; None: unknown
+    imported_lease_id: str = ""  # the id that its lease had in Vault or OpenBao
 
     @property
     def is_root(self) -> bool:
@@ -109,7 +121,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
         if not (self.expires_ns or self.has_lease) or self.is_batch:
             return ""
         if self.name != self.accessor:
-            return f"{self.path}/h{self.name}"
+            return self.imported_lease_id or f"{self.path}/h{self.name}"
         # The right to list leases must not reveal accessors.
         return qualified(f"{self.path}/h{hash_text(self.name, 'conclave-lease')}", self.namespace_id)
 
@@ -187,12 +199,14 @@ class Tokens:
     def find(self, storage: Storage, text: str) -> TokenRecord | None:
         """Return the record of a token, valid or not; None if it does not exist."""
         text = clean_value(text)  # remove surrounding white space, which files and editors add
-        if not text or len(text) > TEXT_CHARACTERS_MAX:
+        if len(text) > SHORT_CHARACTERS_MAX:
+            if len(text) > TEXT_CHARACTERS_MAX:
+                return None
+            if text.startswith(BATCH_PREFIXES):
+                return self._find_batch(storage, text)
+            text = token_id_in(text)
+        if not text:
             return None
-        if text.startswith(BATCH_PREFIX):
-            namespace_id = namespace_id_of(storage)
-            record = self._open_batch(text.removesuffix(qualified("", namespace_id)))
-            return record if record is not None and record.namespace_id == namespace_id else None
         direct = storage.recall(direct_name_of(text), TokenRecord) if text.startswith(DIRECT_PREFIX) else None
         return direct or storage.recall(name_of(text), TokenRecord)
 
@@ -209,6 +223,12 @@ class Tokens:
         """Return at most `limit` children of a token."""
         names, cursor = storage.directory.list_piece(f"child/{name}", limit=limit)
         return Children(names, bool(cursor))
+
+    def _find_batch(self, storage: Storage, text: str) -> TokenRecord | None:
+        namespace_id = namespace_id_of(storage)
+        text = text.removesuffix(qualified("", namespace_id))
+        record = self._open_batch(text) or _open_imported_batch(storage, text)
+        return record if record is not None and record.namespace_id == namespace_id else None
 
     def _open_batch(self, text: str) -> TokenRecord | None:
         try:
@@ -319,12 +339,16 @@ class Tokens:
             return text, record
         if storage.exists(name):
             raise InvalidRequest("cannot create a token with a duplicate ID")
-        storage.put(name, record)
-        if accessor != name:
-            storage.put(f"accessor/{accessor}", name.encode())
-        if parent:
-            _owner(storage, parent).put(f"child/{parent}/{name}", b"")
+        self.add(storage, record)
         return text, record
+
+    def add(self, storage: Storage, record: TokenRecord) -> None:
+        """Store the record of a new service token, and index it."""
+        storage.put(record.name, record)
+        if record.accessor != record.name:
+            storage.put(f"accessor/{record.accessor}", record.name.encode())
+        if record.parent:
+            _owner(storage, record.parent).put(f"child/{record.parent}/{record.name}", b"")
 
     def _new_ids(self, chosen: str, namespace_id: str, *, is_direct: bool) -> tuple[str, str, str]:
         """Return the text, name and accessor of a new service token."""
@@ -405,7 +429,32 @@ def is_listed_accessor(storage: Storage, name: str) -> bool:
 
 
 def _is_accessor(text: str) -> bool:
-    return len(text.partition(".")[0]) == TEXT_CHARACTERS and "/" not in text
+    return len(text.partition(".")[0]) in (TEXT_CHARACTERS, UUID_CHARACTERS) and "/" not in text
+
+
+def _open_imported_batch(storage: Storage, text: str) -> TokenRecord | None:
+    root = storage.above("") if isinstance(storage, NamespaceRecords) else storage
+    keys = root.recall(BATCH_KEYS, BatchKeys)
+    if keys is None or (token := open_batch(text, keys)) is None:
+        return None
+    return TokenRecord(
+        name="",
+        accessor="",
+        policies=token.policies,
+        path=token.path,
+        # It knows only the second of its creation, and must not be older than its parent.
+        created_ns=token.created_ns + (NANOSECONDS - 1 if token.parent_id else 0),
+        ttl_seconds=(token.expires_ns - token.created_ns) // NANOSECONDS,
+        expires_ns=min(token.expires_ns, keys.expires_ns),
+        parent=token.parent_id and name_of(token.parent_id),
+        type=BATCH,
+        display_name=token.display_name,
+        meta=token.meta or None,
+        entity_id=token.entity_id,
+        role=token.role,
+        bound_cidrs=token.bound_cidrs,
+        namespace_id=token.namespace_id,
+    )
 
 
 def _owner(storage: Storage, parent: str) -> Storage:

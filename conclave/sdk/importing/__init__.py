@@ -13,7 +13,7 @@ from conclave.sdk.importing.importer import (
     SourceLogin,
     Unsupported,
 )
-from conclave.sdk.importing.record import Record
+from conclave.sdk.importing.record import Record, seconds_of, time_ns_of
 from conclave.sdk.importing.source import Source
 from conclave.sdk.importing.token_settings import token_parameters, token_type
 
@@ -30,6 +30,8 @@ __all__ = [
     "Unsupported",
     "message",
     "nanoseconds_of",
+    "seconds_of",
+    "time_ns_of",
     "token_parameters",
     "token_type",
 ]

@@ -74,17 +74,12 @@ class Record:
         return base64.b64decode(self.text(name), validate=True)
 
     def seconds(self, name: str) -> int:
-        """Return a duration; a fraction is rounded up, because 0 often means unlimited."""
-        return -(-self.integer(name) // NANOSECONDS)
+        """Return a duration; see `seconds_of`."""
+        return seconds_of(self.integer(name))
 
     def time_ns(self, name: str) -> int:
         """Return a time in nanoseconds since 1970; 0 if it is not set."""
-        text = self.text(name)
-        if not text or text.startswith("0001-"):
-            return 0
-        fraction = _FRACTION.search(text)
-        whole_seconds = int(dt.datetime.fromisoformat(text).replace(microsecond=0).timestamp())
-        return whole_seconds * NANOSECONDS + (int(fraction[1][:9].ljust(9, "0")) if fraction else 0)
+        return time_ns_of(self.text(name))
 
     def child(self, name: str) -> "Record":
         """Return an object within this one; its unread fields count as this record's."""
@@ -98,6 +93,20 @@ class Record:
         yield from sorted(name for name in fields.keys() - self._read if _has_value(fields[name]))
         for name, child in self._children.items():
             yield from (f"{name}.{each}" for each in child.unread())
+
+
+def seconds_of(duration_ns: int) -> int:
+    """Return a stored duration in seconds; a fraction is rounded up, because 0 often means unlimited."""
+    return -(-duration_ns // NANOSECONDS)
+
+
+def time_ns_of(text: str) -> int:
+    """Return a stored time in nanoseconds since 1970; 0 if it is not set."""
+    if not text or text.startswith("0001-"):
+        return 0
+    fraction = _FRACTION.search(text)
+    whole_seconds = int(dt.datetime.fromisoformat(text).replace(microsecond=0).timestamp())
+    return whole_seconds * NANOSECONDS + (int(fraction[1][:9].ljust(9, "0")) if fraction else 0)
 
 
 def _as(kind: type[T], value: Any, name: str) -> T:

@@ -4,7 +4,7 @@ import itertools
 from typing import Final
 
 from conclave.core.importing.context import Import, MountImport
-from conclave.system.importing import mounts, namespaces, policies, target
+from conclave.system.importing import leases, mounts, namespaces, policies, target
 
 UNKNOWN_PATHS_SHOWN_MAX: Final = 5
 
@@ -24,6 +24,8 @@ def translate(run: Import) -> None:
     for mount in sorted(every_mount, key=lambda each: _LATER.get(each.record.engine_key, 0)):
         mount.importer.import_records(mount)
         _report_unknown_records(mount)
+    for namespace in run.namespaces.values():
+        leases.import_leases(namespace)
 
 
 def _import_system(run: Import) -> None:

@@ -16,6 +16,7 @@ class Cubbyhole(Engine):
     """Secrets that belong to one token."""
 
     type = "cubbyhole"
+    importer = "conclave.engines.cubbyhole.importing:CubbyholeImporter"
     preparable = frozenset({"write"})
 
     @override

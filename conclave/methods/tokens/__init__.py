@@ -9,6 +9,7 @@ from functools import partial
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.core.context import caller
 from conclave.core.context.permissions import RESPONSE_WRAPPING, rights_of
@@ -26,6 +27,7 @@ from conclave.core.login import renewal
 from conclave.core.login.issue import auth_of
 from conclave.core.policy.policies import PolicyStore
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS
+from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys
 from conclave.core.tokens.roles import RoleFields, TokenRole, merged, role_warnings
 from conclave.core.tokens.store import (
     ACCESSOR_DIRECTORIES,
@@ -46,6 +48,7 @@ from conclave.sdk import (
     Feature,
     InvalidRequest,
     Later,
+    MountContext,
     NotFound,
     Page,
     PermissionDenied,
@@ -66,6 +69,7 @@ TEXT_CHARACTERS_MAX: Final = 256
 """The longest token that a client can choose."""
 NAMES_MAX: Final = 256
 """Limit of policies, and of metadata entries, per token."""
+DROP_KEYS_TASK: Final = "drop-imported-keys"
 _NO_ACCESSOR: Final = "1 error occurred:\n\t* missing accessor\n\n"
 _ROLE_NAME: Final = re.compile(r"\w([\w.-]*\w)?", re.ASCII)
 
@@ -146,6 +150,7 @@ class TokenMethod(Engine):
     """Tokens and their roles: create, look up, renew and revoke."""
 
     type = "token"
+    importer = "conclave.methods.tokens.importing:TokenImporter"
     preparable = frozenset({"create", "create_orphan", "create_by_role"})
 
     @operation("create", update=Create, returns_auth="new")
@@ -264,6 +269,30 @@ class TokenMethod(Engine):
             status=202,
             warnings=["Data of expired and revoked tokens is removed continuously; there was nothing to do."],
         )
+
+    # batch tokens of an import
+
+    @operation(BATCH_KEYS, read=True, sudo=True)
+    def read_imported_keys(self, ctx: RequestContext) -> Response:
+        """Show how long the keys that open the batch tokens of an imported server are kept."""
+        keys = ctx.view.area(AREA_TOKENS).get(BATCH_KEYS, BatchKeys)
+        if keys is None:
+            raise NotFound
+        return Response({"import_time": rfc3339(keys.imported_ns), "expire_time": rfc3339(keys.expires_ns)})
+
+    @operation(BATCH_KEYS, delete=True, sudo=True)
+    def delete_imported_keys(self, ctx: RequestContext) -> Response:
+        """Delete the keys of an imported server, which ends its batch tokens in all namespaces."""
+        if ctx.view.namespace.id:
+            raise InvalidRequest("the keys of an imported server are in the root namespace")
+        ctx.view.area(AREA_TOKENS).delete(BATCH_KEYS)
+        ctx.unschedule(DROP_KEYS_TASK)
+        return Response()
+
+    @override
+    def run_task(self, ctx: MountContext, task: str) -> None:
+        assert isinstance(ctx, RequestContext), "the core creates the context of every task"
+        ctx.view.area(AREA_TOKENS).delete(BATCH_KEYS)
 
     # roles
 

@@ -1,0 +1,57 @@
+"""The leases of secrets. Those that have run out, or that the source failed to revoke, are revoked after the import."""
+
+import msgspec
+
+from conclave.core.importing.context import Import, NamespaceImport
+from conclave.core.importing.tokens import LEASES, StoredLease, Terms, decode_lease
+from conclave.core.leases import secret_leases
+from conclave.core.leases.revocation import tokens_of
+from conclave.core.leases.store import LeaseKind, LeaseRecord
+from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.imported import token_id_in
+from conclave.sdk.importing import SourceLease, Unsupported, seconds_of, time_ns_of
+
+
+def import_leases(namespace: NamespaceImport) -> None:
+    """Import the leases of a namespace, after its mounts and all tokens."""
+    for lease_id, value in namespace.source.items(LEASES):
+        with namespace.item(lease_id):
+            lease = decode_lease(value)
+            if lease.secret is not None:  # the others have come with their tokens
+                secret_leases.add_imported(namespace.view, _record(namespace, lease, lease.secret))
+                namespace.run.report.counts["leases"] += 1
+
+
+def _record(namespace: NamespaceImport, lease: StoredLease, terms: Terms) -> LeaseRecord:
+    mount = namespace.mount_at(lease.path)
+    if mount is None:
+        raise Unsupported(
+            "the mount of this lease is left out, so Conclave cannot revoke its secret",
+            "revoke the lease before the snapshot, or remove the secret by hand",
+        )
+    source = SourceLease(lease.path.removeprefix(mount.record.path), terms.internal_data or {}, lease.data or {})
+    imported = mount.importer.import_lease(mount, source)
+    return LeaseRecord(
+        id=lease.lease_id,
+        kind=LeaseKind.SECRET,
+        issued_ns=time_ns_of(lease.issue_time),
+        expires_ns=namespace.view.now_ns if lease.revoke_error else time_ns_of(lease.expire_time),
+        token=_holder(namespace.run, lease.client_token),
+        is_renewable=terms.renewable,
+        renewed_ns=time_ns_of(lease.last_renewal_time),
+        ttl_seconds=seconds_of(terms.lease),
+        max_ttl_seconds=seconds_of(terms.max_ttl),
+        mount_uuid=mount.record.uuid,
+        data=msgspec.msgpack.encode(imported.data),
+        target=imported.target,
+    )
+
+
+def _holder(run: Import, text: str) -> str:
+    """Return the name of the token that a lease is revoked with: its own, or a batch token's parent; empty if none."""
+    owner = run.namespaces.get(namespace_id_in(token_id_in(text)))
+    record = None if owner is None else tokens_of(owner.view).find(owner.view.area(AREA_TOKENS), text)
+    name = "" if record is None else record.name or record.parent
+    owner = run.namespaces.get(namespace_id_in(name))
+    return name if name and owner is not None and owner.view.area(AREA_TOKENS).exists(name) else ""

@@ -20,6 +20,7 @@ RECORD_STARTS: Final = (b'{"time":', b'{"request":', b'{"auth":', b"<json:")
 """The first bytes of each line of an audit log."""
 STANDARD_OUTPUT: Final = "stdout"
 DISCARD: Final = "discard"
+_OPEN_FLAGS: Final = os.O_RDWR | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
 
 
 class FileDevice(Device):
@@ -91,41 +92,66 @@ class FileDevice(Device):
         if self._path == STANDARD_OUTPUT:
             return os.dup(1), False
         path = Path(self._path)
-        self._check_place(path)
+        _check_place(path, self._forbidden)
         try:
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            descriptor = os.open(
-                path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK, self._mode
-            )
+            descriptor = os.open(path, _OPEN_FLAGS | os.O_CREAT, self._mode)
         except OSError as error:
             raise InvalidRequest(
                 f"sanity check failed; unable to open {self._path!r} for writing: {error.strerror}"
             ) from None
         try:
-            return descriptor, self._is_torn_log(descriptor)
+            return descriptor, _is_torn_log(descriptor, self._path, self._prefix)
         except InvalidRequest:
             os.close(descriptor)
             raise
 
-    def _check_place(self, path: Path) -> None:
-        resolved = path.resolve()
-        for directory in self._forbidden:
-            if resolved.is_relative_to(directory.resolve()):
-                raise InvalidRequest("an audit log must not be in the server's data directory")
 
-    def _is_torn_log(self, descriptor: int) -> bool:
-        """Tell whether the last line of an audit log is incomplete, as after a power loss or on a full disk.
+def check_file(name: str, prefix: bytes, forbidden: Sequence[Path]) -> None:
+    """Check that a device could open a file, without creating or changing anything.
 
-        Raises:
-            InvalidRequest: the file is not an audit log.
-        """
-        status = os.fstat(descriptor)
-        if not stat.S_ISREG(status.st_mode):
-            raise InvalidRequest(f"{self._path!r} is not a regular file")
-        if status.st_size == 0:
-            return False
-        starts = [*RECORD_STARTS, *(self._prefix + start for start in RECORD_STARTS)]
-        found = os.pread(descriptor, max(map(len, starts)), 0)
-        if not any(found.startswith(start) or start.startswith(found) for start in starts):
-            raise InvalidRequest(f"{self._path!r} exists and is not an audit log; choose another file")
-        return os.pread(descriptor, 1, status.st_size - 1) != b"\n"
+    Raises:
+        InvalidRequest: it could not.
+    """
+    if name in (DISCARD, STANDARD_OUTPUT):
+        return
+    path = Path(name)
+    _check_place(path, forbidden)
+    try:
+        descriptor = os.open(path, _OPEN_FLAGS)
+    except FileNotFoundError:
+        existing = next(each for each in path.absolute().parents if each.exists())
+        if not os.access(existing, os.W_OK | os.X_OK):
+            raise InvalidRequest(f"{name!r} cannot be created in {str(existing)!r}") from None
+        return
+    except OSError as error:
+        raise InvalidRequest(f"unable to open {name!r} for writing: {error.strerror}") from None
+    try:
+        _is_torn_log(descriptor, name, prefix)
+    finally:
+        os.close(descriptor)
+
+
+def _check_place(path: Path, forbidden: Sequence[Path]) -> None:
+    resolved = path.resolve()
+    for directory in forbidden:
+        if resolved.is_relative_to(directory.resolve()):
+            raise InvalidRequest("an audit log must not be in the server's data directory")
+
+
+def _is_torn_log(descriptor: int, name: str, prefix: bytes) -> bool:
+    """Tell whether the last line of an audit log is incomplete, as after a power loss or on a full disk.
+
+    Raises:
+        InvalidRequest: the file is not an audit log.
+    """
+    status = os.fstat(descriptor)
+    if not stat.S_ISREG(status.st_mode):
+        raise InvalidRequest(f"{name!r} is not a regular file")
+    if status.st_size == 0:
+        return False
+    starts = [*RECORD_STARTS, *(prefix + start for start in RECORD_STARTS)]
+    found = os.pread(descriptor, max(map(len, starts)), 0)
+    if not any(found.startswith(start) or start.startswith(found) for start in starts):
+        raise InvalidRequest(f"{name!r} exists and is not an audit log; choose another file")
+    return os.pread(descriptor, 1, status.st_size - 1) != b"\n"

@@ -4,9 +4,10 @@ The core's own importers also use what the SDK's `ImportContext` hides, through 
 """
 
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from pathlib import Path
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from typing_extensions import override
 
@@ -34,6 +35,13 @@ class Interrupted(Exception):
     """The import was told to stop."""
 
 
+class AuditRules(NamedTuple):
+    """What the node's configuration says about new audit devices."""
+
+    allows_creation: bool = False
+    forbidden: Sequence[Path] = ()  # directories
+
+
 class Import:
     """One run.
 
@@ -53,6 +61,7 @@ class Import:
         self.report = Report()
         self.namespaces: dict[str, NamespaceImport] = {}
         self.must_stop = threading.Event()
+        self.audit_rules = AuditRules()
         self.open_items = 0
 
     def item(self, path: str, kind: str = "", *records: Record) -> "Item":

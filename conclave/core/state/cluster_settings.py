@@ -4,6 +4,7 @@ Area `settings`: one record each. They are read only after changes, not for each
 "sys/config/cors", "sys/config/ui", "sys/config/auditing" and "sys/quotas/config"; messages recorded from a real server.
 """
 
+import re
 from typing import Final
 
 from msgspec import Struct, field
@@ -35,6 +36,9 @@ ALWAYS_EXEMPT: Final = (
 """Paths without a rate limit by default, because the holders of key shares need them in an emergency."""
 ENTRIES_MAX: Final = 256
 """Limit of entries per setting: origins, headers, paths."""
+_HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,256}")
+"""A token of RFC 9110, section 5.6.2."""
+_HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]{0,4096}")
 
 
 class Cors(Struct, array_like=True, frozen=True):
@@ -125,3 +129,13 @@ class Settings:
         if entries > ENTRIES_MAX:
             raise InvalidRequest(f"this setting can have at most {ENTRIES_MAX} entries, not {entries}")
         self._storage.put(name, value)
+
+
+def check_header_name(name: str) -> None:
+    if not _HEADER_NAME.fullmatch(name):
+        raise InvalidRequest(f"{name!r} is not a valid header name")
+
+
+def check_header_value(name: str, value: str) -> None:
+    if not value or not _HEADER_VALUE.fullmatch(value):
+        raise InvalidRequest(f"a value of {name!r} is empty, too long or contains invalid characters")

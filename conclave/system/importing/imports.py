@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from conclave.core.importing.context import Import
+from conclave.core.importing.context import AuditRules, Import
 from conclave.core.node.vault import Vault
 from conclave.core.state.router_cache import new_router
 from conclave.core.state.view import StateView
@@ -50,9 +50,10 @@ class ImportJob:
         directory: for its files.
     """
 
-    def __init__(self, vault: Vault, directory: Path) -> None:
+    def __init__(self, vault: Vault, directory: Path, *, allows_audit_creation: bool) -> None:
         self._vault = vault
         self._directory = directory
+        self._audit_rules = AuditRules(allows_audit_creation, vault.audit_broker.forbidden)
         self._thread = ThreadPoolExecutor(1, "import")
         self._spool = Spool(directory)
         self._run: Import | None = None
@@ -120,6 +121,7 @@ class ImportJob:
             namespace_keys={},
         )
         run = self._run = Import(header, Source(self._spool), scratch, view, pipeline.runtime)
+        run.audit_rules = self._audit_rules
         with no_space():
             await self._in_thread(partial(translate, run))
         return run

@@ -1,5 +1,7 @@
 """The namespaces of OpenBao, with their ids, because tokens and leases end in them."""
 
+from typing import Final
+
 from msgspec import structs
 
 from conclave.core.background import namespace_lifecycle
@@ -10,6 +12,8 @@ from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.sdk.importing import Record, Unsupported
 from conclave.system.importing.target import Obstacles
 
+NAMESPACES: Final = "core/namespaces/"
+
 
 def import_namespaces(run: Import, obstacles: Obstacles) -> None:
     """Create all namespaces, and fill `run.namespaces`."""
@@ -18,7 +22,7 @@ def import_namespaces(run: Import, obstacles: Obstacles) -> None:
 
 
 def _import_children(parent: NamespaceImport, obstacles: Obstacles) -> None:
-    for _, record in parent.source.records("core/namespaces/"):
+    for _, record in parent.source.records(NAMESPACES):
         name, child = record.text("path").rstrip("/").rpartition("/")[2], None
         if obstacle := _obstacle_of(parent.view, name, record.text("id")):
             obstacles.add(obstacle)

@@ -4,7 +4,7 @@ import itertools
 from typing import Final
 
 from conclave.core.importing.context import Import, MountImport
-from conclave.system.importing import leases, mounts, namespaces, policies, target
+from conclave.system.importing import audit, leases, leftovers, mounts, namespaces, policies, quotas, settings, target
 
 UNKNOWN_PATHS_SHOWN_MAX: Final = 5
 
@@ -21,11 +21,13 @@ def translate(run: Import) -> None:
     """
     _import_system(run)
     every_mount = [mount for namespace in run.namespaces.values() for mount in namespace.mounts.values()]
-    for mount in sorted(every_mount, key=lambda each: _LATER.get(each.record.engine_key, 0)):
-        mount.importer.import_records(mount)
-        _report_unknown_records(mount)
-    for namespace in run.namespaces.values():
-        leases.import_leases(namespace)
+    with quotas.unlimited_leases(run):
+        for mount in sorted(every_mount, key=lambda each: _LATER.get(each.record.engine_key, 0)):
+            mount.importer.import_records(mount)
+            _report_unknown_records(mount)
+        for namespace in run.namespaces.values():
+            leases.import_leases(namespace)
+    leftovers.report_leftovers(run)
 
 
 def _import_system(run: Import) -> None:
@@ -37,7 +39,10 @@ def _import_system(run: Import) -> None:
         mounts.import_mounts(namespace, obstacles)
         policies.import_policies(namespace, obstacles)
         policies.import_password_policies(namespace, obstacles)
+    settings.import_settings(run, obstacles)
+    quotas.import_quotas(run, obstacles)
     obstacles.check()
+    audit.import_audit_devices(run)
 
 
 def _report_unknown_records(mount: MountImport) -> None:

@@ -4,23 +4,26 @@
 "sys/config/auditing"; messages recorded from a real server.
 """
 
-import re
 from collections.abc import Awaitable, Callable
-from typing import Annotated, Any, Final
+from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.state.cluster_settings import CORS_HEADERS, Cors, HeaderNames, Settings, UiHeaders
+from conclave.core.state.cluster_settings import (
+    CORS_HEADERS,
+    Cors,
+    HeaderNames,
+    Settings,
+    UiHeaders,
+    check_header_name,
+    check_header_value,
+)
 from conclave.core.state.view import AREA_SETTINGS
 from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import HIDDEN, REQUESTED, read_with
 from conclave.sdk.hints import hints
-
-_HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,256}")
-"""A token of RFC 9110, section 5.6.2."""
-_HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]{0,4096}")
 
 
 async def no_configuration(_subsystem: str) -> None:
@@ -97,9 +100,9 @@ class ConfigurationOperations(Engine):
         if "*" in body.allowed_origins and len(body.allowed_origins) > 1:
             raise InvalidRequest(_failed("to allow all origins the '*' must be the only value for allowed_origins"))
         for origin in body.allowed_origins:
-            _check_value("allowed_origins", origin)
+            check_header_value("allowed_origins", origin)
         for name in body.allowed_headers:
-            _check_name(name)
+            check_header_name(name)
         _settings(ctx).cors = Cors(body.allowed_origins, body.allowed_headers, body.allow_credentials)
         return Response()
 
@@ -130,7 +133,7 @@ class ConfigurationOperations(Engine):
     @operation("config/auditing/request-headers/{header}", update=AuditedHeader, sudo=True)
     def write_audited_header(self, ctx: RequestContext, header: str, body: AuditedHeader) -> Response:
         """Include a request header in audit records."""
-        _check_name(header)
+        check_header_name(header)
         settings = _settings(ctx)
         settings.audited_headers = HeaderNames(settings.audited_headers.hashed | {header.lower(): body.hmac})
         return Response()
@@ -168,11 +171,11 @@ class ConfigurationOperations(Engine):
         """Set a header of responses below /ui/."""
         if not body.values:
             raise InvalidRequest("header and values must be specified")
-        _check_name(header)
+        check_header_name(header)
         if header.lower().startswith("x-vault-"):
             raise InvalidRequest("X-Vault headers cannot be set")
         for value in body.values:
-            _check_value(header, value)
+            check_header_value(header, value)
         settings = _settings(ctx)
         settings.ui_headers = UiHeaders(settings.ui_headers.values | {_canonical(header): body.values})
         return Response()
@@ -197,13 +200,3 @@ def _failed(text: str) -> str:
 def _canonical(name: str) -> str:
     """Return a header's name in Go's canonical form: X-Frame-Options."""
     return "-".join(part.capitalize() for part in name.split("-"))
-
-
-def _check_name(name: str) -> None:
-    if not _HEADER_NAME.fullmatch(name):
-        raise InvalidRequest(f"{name!r} is not a valid header name")
-
-
-def _check_value(name: str, value: str) -> None:
-    if not value or not _HEADER_VALUE.fullmatch(value):
-        raise InvalidRequest(f"a value of {name!r} is empty, too long or contains invalid characters")

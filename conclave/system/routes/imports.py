@@ -40,7 +40,11 @@ class ImportOperations(Engine):
             self._is_importing = True
             try:
                 return Response(
-                    await imports.ImportJob(vault, self.snapshots.spool_directory).run(upload, is_dry=is_dry)
+                    await imports.ImportJob(
+                        vault,
+                        self.snapshots.spool_directory,
+                        allows_audit_creation=self.lifecycle.unsafe_options.audit_creation,
+                    ).run(upload, is_dry=is_dry)
                 )
             finally:
                 self._is_importing = False

@@ -51,12 +51,33 @@ def fill_system(source):
     source.write("sys/policies/password/digits", policy='length = 23\nrule "charset" { charset = "0123456789" }')
     source.write("sys/auth/people", type="userpass", config={"token_type": "batch"})
     source.write("sys/auth/people/tune", user_lockout_config=LOCKOUT)
+    source.write("sys/mounts/limited", type="kv")
+    source.write("sys/quotas/rate-limit/few", path="limited/", rate=2, interval=3600, block_interval=7200)
+    source.write("sys/quotas/rate-limit/prefix", path="kv/busy*", rate=0.5)
+    source.write("sys/quotas/config", enable_rate_limit_response_headers=True, rate_limit_exempt_paths=["limited/free"])
+    source.write("sys/config/cors", allowed_origins=["https://example.org"], allowed_headers=["X-Trace"])
+    source.write("sys/config/ui/headers/x-frame-options", values=["DENY"])
+    source.write("sys/config/auditing/request-headers/x-trace", hmac=True)
+
+
+def fill_openbao(source):
+    source.write("sys/policies/acl/paged", policy=PAGED)
+    source.write("sys/policies/acl/guarded", policy=APP, cas_required=True, cas=-1, expiration="2200-01-01T00:00:00Z")
+    source.write("sys/namespaces/sales", custom_metadata={"owner": "ada"})
+    source.write("sales/sys/namespaces/east")
+    source.write("sales/east/sys/policies/acl/app", policy=APP)
+    source.write("sales/east/sys/mounts/kv", type="kv")
+    source.write("sales/east/kv/a", value="east")
+    source.write("sys/quotas/rate-limit/sales", path="sales/", rate=1000, inheritable=True)
+    return source.write("sales/sys/namespaces/api-lock/lock/east")["data"]["unlock_key"]
 
 
 @pytest.fixture(scope="module")
 def moved(move):
     fill_kv(move.source)
     fill_system(move.source)
+    move.unlock_key = fill_openbao(move.source) if move.product == "bao" else ""
+    move.source.write("sys/audit/main", type="file", options={"file_path": str(move.directory / "logs/audit.log")})
     move.target.write("sys/mounts/secret", type="kv-v2")
     move.run()
     return move
@@ -64,7 +85,9 @@ def moved(move):
 
 def shared(old, new):
     """Return the fields of `new` that `old` has."""
-    return {name: shared(old[name], new[name]) for name in old} if isinstance(old, dict) else new
+    if isinstance(old, dict):
+        return {name: shared(old[name], new[name]) for name in old}
+    return [] if old == [] and new is None else new
 
 
 def assert_same(move, path):
@@ -91,6 +114,12 @@ def test_a_secret_has_the_same_name_and_value(moved, name):
         "sys/policies/password/digits",
         "sys/mounts/kv/tune",
         "sys/auth/people/tune",
+        "sys/quotas/config",
+        "sys/quotas/rate-limit/few",
+        "sys/quotas/rate-limit/prefix",
+        "sys/config/ui/headers/x-frame-options",
+        "sys/config/auditing/request-headers",
+        "sys/audit",
     ],
 )
 def test_a_record_reads_the_same(moved, path):
@@ -114,13 +143,51 @@ def test_mounts_keep_their_accessors_and_settings(moved, table):
         {path: [entry[name] for name in fields] for path, entry in server.read(table).items()}
         for server in (moved.source, moved.target)
     )
-    for path in ("agent-registry/", "cubbyhole/", "identity/", "token/"):
-        old.pop(path, None)
-        new.pop(path, None)
+    old.pop("agent-registry/", None)
     assert new == old
 
 
+def test_a_rate_limit_holds(moved):
+    statuses = [moved.target.send("GET", f"limited/{name}").status_code for name in ("a", "a", "a", "free")]
+    assert statuses == [404, 404, 429, 404]
+
+
+def test_the_same_pages_may_call_the_api(moved):
+    old, new = moved.source.read("sys/config/cors"), moved.target.read("sys/config/cors")
+    assert new["allowed_origins"] == old["allowed_origins"]
+    assert sorted(new["allowed_headers"]) == sorted(old["allowed_headers"])
+
+
+def test_the_audit_log_goes_on_with_the_same_hashes(moved):
+    hashed = moved.source.write("sys/audit-hash/main", input="only on the target")["data"]["hash"]
+
+    moved.target.write("kv/new", value="only on the target")
+
+    lines = (moved.directory / "logs/audit.log").read_text().splitlines()
+    assert any(hashed in line and "kv/new" in line for line in lines)
+
+
+def test_what_only_one_product_has(moved):
+    target = moved.target
+    if moved.product == "vault":
+        assert_same(moved, "sys/policies/acl/default-ceiling")
+        assert target.keys("sys/policies/acl") == moved.source.keys("sys/policies/acl")
+        return
+    for path in ("policies/acl/guarded", "namespaces/sales", "quotas/rate-limit/sales"):
+        assert_same(moved, f"sys/{path}")
+    token = target.write("auth/token/create", policies=["paged"])["auth"]["client_token"]
+    assert [target.send("GET", f"secret/{area}/a", token=token).status_code for area in ("data", "metadata")] == [
+        200,
+        403,
+    ]
+    assert not target.send("GET", "sales/east/kv/a").is_success
+    target.write("sales/sys/namespaces/api-lock/unlock/east", unlock_key=moved.unlock_key)
+    assert target.read("sales/east/kv/a") == {"value": "east"}
+    assert target.read("sales/east/sys/policies/acl/app")["policy"] == APP
+
+
 def test_the_report_counts_and_names_only_what_differs(moved):
-    assert moved.report["counts"]["kv_secrets"] == 2 * len(NAMES) + 2
-    assert moved.findings("secret/") == {"secret/": "it replaces an empty mount of this cluster"}
-    assert moved.findings("sys/") | moved.findings("kv/") | moved.findings("auth/people/") == {}
+    is_bao, counts = moved.product == "bao", moved.report["counts"]
+    assert counts["kv_secrets"] == 2 * len(NAMES) + 2 + is_bao
+    assert (counts["policies"], counts.get("namespaces", 0)) == ((7, 2) if is_bao else (3, 0))
+    assert sorted(moved.findings("")) == ["secret/", *["sys/policies/acl/paged"] * is_bao]

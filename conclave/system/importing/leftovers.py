@@ -1,0 +1,85 @@
+"""Reports the records that no importer takes: those of features that Conclave lacks, and the data of no mount."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from conclave.core.importing.context import Import, NamespaceImport
+from conclave.sdk.importing import Source
+from conclave.system.importing import mounts, namespaces, policies, quotas, settings
+
+_LOCKED_USERS: Final = "core/login/lockedUsers/"
+_TRANSLATED: Final = (
+    *("audit/", "auth/", "logical/", "namespaces/"),
+    *("core/audit", "core/auth", "core/local-", "core/mounts", "core/keyring", "core/wrapping/"),
+    *("sys/expire/", "sys/login-mfa/", "sys/mfa/", "sys/token/"),
+    _LOCKED_USERS,
+    mounts.PLUGIN_CATALOG,
+    namespaces.NAMESPACES,
+    policies.POLICIES,
+    policies.PASSWORD_POLICIES,
+    *quotas.KNOWN_PATHS,
+    *settings.KNOWN_PATHS,
+)
+_OF_THE_OLD_CLUSTER: Final = (
+    *("core/cluster/", "core/leader", "core/lock", "core/initialize-lock", "core/raft/", "raftchunking/"),
+    *("core/hsm/", "core/seal-", "core/recovery-", "core/shamir-kek", "core/unseal-keys-backup"),
+    *("core/master", "core/root-key", "core/canary-keyring", "core/upgrade/"),
+    *("core/index-header-hmac-key", "core/sscGenCounter/", "core/status/", "core/versions/"),
+    *("sys/billing/", "sys/counters/"),
+)
+"""Its members, seals, keys and statistics."""
+
+
+def report_leftovers(run: Import) -> None:
+    for namespace in run.namespaces.values():
+        _report_unknown_records(namespace)
+        _report_data_of_no_mount(namespace)
+        _report_locked_users(namespace)
+    for name, _ in run.source.items(mounts.PLUGIN_CATALOG):
+        remedy = "use a built-in engine or method, or keep the old server for the plugin's clients"
+        run.report.skip(f"sys/plugins/catalog/{name}", "Conclave runs no external plugins", remedy)
+    known = set(_namespace_directories(run.source, run.source))
+    for name in run.source.names("namespaces/"):
+        if name not in known:
+            _report_unreachable(run, f"sys/raw/namespaces/{name}", "namespace")
+
+
+def _report_unknown_records(namespace: NamespaceImport) -> None:
+    """Report each directory of a feature once; the names in it may be confidential."""
+    last = ""
+    for path in namespace.source.other_paths(_TRANSLATED + _OF_THE_OLD_CLUSTER):
+        feature = "/".join(path.split("/")[: 2 if path.startswith(("core/", "sys/")) else 1])
+        if feature != last:
+            reason = "these records belong to a feature that Conclave does not know"
+            remedy = "check that you do not rely on it, above all as a restriction"
+            namespace.run.report.skip(f"{namespace.path}sys/raw/{feature}", reason, remedy)
+        last = feature
+
+
+def _report_data_of_no_mount(namespace: NamespaceImport) -> None:
+    source = namespace.source
+    for table, directory in (("mounts", "logical/"), ("auth", "auth/")):
+        known = {f"{entry.get('uuid')}/" for entry in mounts.entries(source, table)}
+        for name in source.names(directory):
+            if name not in known:
+                _report_unreachable(namespace.run, f"{namespace.path}sys/raw/{directory}{name}", "mount")
+
+
+def _report_unreachable(run: Import, path: str, owner: str) -> None:
+    run.report.skip(
+        path, f"these records belong to no {owner}", "nothing: clients of the old server cannot reach them either"
+    )
+
+
+def _report_locked_users(namespace: NamespaceImport) -> None:
+    """Conclave counts failed logins in memory. The names are not shown: somebody may have typed a password there."""
+    if count := sum(1 for _ in namespace.source.items(_LOCKED_USERS)):
+        reason = f"lockouts after failed logins end with the import; the old server has {count}"
+        namespace.run.report.skip(f"{namespace.path}sys/locked-users", reason, "list them there, and watch these users")
+
+
+def _namespace_directories(root: Source, parent: Source) -> Iterator[str]:
+    """Yield the directories of the namespaces below one, also of those that are left out."""
+    for uuid, _ in parent.items(namespaces.NAMESPACES):
+        yield f"{uuid}/"
+        yield from _namespace_directories(root, root.below(f"namespaces/{uuid}/"))

@@ -1,0 +1,104 @@
+"""Rate limits, lease-count quotas, and their settings. The root namespace has those of all namespaces."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+from msgspec import structs
+
+from conclave.core.importing.context import Import
+from conclave.core.leases.store import leases_of
+from conclave.core.quotas.lease_counts import LeaseQuota
+from conclave.core.quotas.rate_limits import RateLimit, RateLimitTable
+from conclave.core.quotas.scopes import Scoped
+from conclave.core.state.cluster_settings import QuotaSettings, Settings
+from conclave.core.state.view import AREA_QUOTAS, AREA_SETTINGS
+from conclave.sdk.importing import Record
+from conclave.sdk.names import ROOT_NAME
+from conclave.system.importing.target import Obstacles
+
+_CONFIG: Final = "sys/quotas/config"
+_RATE_LIMITS: Final = "sys/quotas/rate-limit/"
+_LEASE_COUNTS: Final = "sys/quotas/lease-count/"
+_HAS_OWN_EXEMPT_PATHS: Final = "sys/quotas/default_rate_limit_exempt_paths_toggle"
+KNOWN_PATHS: Final = (_CONFIG, _RATE_LIMITS, _LEASE_COUNTS, _HAS_OWN_EXEMPT_PATHS)
+
+
+def import_quotas(run: Import, obstacles: Obstacles) -> None:
+    _import_config(run, obstacles)
+    table = RateLimitTable(run.view.area(AREA_QUOTAS))
+    own_limits: Sequence[Scoped] = [structs.replace(each, revision=0, group_by="") for each in table.all()]
+    for name, record in run.source.records(_RATE_LIMITS):
+        with run.item(_RATE_LIMITS + name, "quotas", record):
+            limit = _rate_limit_of(run, name, record)
+            if _fits(structs.replace(limit, group_by=""), own_limits, obstacles):
+                table.put(limit)
+    counts = leases_of(run.view).quotas
+    own_counts = counts.all()
+    for name, record in run.source.records(_LEASE_COUNTS):
+        with run.item(_LEASE_COUNTS + name, "quotas", record):
+            path, role, inheritable = _scope_of(record)
+            quota = LeaseQuota(name, path, role, record.integer("max_leases"), inheritable)
+            if _fits(quota, own_counts, obstacles):
+                counts.put(quota)
+
+
+@contextmanager
+def unlimited_leases(run: Import) -> Iterator[None]:
+    """Suspend the lease-count quotas, because a lease that is left out is never revoked. The leader counts afterwards."""
+    suspended = leases_of(run.view).quotas.all()
+    for quota in suspended:
+        leases_of(run.view).quotas.remove(quota.name)
+    yield
+    for quota in suspended:
+        leases_of(run.view).quotas.put(quota)
+
+
+def _import_config(run: Import, obstacles: Obstacles) -> None:
+    if record := run.source.record(_CONFIG):
+        with run.item(_CONFIG, "", record):
+            settings, exempt = Settings(run.view.area(AREA_SETTINGS)), record.texts("rate_limit_exempt_paths")
+            if not exempt and (run.source.get(_HAS_OWN_EXEMPT_PATHS) or b"").strip() != b"true":
+                exempt = QuotaSettings().exempt_paths
+            imported = QuotaSettings(
+                record.flag("enable_rate_limit_audit_logging"),
+                record.flag("enable_rate_limit_response_headers"),
+                _without_slashes(exempt),
+                _without_slashes(record.texts("absolute_rate_limit_exempt_paths")),
+            )
+            if settings.quotas not in (imported, QuotaSettings()):
+                obstacles.add(f"the settings in {_CONFIG}")
+            settings.quotas = imported
+
+
+def _without_slashes(paths: list[str]) -> list[str]:
+    return [path.lstrip("/") for path in paths if path.lstrip("/")]
+
+
+def _rate_limit_of(run: Import, name: str, record: Record) -> RateLimit:
+    path, role, inheritable = _scope_of(record)
+    rate, group_by = float(record.get("rate")), record.text("group_by")
+    if group_by not in ("", "ip"):
+        rate, group_by = min(rate, float(record.get("secondary_rate") or rate)), "ip"
+        text = f"Conclave counts requests by client address only; each address gets a rate of {rate:g}"
+        run.report.note(_RATE_LIMITS + name, text, "check that the rate fits")
+    interval_seconds, block_seconds = record.seconds("interval") or 1, record.seconds("block_interval")
+    return RateLimit(name, path, rate, interval_seconds, block_seconds, role, inheritable, group_by=group_by)
+
+
+def _scope_of(record: Record) -> tuple[str, str, bool | None]:
+    """Return path, role and inheritance."""
+    record.ignore("id", "name", "type")
+    namespace = record.text("namespace_path")
+    path = ("" if namespace == ROOT_NAME else namespace) + record.text("mount_path") + record.text("path_suffix")
+    inheritable = None if record.get("inheritable") is None else record.flag("inheritable")
+    return path, record.text("role").lower(), None if inheritable == (not path) else inheritable
+
+
+def _fits(quota: Scoped, own_quotas: Sequence[Scoped], obstacles: Obstacles) -> bool:
+    """Whether the cluster has no other quota with this name or this scope; if it has, that is an obstacle."""
+    for own in own_quotas:
+        if own != quota and (own.name == quota.name or (own.path, own.role) == (quota.path, quota.role)):
+            obstacles.add(f"the quota {own.name}")
+            return False
+    return True

@@ -1,0 +1,329 @@
+"""Records that real servers rarely write, and clusters that are not empty."""
+
+import hashlib
+import hmac
+import json
+from contextlib import asynccontextmanager
+
+import msgspec
+import pytest
+
+from conclave.core.policy.policies import parse_policy
+from conclave.formats import import_stream
+from conclave.sdk.engine import Operation
+from conclave.sdk.errors import InvalidRequest, NotFound
+from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
+from conclave.system.importing.policies import enforceable
+from conclave.system.lifecycle import UnsafeOptions
+from tests.support.fakes import data_of, on_loop, request_for, started_vault
+from tests.support.vault_snapshots import field
+from tests.system.snapshot_files import pieces_of
+
+READ = 'path "a" { capabilities = ["read"] }'
+DENY = frozenset({"deny"})
+
+
+def mount(path, kind="kv", *, table="mounts", **more):
+    """Return the record of a mount whose uuid is its name."""
+    uuid = path.rstrip("/").replace("/", "-")
+    entry = {"table": table, "path": path, "type": kind, "uuid": uuid, "accessor": f"{kind}_{uuid}", **more}
+    return {f"core/{table}/{uuid}": entry}
+
+
+async def outcome_of(fake, records, query=None):
+    pairs = sorted(
+        (path, each if isinstance(each, bytes) else json.dumps(each).encode()) for path, each in records.items()
+    )
+    header = import_stream.Header(import_stream.VERSION, "openbao", "source", 1, len(pairs))
+    request = request_for(Operation.UPDATE, "sys/import", token=fake.root)
+    request.query, request.upload = query or {}, pieces_of(b"".join(import_stream.encode(header, pairs)))
+    return await fake.start(request)
+
+
+async def findings_of(fake, records, query=None):
+    report = data_of(await outcome_of(fake, records, query))
+    return {each["path"]: each["reason"] for each in report["skipped"] + report["changed"]}
+
+
+async def read(fake, path, **query):
+    return json.loads(msgspec.json.encode(data_of(await fake.read(path, **query))))
+
+
+# -- policies --
+
+
+def rules_of(text):
+    return [msgspec.structs.replace(rule, line=0) for rule in parse_policy("", text).rules]
+
+
+def test_only_the_rule_with_an_unknown_restriction_becomes_a_denial():
+    kept = """path "a/${x/\\"{{identity.entity.id}}}" {
+        capabilities = ["update"]
+        allowed_parameters = { "a b" = ["\u00e9\\n", 1, 2.5, true] "*" = [] }
+        min_wrapping_ttl = "1m"
+    }"""
+
+    text, problems = enforceable(kept + '\npath "b/*" { capabilities = ["list"] pagination_limit = 3 }')
+
+    assert rules_of(text) == rules_of(kept + '\npath "b/*" { capabilities = ["deny"] }')
+    assert len(problems) == 1
+    assert "pagination_limit" in problems[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "denied"),
+    [
+        ('{"path": {"a": {"capabilities": ["fly"]}}}', ["a"]),
+        ('path "a/+*" { capabilities = ["deny"] }', ["a/*"]),
+        (f'{READ}\npath "b" {{ capabilities = ["deny"] }}\nonly_on = "mondays"', ["a", "b"]),
+        (f'{READ}\npath "b" {{ capabilities = ["deny"', ["a", "b"]),
+        ("?", ["*"]),
+    ],
+)
+def test_a_policy_that_cannot_be_read_denies_its_paths(text, denied):
+    changed, problems = enforceable(text)
+
+    assert [(rule.path, rule.capabilities) for rule in rules_of(changed)] == [(path, DENY) for path in denied]
+    assert problems
+
+
+@on_loop
+async def test_a_policy_beyond_the_limit_of_a_write_applies():
+    async with started_vault() as fake:
+        text = "".join(f'path "kv/{number}" {{ capabilities = ["read"] }}\n' for number in range(4000))
+
+        assert list(await findings_of(fake, {"sys/policy/long": {"Raw": text}})) == ["sys/policies/acl/long"]
+        assert (await read(fake, "sys/policies/acl/long"))["policy"] == text
+
+
+# -- the cluster's own data --
+
+
+@on_loop
+@pytest.mark.parametrize("query", [{}, {"dry_run": "true"}])
+async def test_one_message_names_everything_in_the_way(query):
+    async with started_vault() as fake:
+        for path, body in {
+            "sys/mounts/full": {"type": "kv"},
+            "full/a": {"a": 1},
+            "sys/mounts/outer/inner": {"type": "kv"},
+            "sys/policies/acl/app": {"policy": READ},
+            "sys/namespaces/team": {},
+            "identity/entity": {"name": "ada"},
+            "auth/token/roles/ci": {},
+            "sys/quotas/rate-limit/own": {"rate": 1000},
+            "sys/config/cors": {"allowed_origins": ["*"]},
+        }.items():
+            data_of(await fake.write(path, body))
+        records = mount("full/") | mount("outer/") | mount("new/")
+        records |= {
+            "core/namespaces/u": {"id": "abcdef", "uuid": "u", "path": "team/"},
+            "sys/policy/app": {"Raw": READ + "\n"},
+            "sys/token/roles/ci": {},
+            "sys/quotas/rate-limit/other": {"rate": 5},
+            "sys/config/cors": {"enabled": 1, "allowed_origins": ["https://example.org"]},
+        }
+
+        error = await outcome_of(fake, records, query)
+
+        assert isinstance(error, InvalidRequest)
+        names = (
+            "mount full/",
+            "mount outer/inner/",
+            "policy app",
+            "namespace team/",
+            "entities",
+            "role ci",
+            "quota own",
+            "cors",
+        )
+        assert [name for name in names if name not in str(error)] == []
+        assert "new/" not in await read(fake, "sys/mounts")
+
+
+@on_loop
+async def test_policies_that_only_the_cluster_has_and_replaced_settings_are_reported():
+    async with started_vault() as fake:
+        for name in ("own", "same", "default"):
+            await fake.write(f"sys/policies/acl/{name}", {"policy": READ})
+        await fake.write("sys/auth/token/tune", {"max_lease_ttl": "1h"})
+        records = {"sys/policy/same": {"Raw": READ}, "sys/policy/default": {"Raw": "# None."}}
+
+        findings = await findings_of(fake, records | mount("token/", "token", table="auth"))
+
+        assert sorted(findings) == ["auth/token/", "sys/policies/acl/default", "sys/policies/acl/own"]
+
+
+@on_loop
+async def test_lease_quotas_of_both_servers_apply_afterwards():
+    async with started_vault() as fake:
+        await fake.write("sys/quotas/lease-count/own", {"max_leases": 3})
+
+        await findings_of(fake, mount("kv/") | {"sys/quotas/lease-count/old": {"mount_path": "kv/", "max_leases": 5}})
+
+        assert [(await read(fake, f"sys/quotas/lease-count/{name}"))["max_leases"] for name in ("own", "old")] == [3, 5]
+
+
+# -- mounts and other records --
+
+
+@on_loop
+async def test_mounts_that_cannot_be_taken_over_are_named():
+    async with started_vault() as fake:
+        records = {
+            "core/plugin-catalog/auth/userpass": {},
+            "logical/lost/a": {},
+            "sys/workflows/a": {},
+            "sys/workflows/b": {},
+        }
+        records |= mount("aws/", "aws") | mount("moving/", tainted=True) | mount("people/", "userpass", table="auth")
+        records |= mount("old/", "plugin", config={"plugin_name": "totp"}) | mount("fork/", plugin_version="v1.0.0")
+        records |= mount("odd/", config={"needs_approval": True})
+        records |= {
+            "core/namespaces/u": {"id": "abcdef", "uuid": "u", "path": "gone/", "tainted": True},
+            "namespaces/u/a": {},
+        }
+        records |= {"core/login/lockedUsers/auth_userpass_1/ada": 1}
+
+        findings = await findings_of(fake, records)
+
+        assert sorted(findings) == [
+            "auth/people/",
+            "aws/",
+            "fork/",
+            "moving/",
+            "odd/",
+            "sys/locked-users",
+            "sys/namespaces/gone",
+            "sys/plugins/catalog/auth/userpass",
+            "sys/raw/logical/lost/",
+            "sys/raw/sys/workflows",
+        ]
+        types = {path: entry["type"] for path, entry in (await read(fake, "sys/mounts")).items()}
+        assert [types.get(path) for path in ("old/", "fork/", "odd/", "moving/")] == ["totp", "kv", "kv", None]
+
+
+@on_loop
+async def test_the_rotation_of_the_encryption_key_keeps_its_settings():
+    async with started_vault() as fake:
+        config = {"Disabled": False, "MaxOperations": 2_000_000, "Interval": 90_000 * 10**9}
+
+        await findings_of(fake, {"core/keyring": {"Keys": [], "RotationConfig": config}})
+
+        assert await read(fake, "sys/rotate/config") == {
+            "enabled": True,
+            "interval": 90_000,
+            "max_operations": 2_000_000,
+        }
+
+
+# -- audit devices --
+
+
+@asynccontextmanager
+async def allowing_audit():
+    async with started_vault() as fake:
+        fake.pipeline.engines["system"].lifecycle.unsafe_options = UnsafeOptions(audit_creation=True)
+        yield fake
+
+
+def device(path, kind="file", **options):
+    return mount(path, kind, table="audit", options=options) | {f"audit/{path}salt": b"salt"}
+
+
+@on_loop
+async def test_a_device_needs_the_permission_of_the_configuration():
+    async with started_vault() as fake:
+        fake.pipeline.engines["system"].lifecycle.unsafe_options = UnsafeOptions()
+
+        findings = await findings_of(fake, device("a/", file_path="discard"))
+
+        assert "unsafe_allow_api_audit_creation" in findings["sys/audit/a/"]
+
+
+@on_loop
+async def test_devices_that_could_block_every_request_are_left_out(tmp_path):
+    async with allowing_audit() as fake:
+        (tmp_path / "other").write_text("not a log")
+        records = device("a/", file_path=str(tmp_path / "other")) | device(
+            "b/", file_path=str(tmp_path / "other/below")
+        )
+
+        findings = await findings_of(
+            fake, records | device("c/", "socket", address=str(tmp_path / "s"), socket_type="unix")
+        )
+
+        assert sorted(findings) == ["sys/audit/a/", "sys/audit/b/", "sys/audit/c/"]
+        assert await read(fake, "sys/audit") == {}
+
+
+@on_loop
+async def test_a_dry_run_creates_no_audit_file(tmp_path):
+    async with allowing_audit() as fake:
+        assert await findings_of(fake, device("a/", file_path=str(tmp_path / "logs/a")), {"dry_run": "true"}) == {}
+        assert list(tmp_path.iterdir()) == []
+
+
+@on_loop
+async def test_a_device_of_the_cluster_stays_and_takes_the_old_salt():
+    async with allowing_audit() as fake:
+        await fake.write("sys/audit/a", {"type": "file", "options": {"file_path": "discard"}})
+
+        assert list(await findings_of(fake, device("a/", file_path="stdout"))) == ["sys/audit/a/"]
+        assert (await read(fake, "sys/audit"))["a/"]["options"] == {"file_path": "discard"}
+        expected = "hmac-sha256:" + hmac.digest(b"salt", b"x", "sha256").hex()
+        assert data_of(await fake.write("sys/audit-hash/a", {"input": "x"}))["hash"] == expected
+
+
+# -- kv --
+
+VERSIONED = mount("kv/", options={"version": "2"}, backend_aware_uuid="b")
+
+
+def versioned(name, *values):
+    """Return the records of a secret; None stands for a version whose record is missing."""
+    numbers = range(1, len(values) + 1)
+    versions = b"".join(field(2, bytes([8, number]) + field(2, b"")) for number in numbers)
+    records = {f"logical/kv/b/metadata/{name}": field(1, name.encode()) + versions + bytes([24, len(values)])}
+    for number, value in zip(numbers, values, strict=True):
+        digest = hashlib.sha256(f"{name}|{number}".encode()).hexdigest()
+        records |= {} if value is None else {f"logical/kv/b/versions/{digest[:3]}/{digest[3:]}": field(1, value)}
+    return records
+
+
+@on_loop
+async def test_an_unfinished_upgrade_loses_no_secret():
+    async with started_vault() as fake:
+        records = versioned("done", b'{"a":1}') | {"logical/kv/done": b'{"a":1}', "logical/kv/waiting/x": b'{"a":2}'}
+
+        report = data_of(await outcome_of(fake, VERSIONED | records))
+
+        assert (report["counts"]["kv_secrets"], report["changed"]) == (2, [])
+        assert [(await read(fake, f"kv/data/{name}"))["data"] for name in ("done", "waiting/x")] == [{"a": 1}, {"a": 2}]
+
+
+@on_loop
+async def test_an_unusable_version_does_not_cost_the_others():
+    async with started_vault() as fake:
+        huge = json.dumps({"a": "x" * VALUE_BYTES_MAX}).encode()
+
+        findings = await findings_of(fake, VERSIONED | versioned("a", None, huge, b"{", b'{"a":4}'))
+
+        assert list(findings) == ["kv/data/a"]
+        assert [each["destroyed"] for each in (await read(fake, "kv/metadata/a"))["versions"].values()] == [
+            True
+        ] * 3 + [False]
+        assert (await read(fake, "kv/data/a"))["data"] == {"a": 4}
+
+
+@on_loop
+async def test_names_and_values_that_cannot_be_stored_are_named():
+    async with started_vault() as fake:
+        records = {f"logical/kv/{name}": b"{}" for name in ("x" * 5000, "d/" * 200 + "x", "good")}
+
+        findings = await findings_of(fake, mount("kv/") | records | {"logical/kv/text": b"s3cret"})
+
+        assert len(findings) == 3
+        assert "s3cret" not in str(findings)
+        assert await read(fake, "kv/good") == {}
+        assert isinstance(await fake.read("kv/text"), NotFound)

@@ -91,8 +91,11 @@ def hash_password(password: str) -> str:
 
 
 def password_fits(password: str, hashed: str) -> bool:
-    """Whether a password matches a hash. Slow by design."""
-    encoded = password.encode()
+    """Whether a password matches a hash. Slow by design.
+
+    Hashes of the kind `$2a$` come from Vault, which ignores the bytes beyond the limit, and once let users set them.
+    """
+    encoded = password.encode()[:PASSWORD_BYTES_MAX] if hashed.startswith("$2a$") else password.encode()
     return len(encoded) <= PASSWORD_BYTES_MAX and bcrypt.checkpw(encoded, hashed.encode())
 
 

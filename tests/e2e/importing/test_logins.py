@@ -20,7 +20,8 @@ USERS = {
     "Ada": {"token_policies": ["app"], "token_ttl": "1h", "token_bound_cidrs": ["127.0.0.0/8"]},
     "older": {"policies": ["app"], "ttl": "2h", "max_ttl": "1h", "bound_cidrs": ["127.0.0.1"]},
 }
-PASSWORD = " pässword "
+PASSWORD = " pässword ".ljust(71)
+"""It has 72 bytes: the source ignores further ones."""
 SECRET_IDS = {
     "plain": ("web", {"metadata": json.dumps({"host": "é"}), "token_bound_cidrs": ["127.0.0.1/32"]}),
     "counted": ("web", {"num_uses": 3}),
@@ -83,6 +84,7 @@ def test_a_user_logs_in_with_the_old_password_only(moved, name):
         return server.send("POST", f"auth/userpass/login/{name}", {"password": password}, token="")
 
     assert granted(login(moved.target, PASSWORD)) == granted(login(moved.source, PASSWORD))
+    assert login(moved.target, PASSWORD + "more").is_success == login(moved.source, PASSWORD + "more").is_success
     assert login(moved.target, "wrong").status_code == 400
 
 

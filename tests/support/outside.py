@@ -99,9 +99,11 @@ class OutsideServer:
 
 
 @contextmanager
-def outside_server(response: Callable[[Asked], HttpResponse]) -> Iterator[OutsideServer]:
+def outside_server(
+    response: Callable[[Asked], HttpResponse], tls: ssl.SSLContext | None = None
+) -> Iterator[OutsideServer]:
     """Yield a server that gives these responses, and stop it."""
-    server = OutsideServer(response)
+    server = OutsideServer(response, tls)
     try:
         yield server
     finally:

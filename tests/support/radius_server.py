@@ -19,6 +19,7 @@ class RadiusServer(socketserver.UDPServer):
     Attributes:
         answer: returns the datagrams for a request; a test may replace it.
         last_request: its attributes by type.
+        checks_requests: whether they need a Message-Authenticator, which Vault does not send.
     """
 
     def __init__(self) -> None:
@@ -26,6 +27,7 @@ class RadiusServer(socketserver.UDPServer):
         self.passwords = {"alice": "alice-0"}
         self.respond: Callable[[bytes], list[bytes]] = self.decide
         self.last_request: dict[int, bytes] = {}
+        self.checks_requests = True
 
     @property
     def config(self) -> dict[str, Any]:
@@ -41,9 +43,10 @@ class RadiusServer(socketserver.UDPServer):
         while rest:
             attributes[rest[0]], rest = rest[2 : rest[1]], rest[rest[1] :]
         self.last_request = attributes
-        proof = attributes[MESSAGE_AUTHENTICATOR]
-        if proof != hmac.digest(SECRET.encode(), request.replace(proof, bytes(16)), "md5"):
-            return []
+        if self.checks_requests:
+            proof = attributes[MESSAGE_AUTHENTICATOR]
+            if proof != hmac.digest(SECRET.encode(), request.replace(proof, bytes(16)), "md5"):
+                return []
         blocks = request[4:20] + attributes[USER_PASSWORD]
         pad = b"".join(hashlib.md5(SECRET.encode() + blocks[at : at + 16]).digest() for at in range(0, len(blocks), 16))
         password = bytes(one ^ other for one, other in zip(blocks[16:], pad, strict=False)).rstrip(b"\0").decode()

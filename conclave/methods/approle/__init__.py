@@ -5,7 +5,7 @@ role are stored under a random key of the role, so removing the role invalidates
 expired secret ids, are deleted in the background. Names of roles are lower case.
 
 Storage: `role/<name>`, `role_id/<hash>` → name, `secret/<role key>/<hash>`, `accessor/<role key>/<accessor>` → hash,
-`orphaned/<role key>` of a removed role.
+`orphaned/<role key>` of a removed role. The hash of an imported secret id is the one that Vault has stored.
 Source: Vault's API page "AppRole auth method"; messages and JSON recorded from a real server.
 """
 

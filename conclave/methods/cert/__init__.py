@@ -8,6 +8,7 @@ standby forwards the client's chain with the request.
 * `chains`           checks of a client's certificates against a role
 * `revocation_lists` CRLs, pasted or fetched
 * `responders`       OCSP
+* `importing`        the records of Vault and OpenBao
 
 Source: Vault's API page "TLS certificate auth method"; messages measured on a real server.
 """
@@ -52,6 +53,8 @@ ROLES_MAX: Final = 4096
 """Limit of the roles of a mount: a login without a role's name tries them all."""
 CACHE_MAX: Final = 100_000
 OCSP_CACHE_DEFAULT: Final = 100
+BY_KEY_IDS: Final = "key ids"
+"""The evidence of a token from Vault, which does not keep the certificate of a login."""
 _UNTRUSTED: Final = "invalid certificate or no client certificate supplied"
 _NO_MATCH: Final = "no chain matching all constraints could be found for this login certificate"
 
@@ -100,6 +103,7 @@ class Cert(RevocationListOperations):
     """Login with TLS client certificates."""
 
     type = "cert"
+    importer = "conclave.methods.cert.importing:CertImporter"
     calls_outside = True
     reads_certificates = True
     has_roles = True
@@ -121,12 +125,12 @@ class Cert(RevocationListOperations):
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Check the client's certificate again, and return the role's current token parameters."""
         name = token.metadata["cert_name"]
-        role = ctx.storage.recall(_path(name), Role)
+        role = ctx.storage.recall(role_path(name), Role)
         if role is None:
             raise InvalidRequest(f"role {name} does not exist during renewal")
         if not _config(ctx).disable_binding:
             match = await _match(ctx, name)
-            if chains.identity(match.chain[0]) != token.evidence:
+            if not _is_of_login(match.chain[0], token):
                 raise InvalidRequest("client identity during renewal not matching client identity used during login")
         check_same_policies(token, role.parameters)
         return role.parameters
@@ -156,20 +160,20 @@ class Cert(RevocationListOperations):
     @operation("certs/{name}", update=WriteRole)
     def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
         """Create or change a role: trusted certificates, constraints, and the settings of tokens."""
-        before = ctx.storage.get(_path(name), Role)
+        before = ctx.storage.get(role_path(name), Role)
         if before is None and len(ctx.storage.list("cert")) >= ROLES_MAX:
             raise InvalidRequest(f"a mount has at most {ROLES_MAX} roles")
         role = changed(before or Role(), body, name.lower())
         if not is_strict(role):
             ctx.require(Feature.VAULT_FIELDS, "a certificate that is not strict DER")
-        ctx.storage.put(_path(name), role)
+        ctx.storage.put(role_path(name), role)
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()
 
     @operation("certs/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = ctx.storage.get(_path(name), Role)
+        role = ctx.storage.get(role_path(name), Role)
         if role is None:
             raise NotFound
         return Response(shown_fields(role))
@@ -177,7 +181,7 @@ class Cert(RevocationListOperations):
     @operation("certs/{name}", delete=True)
     def delete_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a role. Its tokens stay valid, but cannot be renewed."""
-        ctx.storage.delete(_path(name))
+        ctx.storage.delete(role_path(name))
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()
 
@@ -196,7 +200,7 @@ async def _login(ctx: MountContext, wanted: str) -> Response:
         raise InvalidRequest("missing name in alias: the certificate has no common name")
 
     def confirm(storage: Storage) -> None:
-        check_unchanged(storage, _path(name), role)
+        check_unchanged(storage, role_path(name), role)
         if is_revoked(storage, chain):
             raise InvalidRequest(_NO_MATCH)
 
@@ -213,6 +217,13 @@ async def _login(ctx: MountContext, wanted: str) -> Response:
     return Response(login=login)
 
 
+def _is_of_login(certificate: Certificate, token: IssuedToken) -> bool:
+    if token.evidence != BY_KEY_IDS:
+        return chains.identity(certificate) == token.evidence
+    shown = chains.metadata(certificate, Role())  # Both ids may be empty, so the name counts, too.
+    return all(shown[key] == token.metadata.get(key) for key in ("subject_key_id", "authority_key_id", "common_name"))
+
+
 async def _match(ctx: MountContext, wanted: str) -> _Match:
     """Return the named role if it accepts the client's certificate; without a name, the first role that does.
 
@@ -223,7 +234,7 @@ async def _match(ctx: MountContext, wanted: str) -> _Match:
     presented = chains.presented(ctx.request.client_certificates, now)
     rejection = _UNTRUSTED
     for name in [wanted] if wanted else ctx.storage.list("cert"):
-        role = ctx.storage.recall(_path(name), Role) if "/" not in name else None
+        role = ctx.storage.recall(role_path(name), Role) if "/" not in name else None
         if role is not None and (chain := chains.trusted_chain(presented, role, now)):
             rejection = _NO_MATCH
             if await chains.meets_constraints(chain[0], role) and not is_revoked(ctx.storage, chain):
@@ -259,7 +270,8 @@ def _config(ctx: Context) -> Config:
     return ctx.storage.recall("config", Config) or Config(has_default_cache=True)
 
 
-def _path(name: str) -> str:
+def role_path(name: str) -> str:
+    """Return the storage path of a role."""
     return f"cert/{name.lower()}"
 
 

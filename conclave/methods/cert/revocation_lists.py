@@ -91,11 +91,11 @@ class RevocationListOperations(Engine):
                 raise InvalidRequest(f"failed to fetch CRL: {error}") from None
 
         def write(step: MountContext) -> Response:
-            if not step.storage.exists(_path(name)) and len(step.storage.list("crls")) >= LISTS_MAX:
+            if not step.storage.exists(list_path(name)) and len(step.storage.list("crls")) >= LISTS_MAX:
                 raise InvalidRequest(f"a mount has at most {LISTS_MAX} CRLs")
-            step.storage.put(_path(name), found)
-            _schedule_refresh(step, _path(name), found)
-            health_of(step, self.type).forget(_path(name))
+            step.storage.put(list_path(name), found)
+            schedule_refresh(step, list_path(name), found)
+            health_of(step, self.type).forget(list_path(name))
             return Response()
 
         return write
@@ -111,9 +111,9 @@ class RevocationListOperations(Engine):
     def delete_list(self, ctx: MountContext, name: str) -> Response:
         """Delete a certificate revocation list."""
         _stored(ctx, name)
-        ctx.storage.delete(_path(name))
-        ctx.unschedule(_path(name))
-        health_of(ctx, self.type).forget(_path(name))
+        ctx.storage.delete(list_path(name))
+        ctx.unschedule(list_path(name))
+        health_of(ctx, self.type).forget(list_path(name))
         return Response()
 
     @operation("crls", list=Page)
@@ -133,7 +133,7 @@ class RevocationListOperations(Engine):
             if step.storage.get(task, RevocationList) == before:
                 if found != before:
                     step.storage.put(task, found)
-                _schedule_refresh(step, task, found)
+                schedule_refresh(step, task, found)
             return Response()
 
         return keep
@@ -141,11 +141,12 @@ class RevocationListOperations(Engine):
 
 def is_revoked(storage: Storage, chain: Sequence[Certificate]) -> bool:
     """Whether a list of the mount has the serial number of a certificate in the chain."""
-    lists = (storage.recall(_path(name), RevocationList) for name in storage.list("crls"))
+    lists = (storage.recall(list_path(name), RevocationList) for name in storage.list("crls"))
     return any(f" {each.serial_number} " in found.serials for found in lists if found is not None for each in chain)
 
 
-def _schedule_refresh(step: MountContext, path: str, found: RevocationList) -> None:
+def schedule_refresh(step: MountContext, path: str, found: RevocationList) -> None:
+    """Schedule the next fetch of a list, if it has an address."""
     if not found.url:
         step.unschedule(path)
         return
@@ -213,11 +214,12 @@ def _record(serials: Iterable[int], count: int, url: str, issued: datetime, expi
 
 
 def _stored(ctx: Context, name: str) -> RevocationList:
-    found = ctx.storage.get(_path(name), RevocationList)
+    found = ctx.storage.get(list_path(name), RevocationList)
     if found is None:
         raise InvalidRequest(f"no such CRL {name[:200].lower()}")
     return found
 
 
-def _path(name: str) -> str:
+def list_path(name: str) -> str:
+    """Return the storage path of a list."""
     return f"crls/{name.lower()}"

@@ -100,15 +100,26 @@ def changed(before: Role, sent: WriteRole, name: str) -> Role:
     if sent.ttl is None:
         sent = structs.replace(sent, ttl=sent.lease)
     role = overwritten(before, sent)
+    _check_sizes(role)
+    check_usable(role)
+    parameters = token_fields.merged(before.parameters, sent)
+    return structs.replace(role, display_name=role.display_name or name, parameters=parameters)
+
+
+def check_usable(role: Role) -> None:
+    """Check that logins can use a role, whatever its size.
+
+    Raises:
+        InvalidRequest: a field is invalid.
+    """
     trusted = _bundle(role.certificate, "certificate")
     if not trusted:
         raise InvalidRequest("failed to parse certificate")
     if not is_authority(trusted[0]) and not allows_clients(trusted[0]):
         raise InvalidRequest("nonCA certificates should have TLS client authentication set as an extended key usage")
-    _check_lists(role)
+    if not all(map(_REQUIRED_EXTENSION.match, role.required_extensions or ())):
+        raise InvalidRequest("each of 'required_extensions' must have the form OID:pattern or hex:OID:pattern")
     _check_ocsp(role)
-    parameters = token_fields.merged(before.parameters, sent)
-    return structs.replace(role, display_name=role.display_name or name, parameters=parameters)
 
 
 def is_strict(role: Role) -> bool:
@@ -117,21 +128,20 @@ def is_strict(role: Role) -> bool:
 
 
 def _bundle(text: str, field: str) -> tuple[Certificate, ...]:
-    if len(text) > BUNDLE_CHARACTERS_MAX:
-        raise InvalidRequest(f"'{field}' has at most {BUNDLE_CHARACTERS_MAX} characters")
     try:
         return read_bundle(text)
     except UNREADABLE:
         raise InvalidRequest(f"failed to parse {field}") from None
 
 
-def _check_lists(role: Role) -> None:
+def _check_sizes(role: Role) -> None:
+    for field in ("certificate", "ocsp_ca_certificates"):
+        if len(getattr(role, field)) > BUNDLE_CHARACTERS_MAX:
+            raise InvalidRequest(f"'{field}' has at most {BUNDLE_CHARACTERS_MAX} characters")
     lists = {field: value for field, value in structs.asdict(role).items() if value and isinstance(value, list)}
     for field, entries in lists.items():
         if len(entries) > PATTERNS_MAX or max(map(len, entries)) > PATTERN_CHARACTERS_MAX:
             raise InvalidRequest(f"'{field}' has at most {PATTERNS_MAX} entries of {PATTERN_CHARACTERS_MAX} characters")
-    if not all(map(_REQUIRED_EXTENSION.match, role.required_extensions or ())):
-        raise InvalidRequest("each of 'required_extensions' must have the form OID:pattern or hex:OID:pattern")
 
 
 def _check_ocsp(role: Role) -> None:

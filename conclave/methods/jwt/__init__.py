@@ -10,6 +10,7 @@ If the key is known, a login needs no call to the provider.
 * `key_sources`        the keys of a mount; `provider` has the endpoints and keys of one provider
 * `browser`            login through a browser; `form_post` is its second response mode
 * `completion`         groups and fields from a directory: `entra`, or `gsuite` with `google_credentials`
+* `importing`          the records of Vault and OpenBao
 
 Source: Vault's API page "JWT/OIDC auth method"; messages measured on a real server.
 """
@@ -95,6 +96,7 @@ class Jwt(RoleMethod):
     """Login with signed tokens or through a browser."""
 
     type = "jwt"
+    importer = "conclave.methods.jwt.importing:JwtImporter"
     preparable = frozenset({"login"})
     calls_outside = True
     swept = "ended/"

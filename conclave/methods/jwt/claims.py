@@ -84,9 +84,9 @@ def _steps(name: str, allowed: Any, claims: Claims, *, are_globs: bool) -> Itera
         raise InvalidRequest(f'error validating claims: claim "{name}" is not a string, bool, int or list')
     values = _held_values(name, held)
     if are_globs:
-        yield from glob_steps(_as_list(allowed), (each for each in values if isinstance(each, str)))
+        yield from glob_steps(as_list(allowed), (each for each in values if isinstance(each, str)))
     else:
-        yield not _comparable(values).isdisjoint(_comparable(_as_list(allowed)))
+        yield not _comparable(values).isdisjoint(_comparable(as_list(allowed)))
 
 
 def _comparable(values: Sequence[Any]) -> set[tuple[bool, object]]:
@@ -100,7 +100,7 @@ def _mismatch(name: str) -> InvalidRequest:
 
 def bound_values(bound: Mapping[str, Any]) -> list[Any]:
     """Return the accepted values of all claims."""
-    return [value for allowed in bound.values() for value in _as_list(allowed)]
+    return [value for allowed in bound.values() for value in as_list(allowed)]
 
 
 def check_bindable(bound: Mapping[str, Any], *, are_globs: bool) -> None:
@@ -110,21 +110,27 @@ def check_bindable(bound: Mapping[str, Any], *, are_globs: bool) -> None:
         InvalidRequest: no claim can match a value.
     """
     for name, allowed in bound.items():
-        for value in _as_list(allowed):
+        for value in as_list(allowed):
             if are_globs and not isinstance(value, str):
                 raise InvalidRequest(f"claim is not a string: {value}")
-            if not isinstance(value, (str, bool, int, float)) or (isinstance(value, int) and abs(value) >= 1 << 63):
+            if not is_bindable(value):
                 raise InvalidRequest(f'the bound claim "{name}" must be a string, bool, int or list of these')
 
 
-def _as_list(value: Any) -> Sequence[Any]:
+def is_bindable(value: Any) -> bool:
+    """Whether a claim can match a value, and a role can store it."""
+    return abs(value) < 1 << 63 if isinstance(value, int) else isinstance(value, (str, float))
+
+
+def as_list(value: Any) -> Sequence[Any]:
+    """Return the values of a claim that has one or a list of them."""
     return value if isinstance(value, list) else [value]
 
 
 def _held_values(name: str, value: Any) -> Sequence[Any]:
-    if len(_as_list(value)) > HELD_VALUES_MAX:
+    if len(as_list(value)) > HELD_VALUES_MAX:
         raise InvalidRequest(f'the claim "{name}" has more than {HELD_VALUES_MAX} values')
-    return _as_list(value)
+    return as_list(value)
 
 
 # -- what a role takes --
@@ -177,4 +183,4 @@ def group_names(claims: Claims, name: str) -> list[str]:
     for each in _held_values(name, value):
         if not isinstance(each, str):
             raise InvalidRequest(f"value {each} in groups claim could not be parsed as string")
-    return [each for each in _as_list(value) if each]
+    return [each for each in as_list(value) if each]

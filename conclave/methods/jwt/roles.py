@@ -148,7 +148,9 @@ def changed(role: Role | None, sent: WriteRole) -> Role:
         logs_claims=_either(sent.verbose_oidc_logging, before.logs_claims),
         shows_num_uses=shows_num_uses,
     )
-    _check(after)
+    check_usable(after)
+    if after.type == BROWSER and not after.allowed_redirect_uris:
+        raise InvalidRequest("'allowed_redirect_uris' must be set if 'role_type' is 'oidc' or unspecified.")
     return after
 
 
@@ -159,7 +161,12 @@ def _check_size(values: list[Any], *, are_globs: bool) -> None:
         raise InvalidRequest(f"a pattern in 'bound_claims' has at most {PATTERN_CHARACTERS_MAX} characters")
 
 
-def _check(role: Role) -> None:
+def check_usable(role: Role) -> None:
+    """Check that logins can use a role safely, whatever its size.
+
+    Raises:
+        InvalidRequest: a field is invalid.
+    """
     if role.type not in (BROWSER, TOKEN):
         raise InvalidRequest(f"invalid 'role_type': {role.type}")
     if not role.user_claim:
@@ -168,8 +175,6 @@ def _check(role: Role) -> None:
         raise InvalidRequest(f"invalid 'bound_claims_type': {role.bound_claims_type}")
     check_bindable(role.bound_claims, are_globs=role.has_globs)
     _check_mappings(role.claim_mappings)
-    if role.type == BROWSER and not role.allowed_redirect_uris:
-        raise InvalidRequest("'allowed_redirect_uris' must be set if 'role_type' is 'oidc' or unspecified.")
     is_bound = role.bound_audiences or role.bound_subject or role.bound_claims or role.parameters.bound_cidrs
     if role.type == TOKEN and not is_bound:
         raise InvalidRequest("must have at least one bound constraint when creating/updating a role")

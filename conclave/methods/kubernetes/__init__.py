@@ -3,10 +3,12 @@
 The cluster reviews the token (TokenReview) at each login, and again at each renewal. So logins and renewals fail after the
 account or the pod is deleted. With configured public keys, the signature is checked first. A renewal also checks the role's
 current bounds, and succeeds if the cluster is unreachable: its outage must not let tokens and their leases expire.
+A token that was imported from Vault has only the role checked, because Vault does not keep the pod's token.
 
-* `roles`    the fields of a role, and their validation
-* `accounts` the account in a token's claims, and the review by the cluster
-* `reviewer` the checks that need the cluster, and the meaning of its failures
+* `roles`     the fields of a role, and their validation
+* `accounts`  the account in a token's claims, and the review by the cluster
+* `reviewer`  the checks that need the cluster, and the meaning of its failures
+* `importing` the records of Vault and OpenBao
 
 Source: Vault's API page "Kubernetes auth method"; messages measured on a real server.
 """
@@ -125,6 +127,7 @@ class Kubernetes(RoleMethod):
     """Login with the tokens of Kubernetes service accounts."""
 
     type = "kubernetes"
+    importer = "conclave.methods.kubernetes.importing:KubernetesImporter"
     calls_outside = True
     role_type = Role
     role_fields = staticmethod(described)
@@ -226,8 +229,11 @@ class Kubernetes(RoleMethod):
             role = role_at_renewal(ctx, token, Role)
             check_same_policies(token, role.parameters)
             config = _configured(ctx)
-            claims = _claims(config, role, token.evidence, now_seconds=None)
-            await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
+            if token.evidence:
+                claims = _claims(config, role, token.evidence, now_seconds=None)
+                await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
+            else:
+                await _check_imported(ctx, config, role, token)
         except Unavailable:
             ctx.warn(_UNREVIEWED)
         except (InvalidRequest, PermissionDenied) as rejection:
@@ -240,6 +246,19 @@ class Kubernetes(RoleMethod):
 
 def _checked(sent: WriteConfig) -> Config:
     """Validate the fields, and return the configuration. Reads files, so it must not run on the event loop."""
+    config = parsed_config(sent)
+    check_pod(sent)
+    return config
+
+
+def check_pod(sent: WriteConfig) -> None:
+    """Raise `InvalidRequest` if a configuration needs the credentials of this node's pod, and there are none."""
+    if not sent.kubernetes_ca_cert and not sent.disable_local_ca_jwt:
+        pod_credentials()
+
+
+def parsed_config(sent: WriteConfig) -> Config:
+    """Return the configuration, or raise `InvalidRequest`. It must not run on the event loop."""
     if not sent.kubernetes_host:
         raise InvalidRequest("no host provided")
     if len(sent.pem_keys) > KEYS_MAX:
@@ -249,8 +268,6 @@ def _checked(sent: WriteConfig) -> Config:
             read_public_key(text)
         except ValueError:
             raise InvalidRequest("data does not contain any valid public keys") from None
-    if not sent.kubernetes_ca_cert and not sent.disable_local_ca_jwt:
-        pod_credentials()
     config = Config(
         address=server_address(sent.kubernetes_host),
         authorities_pem=sent.kubernetes_ca_cert,
@@ -296,10 +313,7 @@ def _claims(config: Config, role: Role, text: str, now_seconds: float | None) ->
         account = account_of(claims)
     except BadToken:
         raise PermissionDenied(DENIED) from None
-    if not role.allows_name(account.name):
-        raise PermissionDenied("service account name not authorized")
-    if not role.allows_namespace(account.namespace) and not role.namespace_selector:
-        raise PermissionDenied(OTHER_NAMESPACE)
+    _check_account(role, account)
     try:
         if role.audience:
             check_audience(claims, [role.audience])
@@ -316,6 +330,23 @@ def _claims(config: Config, role: Role, text: str, now_seconds: float | None) ->
         except BadToken:
             raise PermissionDenied(DENIED) from None
     return claims
+
+
+def _check_account(role: Role, account: Account) -> None:
+    if not role.allows_name(account.name):
+        raise PermissionDenied("service account name not authorized")
+    if not role.allows_namespace(account.namespace) and not role.namespace_selector:
+        raise PermissionDenied(OTHER_NAMESPACE)
+
+
+async def _check_imported(ctx: MountContext, config: Config, role: Role, token: IssuedToken) -> None:
+    """Check the account in the metadata of a token from Vault, which does not keep the pod's token for a review."""
+    account = Account(*(token.metadata.get(f"service_account_{part}", "") for part in ("namespace", "name")))
+    _check_account(role, account)
+    if not role.allows_namespace(account.namespace):
+        reviewer = await _reviewer(ctx, config, "")
+        if reviewer.has_own_token:  # Otherwise, nothing may read the labels.
+            await reviewer.check_labels(role, account.namespace)
 
 
 async def _reviewer(ctx: MountContext, config: Config, text: str) -> Reviewer:

@@ -37,14 +37,14 @@ class Reviewer:
     """
 
     def __init__(self, ctx: Context, server: ApiServer, health: ProviderHealth, *, has_own_token: bool) -> None:
-        self._ctx, self._server, self._health, self._has_own_token = ctx, server, health, has_own_token
+        self._ctx, self._server, self._health, self.has_own_token = ctx, server, health, has_own_token
 
     async def check(self, role: Role, token: str, claims: Claims) -> None:
         """Let the cluster review a token, and check the labels of its namespace if the role does not name it."""
         try:
             is_valid = await self._watched(_REVIEWS, review(self._server, token, claims, role.audience))
         except InvalidRequest as rejection:
-            if self._has_own_token:  # this says nothing about the client's token
+            if self.has_own_token:  # this says nothing about the client's token
                 raise Unavailable(*rejection.messages) from None
             log.info("a client's token may not request its own review", extra={"reason": str(rejection)})
             is_valid = False
@@ -52,7 +52,7 @@ class Reviewer:
             raise PermissionDenied(DENIED)
         namespace = account_of(claims).namespace
         if not role.allows_namespace(namespace):
-            await self._check_labels(role, namespace)
+            await self.check_labels(role, namespace)
 
     async def alias_metadata(self, account: Account) -> dict[str, str]:
         """Return the metadata in the annotations of an account."""
@@ -62,7 +62,8 @@ class Reviewer:
             raise PermissionDenied(f"{DENIED}: {rejection}") from None
         return {name.removeprefix(ANNOTATION): value for name, value in found.items() if name.startswith(ANNOTATION)}
 
-    async def _check_labels(self, role: Role, namespace: str) -> None:
+    async def check_labels(self, role: Role, namespace: str) -> None:
+        """Check the labels of a namespace against the role's selector."""
         try:
             selector = role.selector or await stored_selector(self._ctx, role.namespace_selector)
             labels = await self._watched(_OBJECTS, self._server.namespace_labels(namespace))
@@ -82,7 +83,7 @@ class Reviewer:
                 try:
                     return await call
                 except InvalidRequest as error:
-                    if not self._has_own_token:
+                    if not self.has_own_token:
                         raise
                     rejection = error
                     raise Unavailable(*error.messages) from None

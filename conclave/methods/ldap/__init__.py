@@ -10,6 +10,7 @@ treat them as anonymous logins. Clients cannot tell an unknown user from a wrong
 * `rotation`   a new password for the method's own account
 * `connection` connections on the event loop
 * `messages`   their encoding
+* `importing`  the records of Vault and OpenBao
 
 Source: Vault's API page "LDAP auth method".
 """
@@ -60,6 +61,7 @@ class Ldap(MappingOperations, RotationOperations):
     """Login with an account of an LDAP directory or of Active Directory."""
 
     type = "ldap"
+    importer = "conclave.methods.ldap.importing:LdapImporter"
     calls_outside = True
 
     @operation("login/{username...}", update=Credentials, authenticated=False)
@@ -95,6 +97,8 @@ class Ldap(MappingOperations, RotationOperations):
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> ParametersWithGroups:
         """Log in at the directory again, and return the current token parameters and groups."""
         config, name = _configured(ctx), token.metadata["username"]
+        if not token.evidence:  # an imported token of a login without a password
+            raise InvalidRequest("the token has no password for the directory; log in again")
         account = await _account(ctx, config, name, token.evidence)
         groups, policies = groups_and_policies(ctx.storage, config, name, account.groups)
         parameters = with_policies(config.parameters, policies)

@@ -123,7 +123,13 @@ def _path(ctx: Context, kind: str, name: str) -> str:
 
 
 def _checked(ctx: Context, name: str) -> str:
-    name = (ctx.storage.recall("config", Config) or Config()).canonical(name)
+    return checked_name((ctx.storage.recall("config", Config) or Config()).canonical(name))
+
+
+def checked_name(name: str) -> str:
+    """Return the name of a user or group, or raise `InvalidRequest` if no login could find it."""
+    if name != name.strip():
+        raise InvalidRequest("a name cannot begin or end with a space")
     if not _is_storable(name):
         raise InvalidRequest(
             f"a name has 1 to {NAME_CHARACTERS_MAX} characters, and at most {SLASHES_MAX} inner slashes"

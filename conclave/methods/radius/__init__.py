@@ -3,7 +3,8 @@
 A renewal authenticates again, so the token's encrypted record keeps the password. Names are sent as typed, and stored
 in lower case. As in Vault, there is no lockout: the server has its own.
 
-* `exchange` the request to the server
+* `exchange`  the request to the server
+* `importing` the records of Vault and OpenBao
 
 Source: Vault's API page "RADIUS auth method".
 """
@@ -98,6 +99,7 @@ class Radius(Engine):
     """Login with an account of a RADIUS server."""
 
     type = "radius"
+    importer = "conclave.methods.radius.importing:RadiusImporter"
     calls_outside = True
 
     @operation("login", update=Credentials, authenticated=False)
@@ -123,6 +125,7 @@ class Radius(Engine):
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Authenticate again, and return the current token parameters."""
         config, name = _configured(ctx), token.metadata["username"]
+        _check_credential("password", token.evidence, PASSWORD_BYTES_MAX)  # An imported token may have none.
         await _authenticate(ctx, config, name, token.evidence)
         parameters = with_policies(config.parameters, _policies(ctx.storage, config, name))
         check_same_policies(token, parameters)
@@ -137,7 +140,7 @@ class Radius(Engine):
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
         """Configure the RADIUS server."""
-        ctx.storage.put("config", _changed(ctx.storage.get("config", Config) or Config(), body))
+        ctx.storage.put("config", changed(ctx.storage.get("config", Config) or Config(), body))
         health_of(ctx, self.type).forget(_PROVIDER)
         return Response()
 
@@ -152,7 +155,7 @@ class Radius(Engine):
     @operation("users/{name}", update=WriteUser)
     def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
         """Set the policies of a user."""
-        ctx.storage.put(_path(name), User(policy_names(body.policies)))
+        ctx.storage.put(user_path(name), User(policy_names(body.policies)))
         return Response()
 
     @operation("users/{name}", read=True)
@@ -166,7 +169,7 @@ class Radius(Engine):
     @operation("users/{name}", delete=True)
     def delete_user(self, ctx: Context, name: str) -> Response:
         """Delete the policies of a user, who can still log in as an unregistered user."""
-        ctx.storage.delete(_path(name))
+        ctx.storage.delete(user_path(name))
         return Response()
 
     @operation("users", list=Page)
@@ -194,7 +197,8 @@ def _check_credential(field: str, text: str, bytes_max: int) -> None:
         raise InvalidRequest(f"a {field} has at most {bytes_max} bytes, and no null character")
 
 
-def _changed(before: Config, sent: WriteConfig) -> Config:
+def changed(before: Config, sent: WriteConfig) -> Config:
+    """Return the configuration after a write, or raise `InvalidRequest`."""
     config = overwritten(before, sent)
     host = config.host.strip().strip("[]").lower()
     for field, text in (("host", host), ("secret", config.secret)):
@@ -225,8 +229,9 @@ def _policies(storage: Storage, config: Config, name: str) -> list[str]:
 
 
 def _user(storage: Storage, name: str) -> User | None:
-    return storage.get(_path(name), User) if name and "/" not in name else None
+    return storage.get(user_path(name), User) if name and "/" not in name else None
 
 
-def _path(name: str) -> str:
+def user_path(name: str) -> str:
+    """Return the storage path of a user."""
     return f"user/{name.lower()}"

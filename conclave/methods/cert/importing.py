@@ -1,0 +1,119 @@
+"""The configuration, CRLs and roles of a cert mount of Vault or OpenBao. Roles are stored with Go's field names."""
+
+import base64
+from typing import Final
+
+from msgspec import structs
+from typing_extensions import override
+
+from conclave.methods.cert import BY_KEY_IDS, CACHE_MAX, OCSP_CACHE_DEFAULT, Config, chains, role_path
+from conclave.methods.cert.certificates import UNREADABLE
+from conclave.methods.cert.revocation_lists import SERIALS_MAX, RevocationList, list_path, schedule_refresh
+from conclave.methods.cert.roles import RETRIES_MAX, Role, check_usable
+from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.importing import (
+    ImportContext,
+    ImportedLogin,
+    Importer,
+    Record,
+    SourceLogin,
+    Unsupported,
+    token_parameters,
+)
+from conclave.sdk.x509 import Certificate
+
+_OLDER_FIELDS: Final = {
+    "policies": "Policies",
+    "ttl": "TTL",
+    "max_ttl": "MaxTTL",
+    "period": "Period",
+    "bound_cidrs": "BoundCIDRs",
+}
+
+
+class CertImporter(Importer):
+    known_paths = ("config", "cert/", "crls/")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        if record := ctx.source.record("config"):
+            with ctx.item("config", "", record):
+                ctx.storage.put("config", _config(record))
+        has_all_lists = True
+        for name, record in ctx.source.records("crls/"):
+            with ctx.item(f"crls/{name}", "cert_crls", record):
+                _import_list(ctx, name, record)
+            has_all_lists &= ctx.storage.exists(list_path(name))
+        for name, record in ctx.source.records("cert/"):
+            with ctx.item(f"certs/{name}", "cert_roles", record):
+                if not has_all_lists:
+                    raise Unsupported(
+                        "a CRL of the mount is left out, so the role would admit revoked certificates",
+                        "set the CRL, and then create the role again",
+                    )
+                ctx.storage.put(role_path(name), _role(ctx, name, record))
+
+    @override
+    def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
+        """Bind renewals to the certificate. OpenBao stores it; Vault only has its key ids, also in the metadata."""
+        del ctx
+        try:
+            evidence = chains.identity(Certificate(base64.b64decode(login.internal_data["certificate"])))
+        except (KeyError, *UNREADABLE):
+            evidence = BY_KEY_IDS
+        return ImportedLogin(login.metadata, evidence)
+
+
+def _config(record: Record) -> Config:
+    cache_size = record.integer("ocsp_cache_size")
+    return Config(
+        disable_binding=record.flag("disable_binding"),
+        enable_identity_alias_metadata=record.flag("enable_identity_alias_metadata"),
+        ocsp_cache_size=min(cache_size, CACHE_MAX) or OCSP_CACHE_DEFAULT,
+        enable_metadata_on_failures=record.flag("enable_metadata_on_failures"),
+        role_cache_size=min(record.integer("role_cache_size"), CACHE_MAX),
+        has_default_cache=not cache_size,
+    )
+
+
+def _import_list(ctx: ImportContext, name: str, record: Record) -> None:
+    serials, origin = [str(int(serial)) for serial in record.get("serials") or ()], record.child("cdp")
+    found = RevocationList(
+        f" {' '.join(serials)} ", origin.text("url"), 0, origin.time_ns("valid_until") // NANOSECONDS
+    )
+    ctx.storage.put(list_path(name), found)
+    schedule_refresh(ctx, list_path(name), found)
+    if len(serials) > SERIALS_MAX:
+        reason = f"it applies, but cannot be updated while it has more than {SERIALS_MAX} entries"
+        ctx.note(f"crls/{name}", reason, "use OCSP for further revocations")
+
+
+def _role(ctx: ImportContext, name: str, record: Record) -> Role:
+    record.ignore("Name")
+    role = Role(
+        certificate=record.text("Certificate"),
+        display_name=record.text("DisplayName") or name,
+        parameters=token_parameters(record, **_OLDER_FIELDS),
+        allowed_names=record.texts("AllowedNames") or None,
+        allowed_common_names=record.texts("AllowedCommonNames") or None,
+        allowed_dns_sans=record.texts("AllowedDNSSANs") or None,
+        allowed_email_sans=record.texts("AllowedEmailSANs") or None,
+        allowed_uri_sans=record.texts("AllowedURISANs") or None,
+        allowed_organizational_units=record.texts("AllowedOrganizationalUnits") or None,
+        allowed_organizations=record.texts("AllowedOrganizations") or None,
+        required_extensions=record.texts("RequiredExtensions") or None,
+        allowed_metadata_extensions=record.texts("AllowedMetadataExtensions") or None,
+        ocsp_enabled=record.flag("OcspEnabled"),
+        ocsp_ca_certificates=record.text("OcspCaCertificates"),
+        ocsp_servers_override=record.texts("OcspServersOverride") or None,
+        ocsp_fail_open=record.flag("OcspFailOpen"),
+        ocsp_query_all_servers=record.flag("OcspQueryAllServers"),
+        ocsp_this_update_max_age=record.seconds("OcspThisUpdateMaxAge"),
+    )
+    retries = record.integer("OcspMaxRetries")
+    if "OcspMaxRetries" in record.fields:
+        role = structs.replace(role, ocsp_max_retries=min(retries, RETRIES_MAX))
+    check_usable(role)
+    if retries > RETRIES_MAX:
+        ctx.note(f"certs/{name}", f"ocsp_max_retries is lowered to {RETRIES_MAX}, which is the limit")
+    return role

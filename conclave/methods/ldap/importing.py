@@ -1,0 +1,60 @@
+"""The configuration, groups and users of an ldap auth mount of Vault or OpenBao.
+
+Names and policies stay as they are stored. A login with the policy `root` fails here as it does on the source.
+"""
+
+from typing import Final
+
+from msgspec import structs
+from typing_extensions import override
+
+from conclave.methods.ldap.mappings import Grant, checked_name
+from conclave.methods.ldap.settings import Config, WriteConfig, changed
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters
+
+_GO_NAMES: Final = {
+    "case_sensitive_names": "CaseSensitiveNames",
+    "client_tls_cert": "ClientTLSCert",
+    "client_tls_key": "ClientTLSKey",
+    "enable_samaccountname_login": "EnableSamaccountnameLogin",
+}
+_SCHEDULE: Final = ("rotation_period", "rotation_schedule", "rotation_window", "rotation_policy")
+_SAME_NAMES: Final = set(WriteConfig.__struct_fields__) - {*TokenFields.__struct_fields__, *_GO_NAMES, *_SCHEDULE}
+_IF_ABSENT: Final = {"case_sensitive_names": True, "use_pre111_group_cn_behavior": True}
+"""How Vault behaved before it had these settings."""
+_DEFAULT_IF_EMPTY: Final = ("dereference_aliases", "tls_min_version", "tls_max_version")
+
+
+class LdapImporter(Importer):
+    known_paths = ("config", "group/", "user/")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        if record := ctx.source.record("config"):
+            with ctx.item("config", "", record):
+                ctx.storage.put("config", _config(ctx, record))
+        for kind in ("group", "user"):
+            for name, record in ctx.source.records(f"{kind}/"):
+                with ctx.item(f"{kind}s/{name}", f"ldap_{kind}s", record):
+                    policies, groups = (list(filter(None, record.texts(each))) for each in ("Policies", "Groups"))
+                    ctx.storage.put(f"{kind}/{checked_name(name)}", Grant(policies, groups))
+
+    @override
+    def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
+        del ctx
+        return ImportedLogin(login.metadata, login.internal_data.get("password") or "")
+
+
+def _config(ctx: ImportContext, record: Record) -> Config:
+    fields = _IF_ABSENT | record.take(*_SAME_NAMES, **_GO_NAMES)
+    fields = {name: value for name, value in fields.items() if value or name not in _DEFAULT_IF_EMPTY}
+    config = changed(Config(), convert_fields(WriteConfig, fields))
+    if any(record.take(*_SCHEDULE).values()) and not config.disable_automated_rotation:
+        ctx.note("config", "bindpass is not changed on a schedule", "call config/rotate-root from a job of your own")
+    if not config.deny_null_bind:
+        ctx.note(
+            "config", "empty passwords are rejected, although deny_null_bind is false", "give every user a password"
+        )
+    return structs.replace(config, parameters=token_parameters(record))

@@ -1,0 +1,51 @@
+"""The configuration and users of a radius mount of Vault or OpenBao.
+
+Both store a user's name as it was written. Vault finds it by that spelling, and OpenBao only if it is in lower case.
+"""
+
+from msgspec import structs
+from typing_extensions import override
+
+from conclave.methods.radius import User, WriteConfig, changed, user_path
+from conclave.methods.radius.exchange import Config
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.importing import (
+    ImportContext,
+    ImportedLogin,
+    Importer,
+    Record,
+    SourceLogin,
+    Unsupported,
+    token_parameters,
+)
+
+
+class RadiusImporter(Importer):
+    known_paths = ("config", "user/")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        if record := ctx.source.record("config"):
+            with ctx.item("config", "", record):
+                config = changed(Config(), convert_fields(WriteConfig, record.take(*Config.__struct_fields__)))
+                ctx.storage.put("config", structs.replace(config, parameters=token_parameters(record)))
+        for name, record in ctx.source.records("user/"):
+            with ctx.item(f"users/{name}", "radius_users", record):
+                _import_user(ctx, name, record)
+
+    @override
+    def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
+        del ctx
+        return ImportedLogin(login.metadata, login.internal_data.get("password") or "")
+
+
+def _import_user(ctx: ImportContext, name: str, record: Record) -> None:
+    remedy = f"write the policies of users/{name.lower()}"
+    if ctx.is_from_openbao and name != name.lower():
+        raise Unsupported("its name has capitals, so its policies have never applied", remedy)
+    policies = sorted(filter(None, record.texts("Policies")))
+    other = ctx.storage.get(user_path(name), User)
+    if other is not None and other.policies != policies:
+        policies = sorted({*policies} & {*other.policies})
+        ctx.note(f"users/{name}", "names that differ only in case become one user, with their common policies", remedy)
+    ctx.storage.put(user_path(name), User(policies))

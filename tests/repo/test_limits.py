@@ -28,6 +28,7 @@ from conclave.engines.identity import entities, groups
 from conclave.engines.identity.oidc import authorize, claims
 from conclave.engines.identity.oidc import keys as oidc_keys
 from conclave.engines.identity.oidc import records as oidc_records
+from conclave.engines.kv import importing as kv_importing
 from conclave.engines.kv import records as kv_records
 from conclave.engines.kv import v2
 from conclave.engines.pki.acme import accounts, jws, limits, orders, validation
@@ -118,6 +119,7 @@ FIGURES: dict[str, list[float]] = {
     "`.env` file": [FILE_BYTES_MAX, dotenv.LINES_MAX, dotenv.SPACES_MAX],
     "search": [search.QUERY_CHARACTERS_MAX, search.WORDS_MAX, search.RESULTS_MAX, PAGE_BYTES_MAX],
     "search indexes": [INDEX_BYTES_MAX],
+    "imported kv secret": [kv_importing.VERSIONS_MAX],
     "transit key": [keyset.VERSIONS_MAX, keyset.VERSIONS_BYTES_MAX],
     "transit batch": [batches.ITEMS_MAX],
     "ssh request": [ssh_roles.BODY_BYTES_MAX, ssh_rules.PRINCIPALS_MAX],

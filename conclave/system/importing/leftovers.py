@@ -8,6 +8,8 @@ from conclave.sdk.importing import Source
 from conclave.system.importing import mounts, namespaces, policies, quotas, settings
 
 _LOCKED_USERS: Final = "core/login/lockedUsers/"
+_SHARED_DIRECTORIES: Final = ("core", "sys")
+"""Each feature has its own directory in these."""
 _TRANSLATED: Final = (
     *("audit/", "auth/", "logical/", "namespaces/"),
     *("core/audit", "core/auth", "core/local-", "core/mounts", "core/keyring", "core/wrapping/"),
@@ -48,7 +50,8 @@ def _report_unknown_records(namespace: NamespaceImport) -> None:
     """Report each directory of a feature once; the names in it may be confidential."""
     last = ""
     for path in namespace.source.other_paths(_TRANSLATED + _OF_THE_OLD_CLUSTER):
-        feature = "/".join(path.split("/")[: 2 if path.startswith(("core/", "sys/")) else 1])
+        segments = path.split("/")
+        feature = "/".join(segments[: 2 if segments[0] in _SHARED_DIRECTORIES else 1])
         if feature != last:
             reason = "these records belong to a feature that Conclave does not know"
             remedy = "check that you do not rely on it, above all as a restriction"

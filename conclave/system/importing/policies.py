@@ -56,7 +56,7 @@ def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
             continue
         with namespace.item(f"sys/policies/acl/{name}", "policies", record):
             policy, own = _policy_of(namespace, name, record), store.read(name)
-            if own is not None and own.text != policy.text:
+            if own is not None and (own.text, own.expires_ns) != (policy.text, policy.expires_ns):
                 if name not in (DEFAULT, CEILING):
                     obstacles.add(f"the policy {name}")
                 elif own.version > 1:

@@ -126,7 +126,7 @@ class NamespaceImport:
     Attributes:
         source: its area in the snapshot, with `core/`, `sys/`, `logical/` and `auth/`.
         mounts: the imported ones, by path.
-        skipped_mounts: the type of each one that is left out, by path.
+        skipped_mounts: the entry of each one that is left out, by path.
     """
 
     def __init__(self, run: Import, source: Source, view: StateView) -> None:
@@ -135,7 +135,7 @@ class NamespaceImport:
         self.view = view
         self.path = view.namespace.path
         self.mounts: dict[str, MountImport] = {}
-        self.skipped_mounts: dict[str, str] = {}
+        self.skipped_mounts: dict[str, Record] = {}
 
     def item(self, path: str, kind: str = "", *records: Record) -> Item:
         """Import one object, like `ImportContext.item`; its path starts at this namespace."""

@@ -22,6 +22,8 @@ from msgspec import Struct
 
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.names import ROOT
 
 BATCH_KEYS: Final = "imported-keys"
@@ -93,7 +95,7 @@ def open_batch(text: str, keys: BatchKeys) -> BatchToken | None:
     try:
         plaintext = _decrypted(_decoded(text.partition(".")[2]), keys)
         token = None if plaintext is None else _batch_token(_Message(plaintext))
-    except ValueError:
+    except (ValueError, InvalidRequest):
         return None
     # A source that still runs must not issue tokens for this cluster, and no real batch token is a root token.
     return None if token is None or token.created_ns > keys.imported_ns or ROOT in token.policies else token
@@ -133,7 +135,7 @@ def _batch_token(message: "_Message") -> BatchToken | None:
         display_name=message.text(7),
         role=message.text(12),
         entity_id=entity_id,
-        bound_cidrs=message.texts(15),
+        bound_cidrs=check_cidrs(message.texts(15)),
     )
 
 

@@ -1,8 +1,8 @@
 """The service tokens and token roles of Vault or OpenBao, and the keys of their batch tokens.
 
-A token that has expired, is being revoked, or has lost its lease is imported as expired. So it is invalid from the start, and
-its children and leases are revoked after the import. A token whose parent no longer exists works in the source, and becomes
-an orphan. The report names a token by its accessor.
+A token that is being revoked, alone or with its auth method, or that has lost its lease, is imported as expired. So it is
+invalid from the start, and its children and leases are revoked after the import. A token whose parent no longer exists works
+in the source, and becomes an orphan. The report names a token by its accessor.
 """
 
 from collections.abc import Iterator
@@ -41,7 +41,7 @@ from conclave.sdk.importing import (
     time_ns_of,
     token_type,
 )
-from conclave.sdk.names import ROOT
+from conclave.sdk.names import AUTH_PREFIX, ROOT
 
 PARENTS_CACHED_MAX: Final = 8192
 SOURCE_TTL_SECONDS_MAX: Final = 32 * 24 * 3600
@@ -102,6 +102,8 @@ class _ServiceTokens:
         self._tokens = tokens_of(ctx.view)
         self._leases = leases_of(ctx.view)
         self._parent = lru_cache(PARENTS_CACHED_MAX)(partial(_read_parent, ctx.run))
+        skipped = ctx.namespace.skipped_mounts
+        self._revoked_paths = tuple(path for path, entry in skipped.items() if entry.get("tainted"))
         self._unrenewable_mounts: set[str] = set()
         self.longest_ttl_seconds = 0
 
@@ -128,7 +130,7 @@ class _ServiceTokens:
         lease = lease_of(self._namespace, name, token)
         record = self._record(token, lease)
         if self._storage.exists(record.name):
-            raise Unsupported("this cluster already has a token with the same text", _REPLACE)
+            raise Unsupported("this cluster already has a token with the same text", "replace it and its child tokens")
         self._tokens.add(self._storage, record)
         if record.lease_id:
             self._leases.add_imported(lease_of_token(record, lease.login_role if lease else ""))
@@ -139,7 +141,8 @@ class _ServiceTokens:
     def _record(self, token: StoredToken, lease: StoredLease | None) -> TokenRecord:
         ancestors = list(self._ancestors(token))
         terms = (lease and lease.auth) or _NO_TERMS
-        login = self._login(token, terms)
+        expires_ns = self._expires_ns(token, lease)
+        login = None if 0 < expires_ns <= self._ctx.now_ns else self._login(token, terms)
         aliases = terms.group_aliases
         return TokenRecord(
             name=name_of(token_id_in(token.id)),
@@ -149,7 +152,7 @@ class _ServiceTokens:
             # A token must not be older than its parent, even if the source's clocks differed.
             created_ns=max([_created_ns(token, lease), *(each.created_ns for each in ancestors)]),
             ttl_seconds=seconds_of(token.ttl),
-            expires_ns=_expires_ns(token, lease, self._ctx.now_ns),
+            expires_ns=expires_ns,
             explicit_max_ttl_seconds=seconds_of(token.explicit_max_ttl),
             period_seconds=seconds_of(token.period),
             num_uses=token.num_uses,
@@ -167,6 +170,13 @@ class _ServiceTokens:
             groups=None if aliases is None else kept_names([each.name for each in aliases if each]),
             imported_lease_id=lease.lease_id if lease else "",
         )
+
+    def _expires_ns(self, token: StoredToken, lease: StoredLease | None) -> int:
+        now_ns = self._ctx.now_ns
+        if token.num_uses < 0 or (lease and lease.revoke_error) or token.path.startswith(self._revoked_paths):
+            return now_ns
+        is_unlimited = token.policies == [ROOT] and not token.ttl
+        return (time_ns_of(lease.expire_time) if lease else 0) or (0 if is_unlimited else now_ns)
 
     def _ancestors(self, token: StoredToken) -> Iterator[_Parent]:
         """Yield the parent, its parent, and so on."""
@@ -188,7 +198,7 @@ class _ServiceTokens:
         mount = self._namespace.mount_at(token.path)
         if mount is None:
             skipped = (path for path in self._namespace.skipped_mounts if token.path.startswith(path))
-            self._note_unrenewable(next(skipped, "auth/"), "their auth method is not imported")
+            self._note_unrenewable(next(skipped, AUTH_PREFIX), "their auth method is not imported")
             return None
         login = SourceLogin(token.path.removeprefix(mount.record.path), token.meta or {}, terms.internal_data or {})
         try:
@@ -219,6 +229,8 @@ def _lack(token: StoredToken) -> str:
         return "an inline policy"
     if token.no_identity_policies and token.entity_id:
         return "an entity whose policies do not apply"
+    if token.bound_cidrs and any(each.startswith(("/", '"')) for each in token.bound_cidrs):
+        return "a binding to a Unix socket"
     if token.policies == ["control-group"] or (token.policies == [RESPONSE_WRAPPING] and token.internal_meta):
         return "a control group"
     return ""
@@ -241,13 +253,6 @@ def _created_ns(token: StoredToken, lease: StoredLease | None) -> int:
     """Return the lease's exact time, within the second that the token shows."""
     second_ns = token.creation_time * NANOSECONDS
     return max(second_ns, min(time_ns_of(lease.issue_time), second_ns + NANOSECONDS - 1)) if lease else second_ns
-
-
-def _expires_ns(token: StoredToken, lease: StoredLease | None, now_ns: int) -> int:
-    if token.num_uses < 0 or (lease and lease.revoke_error):
-        return now_ns
-    is_unlimited = token.policies == [ROOT] and not token.ttl
-    return (time_ns_of(lease.expire_time) if lease else 0) or (0 if is_unlimited else now_ns)
 
 
 def _keep_batch_keys(ctx: MountImport, seen_ttl_seconds: int) -> None:
@@ -273,6 +278,8 @@ def _batch_ttls_seconds(run: Import) -> Iterator[int]:
     yield SOURCE_TTL_SECONDS_MAX
     for namespace in run.namespaces.values():
         yield from (each.mount.max_lease_ttl_seconds for each in namespace.mounts.values() if each.record.is_auth)
+        skipped = (entry for path, entry in namespace.skipped_mounts.items() if path.startswith(AUTH_PREFIX))
+        yield from (entry.child("config").seconds("max_lease_ttl") for entry in skipped)
         if identity := namespace.mounts.get(IDENTITY_PATH):
             clients = identity.source.records("oidc_provider/client/")
             yield from (client.seconds("access_token_ttl") for _, client in clients)

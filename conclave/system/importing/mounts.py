@@ -46,7 +46,7 @@ def import_mounts(namespace: NamespaceImport, obstacles: Obstacles) -> None:
             with namespace.item(path, "" if path in FIXED_PATHS else kind, entry):
                 _import_mount(namespace, _mount_of(entry, path, namespace.view.now_ns), entry, obstacles)
             if path not in namespace.mounts and path != SYSTEM_PATH:
-                namespace.skipped_mounts[path] = entry.text("type")
+                namespace.skipped_mounts[path] = entry
 
 
 def entries(source: Source, table: str) -> Iterator[Record]:

@@ -1,4 +1,4 @@
-"""Tokens, their roles, cubbyholes and wrapped responses. `check_tokens.py` has the odd records."""
+"""Tokens, their roles, cubbyholes and wrapped responses. `tests/methods/test_token_import.py` has the odd records."""
 
 from types import SimpleNamespace
 

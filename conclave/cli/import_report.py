@@ -1,7 +1,7 @@
 """Prints the report of an import: counts by kind, then what is left out, and what behaves differently.
 
 A report has `counts` by kind; `skipped` and `changed`, lists of `path`, `reason` and `remedy`; and maybe `unlisted`, the
-number of further entries.
+number of further entries, and `notices`, a list of sentences.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -31,6 +31,7 @@ def _paragraphs(report: Mapping[str, Any]) -> Iterator[str]:
         yield f"{report['unlisted']} more are not listed."
     elif not report["skipped"] and not report["changed"]:
         yield "Nothing is left out, and nothing behaves differently."
+    yield from (wrapped(printable(notice), "") for notice in report.get("notices", ()))
 
 
 def _groups(findings: Sequence[Mapping[str, str]]) -> Iterator[str]:

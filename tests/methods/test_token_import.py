@@ -296,6 +296,17 @@ def test_batch_tokens_of_every_term_work_unless_they_would_grant_more(old):
     assert old.valid(*bad) == [False] * len(bad)
 
 
+def test_an_access_token_of_an_oidc_provider_gets_the_fields_of_ours_and_no_policy(old):
+    client_id = message({1: b"client_id", 2: b"wiki"})
+    text = old.batch({5: b"oidc/provider/shop/token", 14: b"ada", 19: client_id, 20: b"a policy", 21: 1})
+    old.run()
+
+    found = data_of(old.vault.write("auth/token/lookup", {"token": text}))
+
+    assert found["meta"] == {"client_id": "wiki", "sub": "ada", "scope": "openid"}
+    assert (found["path"], found["policies"], found["entity_id"]) == ("identity/oidc/provider/shop/token", [], "")
+
+
 def test_the_old_keys_are_deleted_after_the_longest_lifetime_of_a_batch_token(old):
     old.methods.append(mount("github/", "github", config={"max_lease_ttl": 90 * DAY * SECOND}))
     token = old.batch({10: 90 * DAY * SECOND})

@@ -4,8 +4,8 @@ from conclave.core.context.permissions import acl_of, check_token_use, find_toke
 from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.acl import Acl
 from conclave.core.state.view import StateView
-from conclave.core.tokens.imported import token_id_in
 from conclave.core.tokens.store import TokenRecord
+from conclave.formats.text import clean_value
 from conclave.sdk.errors import PermissionDenied
 
 
@@ -49,7 +49,7 @@ def token_of_caller(ctx: RequestContext) -> tuple[TokenRecord, StateView]:
         PermissionDenied: the token is missing, invalid, or not allowed from this address.
     """
     record = find_token(ctx.view, ctx.request.token) if ctx.request.token else None
-    owner = ctx.view.view_of_id(token_id_in(ctx.request.token))
+    owner = ctx.view.view_of_id(clean_value(ctx.request.token))
     if record is None or owner is None:
         raise rejection_of_unknown(ctx.view, ctx.request.token)
     check_token_use(record, ctx.request.remote_address, rights_of(owner, record.entity_id))

@@ -11,8 +11,8 @@ from conclave.core.policy.acl import Acl, AclBelow
 from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
-from conclave.core.tokens.imported import token_id_in
 from conclave.core.tokens.store import TokenRecord, Tokens
+from conclave.formats.text import clean_value
 from conclave.sdk.errors import PermissionDenied, invalid_token
 from conclave.sdk.fields.cidrs import contains
 
@@ -107,7 +107,7 @@ def acl_within(acl: Acl, owner: Namespace, namespace: Namespace) -> Acl:
 
 def find_token(view: StateView, text: str) -> TokenRecord | None:
     """Return the record of a valid token of any namespace that is neither sealed nor being deleted; otherwise None."""
-    owner = view.view_of_id(token_id_in(text))
+    owner = view.view_of_id(clean_value(text))
     if owner is None or owner.is_sealed or owner.namespace.is_deleting:
         return None
     return Tokens(owner.random, owner.barrier).lookup(owner.area(AREA_TOKENS), text, owner.now_ns)
@@ -118,7 +118,7 @@ def rejection_of_unknown(view: StateView, text: str) -> PermissionDenied:
 
     Clients discard a token that is called invalid. One of a sealed namespace cannot be checked, and may be valid.
     """
-    owner = view.view_of_id(token_id_in(text))
+    owner = view.view_of_id(clean_value(text))
     if not text or (owner is not None and owner.is_sealed):
         return PermissionDenied("permission denied")
     return invalid_token()

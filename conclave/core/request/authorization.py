@@ -19,7 +19,6 @@ from conclave.core.request.namespace_routing import UNWRAPPING_PATHS
 from conclave.core.routing.mounts import CUBBYHOLE_PATH
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_TOKENS, StateView
-from conclave.core.tokens.imported import token_id_in
 from conclave.core.tokens.store import TokenRecord, is_valid
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, invalid_token, permission_denied
@@ -108,8 +107,10 @@ class Authorizer:
         if view.namespace.id:
             return find_token(view, request.token)
         record = tokens_of(view).lookup(self._caches.tokens(view), request.token, view.now_ns)
-        if record is None and namespace_id_in(token_id_in(request.token)):
-            return find_token(view, request.token)  # its policies will reject, and the audit log will name it
+        if record is None and namespace_id_in(
+            request.token
+        ):  # its policies will reject, and the audit log will name it
+            return find_token(view, request.token)
         return record
 
     def _identify(self, request: Request, view: StateView) -> TokenRecord:

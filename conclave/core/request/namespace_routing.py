@@ -16,7 +16,6 @@ from conclave.core.routing.mounts import is_system_path
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, namespace_id_in
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
 from conclave.core.state.view import StateView
-from conclave.core.tokens.imported import LONG_PREFIX, token_id_in
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Request
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
@@ -38,8 +37,7 @@ _OBJECT_FIELDS: Final = {
 }
 _LEASE_PREFIXES: Final = ("sys/leases/renew/", "sys/leases/revoke/", "sys/renew/", "sys/revoke/")
 _OBJECT_BYTES_MAX: Final = 32_768  # twice the longest token
-_SUFFIX: Final = re.compile(rb"\.[A-Za-z0-9]{6}\b|" + re.escape(LONG_PREFIX.encode()))
-"""Finds the id of a namespace, or an imported token that may hide one."""
+_SUFFIX: Final = re.compile(rb"\.[A-Za-z0-9]{6}\b")
 _IN_NAMESPACES: Final = re.compile(
     r"sys/(auth|capabilities(-accessor|-self)?|internal/(counters|help|specs|ui)|leases|locked-users|mfa|mounts"
     r"|namespaces|plugins/(catalog|reload/backend)|policies|policy|remount|renew|revoke(-force|-prefix)?|search|tools"
@@ -83,7 +81,7 @@ def locate(request: Request, root: StateView) -> tuple[Request, StateView]:
 def target_id(request: Request, path: str) -> str:
     """Return the namespace id of the token or lease that a request is about; `path` is one that `may_move`."""
     if path in _OWN_PATHS:
-        return namespace_id_in(token_id_in(request.token))
+        return namespace_id_in(clean_value(request.token))
     field = _OBJECT_FIELDS.get(path)
     if field is None:
         return namespace_id_in(path)
@@ -93,7 +91,7 @@ def target_id(request: Request, path: str) -> str:
         text = request.parameters().get(field)
     except InvalidRequest:  # the handler rejects it, after the check of the token
         return ""
-    return namespace_id_in(token_id_in(text)) if isinstance(text, str) else ""
+    return namespace_id_in(clean_value(text)) if isinstance(text, str) else ""
 
 
 def check_open(view: StateView, path: str = "") -> None:

@@ -5,7 +5,9 @@
     batch    `hvb.` or `b.`, and a protobuf message that is encrypted with a key of the source's barrier
 
 The first two show the id to their holder, and the source accepts that id alone. So their signatures protect nothing, and are
-not checked. The messages are read by hand, so that no request waits for the protobuf library to load.
+not checked. Only tokens of the root namespace have these two forms.
+
+The messages are read by hand, so that no request waits for the protobuf library to load.
 
 Source: tokens of real servers.
 """
@@ -29,13 +31,12 @@ from conclave.sdk.names import ROOT
 BATCH_KEYS: Final = "imported-keys"
 """The name of the record with the `BatchKeys`, in the root namespace."""
 BATCH_PREFIXES: Final = ("hvb.", "b.")
-LONG_PREFIX: Final = "hvs.CAES"
-"""Has the message's version, 1."""
 SHORT_CHARACTERS_MAX: Final = 64
 """Every text of these forms is longer, and every random id is shorter."""
 LONG_CHARACTERS_MAX: Final = 256
 JWT_CHARACTERS_MAX: Final = 2048
 
+_LONG_PREFIX: Final = "hvs.CAES"  # with the message's version, 1
 _JWT_PREFIX: Final = "eyJ"
 _BARRIER_VERSION: Final = b"\x02"
 _BATCH_TYPE: Final = 2
@@ -78,7 +79,7 @@ def token_id_in(text: str) -> str:
     if len(text) <= SHORT_CHARACTERS_MAX:
         return text
     try:
-        if text.startswith(LONG_PREFIX) and len(text) <= LONG_CHARACTERS_MAX:
+        if text.startswith(_LONG_PREFIX) and len(text) <= LONG_CHARACTERS_MAX:
             signed = _Message(_decoded(text.partition(".")[2]))
             return _Message(signed.data(3)).text(1) or text
         if text.startswith(_JWT_PREFIX) and len(text) <= JWT_CHARACTERS_MAX:
@@ -120,7 +121,8 @@ def _batch_token(message: "_Message") -> BatchToken | None:
     expires_ns, entity_id = created_ns + message.number(10), message.text(14)
     internal_meta = message.text_map(19)
     if path.startswith("oidc/provider/") and "client_id" in internal_meta:  # an access token of an OIDC provider
-        meta |= {"client_id": internal_meta["client_id"], "sub": entity_id, "scope": internal_meta.get("scopes", "")}
+        scope = f"openid {internal_meta.get('scopes', '')}".rstrip()
+        meta |= {"client_id": internal_meta["client_id"], "sub": entity_id, "scope": scope}
         return BatchToken([], f"identity/{path}", created_ns, expires_ns, namespace_id, meta)
     if message.data(20) or message.number(21):  # Conclave has no inline policies, and always applies the entity's
         return None

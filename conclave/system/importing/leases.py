@@ -9,7 +9,6 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.leases.store import LeaseKind, LeaseRecord
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_TOKENS
-from conclave.core.tokens.imported import token_id_in
 from conclave.sdk.importing import SourceLease, Unsupported, seconds_of, time_ns_of
 
 
@@ -50,7 +49,7 @@ def _record(namespace: NamespaceImport, lease: StoredLease, terms: Terms) -> Lea
 
 def _holder(run: Import, text: str) -> str:
     """Return the name of the token that a lease is revoked with: its own, or a batch token's parent; empty if none."""
-    owner = run.namespaces.get(namespace_id_in(token_id_in(text)))
+    owner = run.namespaces.get(namespace_id_in(text))
     record = None if owner is None else tokens_of(owner.view).find(owner.view.area(AREA_TOKENS), text)
     name = "" if record is None else record.name or record.parent
     owner = run.namespaces.get(namespace_id_in(name))

@@ -308,7 +308,7 @@ def test_an_access_token_of_an_oidc_provider_gets_the_fields_of_ours_and_no_poli
 
 
 def test_the_old_keys_are_deleted_after_the_longest_lifetime_of_a_batch_token(old):
-    old.methods.append(mount("github/", "github", config={"max_lease_ttl": 90 * DAY * SECOND}))
+    old.methods.append(mount("github/", "github", table="auth", config={"max_lease_ttl": 90 * DAY * SECOND}))
     token = old.batch({10: 90 * DAY * SECOND})
     old.run()
 

@@ -193,9 +193,9 @@ class _ServiceTokens:
 
     def _login(self, token: StoredToken, terms: Terms) -> ImportedLogin | None:
         """Return what the token's auth method needs for a renewal; None if it cannot renew the token."""
-        if token.path.startswith(TOKEN_PATH) or token.policies == [RESPONSE_WRAPPING]:
-            return ImportedLogin(token.meta or {})
         mount = self._namespace.mount_at(token.path)
+        if mount is self._ctx or token.policies == [RESPONSE_WRAPPING]:
+            return ImportedLogin(token.meta or {})
         if mount is None:
             skipped = (path for path in self._namespace.skipped_mounts if token.path.startswith(path))
             self._note_unrenewable(next(skipped, AUTH_PREFIX), "their auth method is not imported")
@@ -278,7 +278,7 @@ def _batch_ttls_seconds(run: Import) -> Iterator[int]:
     yield SOURCE_TTL_SECONDS_MAX
     for namespace in run.namespaces.values():
         yield from (each.mount.max_lease_ttl_seconds for each in namespace.mounts.values() if each.record.is_auth)
-        skipped = (entry for path, entry in namespace.skipped_mounts.items() if path.startswith(AUTH_PREFIX))
+        skipped = (entry for entry in namespace.skipped_mounts.values() if entry.get("table") == "auth")
         yield from (entry.child("config").seconds("max_lease_ttl") for entry in skipped)
         if identity := namespace.mounts.get(IDENTITY_PATH):
             clients = identity.source.records("oidc_provider/client/")

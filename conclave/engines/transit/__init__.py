@@ -33,6 +33,7 @@ class Transit(
 
     type = "transit"
     unlisted = ("restore/",)
+    importer = "conclave.engines.transit.importing:TransitImporter"
 
 
 __all__ = ["Transit"]

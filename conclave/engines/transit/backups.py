@@ -13,7 +13,6 @@ from msgspec import Meta, Struct
 
 from conclave.engines.transit import keyset, primitives, vault_backups
 from conclave.engines.transit.keyset import Key, KeyVersion
-from conclave.engines.transit.primitives import KEY_TYPES
 from conclave.engines.transit.rotation import check_period, keep
 from conclave.sdk import (
     MULTILINE,
@@ -87,10 +86,10 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
     if is_foreign or key.has_counter_kdf:
         ctx.require(Feature.VAULT_BACKUPS)
     name = name or key.name
-    highest_minimum = max(key.min_decryption_version, key.min_encryption_version, key.min_available_version)
-    is_whole = key.latest_version in key.versions and highest_minimum <= key.latest_version
-    if not name or "/" in name or key.type not in KEY_TYPES or not is_whole or not _has_sound_derivation(key):
+    if not name or "/" in name or not key.is_sound:
         raise InvalidRequest("the backup is corrupt, or the name is invalid")
+    if key.last_vault_nonce_version or (key.has_counter_kdf and key.type == "aes128-gcm96"):
+        ctx.require(Feature.IMPORT)
     keyset.check_capacity(list(key.versions.values()))
     if key.is_imported or not key.allows_rotation:
         keyset.reject_outdated(ctx, "an imported key")
@@ -109,14 +108,6 @@ async def _restore(ctx: Context, body: Backup, name: str) -> Step:
         return Response()
 
     return put
-
-
-def _has_sound_derivation(key: Key) -> bool:
-    if key.has_counter_kdf and (key.is_convergent or not key.kind.is_symmetric or key.kind.key_bytes != 32):
-        return False
-    return (
-        key.kind.derives and (key.kind.encrypts or not key.is_convergent) if key.is_derived else not key.is_convergent
-    )
 
 
 def _pieces(key: Key) -> Iterator[list[KeyVersion]]:

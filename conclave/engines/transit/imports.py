@@ -38,7 +38,7 @@ from conclave.sdk.formats import Seconds
 WRAPPING_KEY_BITS: Final = 4096
 CIPHERTEXT_CHARACTERS_MAX: Final = 16 << 10
 """The longest accepted wrapped key; that of RSA-4096 takes 4 KB."""
-_WRAPPING_KEY: Final = "wrapping-key"
+WRAPPING_KEY: Final = "wrapping-key"
 _OAEP_HASHES: Final[dict[str, hashes.HashAlgorithm]] = {
     "SHA1": hashes.SHA1(),  # noqa: S303  (of a mask, where collisions do not matter; the API offers it)
     "SHA224": hashes.SHA224(),
@@ -100,14 +100,14 @@ class ImportOperations(Engine):
     async def read_wrapping_key(self, ctx: Context) -> Step:
         """Show the public key for wrapping keys to import."""
         new = None
-        if ctx.storage.recall(_WRAPPING_KEY, WrappingKey) is None:
+        if ctx.storage.recall(WRAPPING_KEY, WrappingKey) is None:
             new = await ctx.in_thread(_new_wrapping_key)
 
         def show(step: Context) -> Response:
-            found = step.storage.recall(_WRAPPING_KEY, WrappingKey)
+            found = step.storage.recall(WRAPPING_KEY, WrappingKey)
             if found is None:
                 assert new is not None, "the wrapping key is never deleted"
-                step.storage.put(_WRAPPING_KEY, new)
+                step.storage.put(WRAPPING_KEY, new)
                 found = new
             return Response({"public_key": found.public_text})
 
@@ -230,7 +230,7 @@ async def _received(ctx: Context, kind: KeyType, body: KeyMaterial) -> KeyVersio
     if not body.ciphertext:
         return _public_version(ctx, kind, body.public_key)
     algorithm = oaep_hash(body.hash_function)
-    wrapping_key = ctx.storage.recall(_WRAPPING_KEY, WrappingKey)
+    wrapping_key = ctx.storage.recall(WRAPPING_KEY, WrappingKey)
     if wrapping_key is None:
         raise InvalidRequest("this mount has no wrapping key yet; read its wrapping_key first")
     if len(body.ciphertext) > CIPHERTEXT_CHARACTERS_MAX:

@@ -31,6 +31,7 @@ from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.formats import Seconds
 
 CACHE_SIZE_MIN: Final = 10
+CONFIG: Final = "config"
 
 
 @common("type", "auto_rotate_period", "exportable")
@@ -104,7 +105,7 @@ class MountConfig(Struct, array_like=True, frozen=True):
 
 def mount_config(ctx: Context) -> MountConfig:
     """Return the settings for all keys of this mount."""
-    return ctx.storage.get("config", MountConfig) or MountConfig()
+    return ctx.storage.get(CONFIG, MountConfig) or MountConfig()
 
 
 class KeyOperations(Engine):
@@ -218,7 +219,7 @@ class KeyOperations(Engine):
     def write_config(self, ctx: Context, body: KeysConfig) -> Response:
         """Configure this mount."""
         if body.disable_upsert is not None:
-            ctx.storage.put("config", MountConfig(body.disable_upsert, mount_config(ctx).cache_size))
+            ctx.storage.put(CONFIG, MountConfig(body.disable_upsert, mount_config(ctx).cache_size))
         return self.read_config(ctx)
 
     @operation("cache-config", read=True)
@@ -232,7 +233,7 @@ class KeyOperations(Engine):
         """Store a cache size, for tools that set one."""
         if body.size and body.size < CACHE_SIZE_MIN:
             raise InvalidRequest(f"size must be 0 or a value greater or equal to {CACHE_SIZE_MIN}")
-        ctx.storage.put("config", MountConfig(mount_config(ctx).disables_upsert, body.size))
+        ctx.storage.put(CONFIG, MountConfig(mount_config(ctx).disables_upsert, body.size))
         return self.read_cache_config(ctx)
 
 

@@ -88,12 +88,25 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
     is_imported: bool = False  # its latest version was imported
     allows_rotation: bool = True
     derives_like_vault: bool = False  # convergent nonces and derived Ed25519 keys; False: as in release 0.1.0
-    has_counter_kdf: bool = False  # restored from a Vault that created it before it had HKDF
+    has_counter_kdf: bool = False  # Vault created it before it had HKDF, or imported it
+    last_vault_nonce_version: int = 0  # up to this version, convergent nonces ignore associated data, as in Vault
 
     @property
     def kind(self) -> KeyType:
         """The properties of its type."""
         return KEY_TYPES[self.type]
+
+    @property
+    def is_sound(self) -> bool:
+        """Whether the settings of a key from elsewhere fit its versions and its type."""
+        minimum = max(self.min_decryption_version, self.min_encryption_version, self.min_available_version)
+        if self.type not in KEY_TYPES or self.latest_version not in self.versions or minimum > self.latest_version:
+            return False
+        if self.has_counter_kdf and (self.is_convergent or not self.kind.is_symmetric):
+            return False
+        if not self.is_derived:
+            return not self.is_convergent
+        return self.kind.derives and (self.kind.encrypts or not self.is_convergent)
 
     def describe(self, context: bytes = b"") -> dict[str, Any]:
         """Return the key's description for the API; for a derived key, with the public keys for a context."""
@@ -251,7 +264,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         if not self.is_derived:
             return version.key
         if self.has_counter_kdf:
-            return primitives.derive_by_counter(version.key, self._context(context))
+            return primitives.derive_by_counter(version.key, self._context(context))[: self.kind.key_bytes]
         return primitives.derive(version.key, self._context(context), self.kind.key_bytes)
 
     def convergent_nonce(self, number: int, context: bytes, plaintext: bytes, associated: bytes) -> bytes:
@@ -262,6 +275,8 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         """
         if not self.derives_like_vault:
             return primitives.older_convergent_nonce(self.symmetric_key(number, context), plaintext, associated)
+        if number <= self.last_vault_nonce_version:  # Applications search for the ciphertexts that Vault returned.
+            associated = b""
         kind = self.kind
         both = primitives.derive(self.versions[number].key, self._context(context), kind.key_bytes + HMAC_KEY_BYTES)
         return primitives.convergent_nonce(both[kind.key_bytes :], plaintext, associated, kind.nonce_bytes)

@@ -1,7 +1,8 @@
 """Converts a backup of Vault or OpenBao, which is JSON, into a key. The caller checks the result like any other backup.
 
 The document has the key's settings with its usable versions, and an archive of all versions that were not trimmed. The two
-servers number the newer types differently. Source: backups measured with Vault 2.0.1 and OpenBao 2.7.2.
+servers number the newer types differently. A snapshot has the same two parts as separate records (`importing.py`).
+Source: backups measured with Vault 2.0.1 and OpenBao 2.7.2.
 """
 
 import re
@@ -48,9 +49,19 @@ _FROM_SEED: Final[dict[str, Callable[[bytes], PrivateKey]]] = {
 }
 _COUNTER_KDF, _HKDF = 0, 1
 _CONVERGENT_VERSION: Final = 3
+_REWRAP: Final = "rewrap its data to a new key on the old server"
 _RSA_BITS_MAX: Final = 4096
 _FRACTION: Final = re.compile(r"\.(\d{1,9})")
 _Count: TypeAlias = Annotated[int, Meta(ge=0, lt=10**9)]
+
+
+class UnsupportedKey(Exception):
+    """A key has a feature that Conclave lacks."""
+
+    def __init__(self, feature: str, remedy: str) -> None:
+        super().__init__(feature)
+        self.feature = feature
+        self.remedy = remedy
 
 
 class _Rsa(Struct, rename="pascal"):
@@ -98,6 +109,10 @@ class _Policy(Struct):
     allows_imported_rotation: bool = field(default=False, name="AllowImportedKeyRotation")
 
 
+POLICY_FIELDS: Final = _Policy.__struct_encode_fields__
+"""The fields of a key's record that are converted."""
+
+
 class _Archive(Struct):
     keys: list[Raw] | None = None
 
@@ -117,12 +132,37 @@ def convert(document: bytes, random: Callable[[int], bytes]) -> Key:
         raise InvalidRequest(f"a key has at most {VERSIONS_MAX} versions; trim it first")
     try:
         backup = msgspec.json.decode(document, type=_Backup)
-        policy, kind = backup.policy, _kind(backup.policy)
-        given = _versions(backup)
-        _check_supported(policy, given)
-        versions = {number: _converted(kind, each, random) for number, each in given.items()}
+        is_from_openbao = backup.policy.soft_deleted is not None
+        return _key(backup, _versions(backup, VERSIONS_MAX), random, is_from_openbao=is_from_openbao)
+    except UnsupportedKey as error:
+        raise InvalidRequest(f"the backup has {error.feature}, which is not supported; {error.remedy}") from None
     except (ValueError, OverflowError, RecursionError, msgspec.MsgspecError):  # Their messages could quote a key.
         raise InvalidRequest("the backup is corrupt") from None
+
+
+def convert_records(
+    policy: bytes, archive: bytes | None, random: Callable[[int], bytes], *, is_from_openbao: bool
+) -> tuple[Key, list[int]]:
+    """Return the key in the records of a snapshot, and its versions that have an older scheme of convergent encryption.
+
+    Raises:
+        UnsupportedKey: it cannot be used in Conclave.
+        ValueError: a record is corrupt; the message may quote a key.
+    """
+    backup = _Backup(msgspec.json.decode(policy, type=_Policy), msgspec.json.decode(archive or b"{}", type=_Archive))
+    given = _versions(backup, backup.policy.latest_version)
+    older = [number for number, scheme in _schemes(backup.policy, given).items() if scheme != _CONVERGENT_VERSION]
+    return _key(backup, given, random, is_from_openbao=is_from_openbao), older
+
+
+def _key(backup: _Backup, given: dict[int, _Version], random: Callable[[int], bytes], *, is_from_openbao: bool) -> Key:
+    policy = backup.policy
+    name = (_OPENBAO_TYPES if is_from_openbao else _VAULT_TYPES).get(policy.type)
+    if name is None:
+        raise UnsupportedKey(f"a key of type {policy.type}, such as a managed key or an external one", _REWRAP)
+    _check_supported(policy, given)
+    kind = KEY_TYPES[name]
+    versions = {number: _converted(kind, each, random) for number, each in given.items()}
     return Key(
         policy.name,
         kind.name,
@@ -146,22 +186,15 @@ def convert(document: bytes, random: Callable[[int], bytes]) -> Key:
     )
 
 
-def _kind(policy: _Policy) -> KeyType:
-    name = (_VAULT_TYPES if policy.soft_deleted is None else _OPENBAO_TYPES).get(policy.type)
-    if name is None:
-        raise InvalidRequest(f"the backup has a key of type {policy.type}, such as a managed key; it is not supported")
-    return KEY_TYPES[name]
-
-
-def _versions(backup: _Backup) -> dict[int, _Version]:
+def _versions(backup: _Backup, count_max: int) -> dict[int, _Version]:
     """Return all versions. The policy's copy of one is newer than the archive's."""
     policy, archived = backup.policy, (backup.archived_keys or _Archive()).keys or []
     everything = dict(enumerate(archived, policy.archive_min_version)) | policy.keys
     numbers = sorted(
         each for each in everything if max(1, policy.min_available_version) <= each <= policy.latest_version
     )
-    if len(numbers) > VERSIONS_MAX:
-        raise InvalidRequest(f"a key has at most {VERSIONS_MAX} versions; trim it first")
+    if len(numbers) > count_max:
+        raise InvalidRequest(f"a key has at most {count_max} versions; trim it first")
     if policy.latest_version not in numbers or any(len(everything[each]) > VERSION_BYTES_MAX for each in numbers):
         raise ValueError("the latest version is missing, or one is too large")
     return {each: msgspec.json.decode(everything[each], type=_Version) for each in numbers}
@@ -169,18 +202,23 @@ def _versions(backup: _Backup) -> dict[int, _Version]:
 
 def _check_supported(policy: _Policy, versions: dict[int, _Version]) -> None:
     if policy.version_template:
-        raise InvalidRequest("the backup has a version_template, which is not supported")
+        raise UnsupportedKey("a version_template", _REWRAP)
     if policy.derived and policy.kdf not in (_COUNTER_KDF, _HKDF):
-        raise InvalidRequest("the backup has an unknown key derivation function")
+        raise UnsupportedKey("an unknown key derivation function", _REWRAP)
     if not policy.convergent_encryption:
         return
-    schemes = {number: each.convergent_version or policy.convergent_version for number, each in versions.items()}
+    schemes = _schemes(policy, versions)
     if min(schemes.values()) < 2:  # Its ciphertexts do not contain their nonces.
-        raise InvalidRequest("the backup has the first scheme of convergent encryption; rewrap its data to a new key")
+        raise UnsupportedKey("the first scheme of convergent encryption", _REWRAP)
     if schemes[policy.latest_version] != _CONVERGENT_VERSION or policy.kdf != _HKDF:
-        raise InvalidRequest(
-            "the backup has an unsafe scheme of convergent encryption; rotate the key before its backup"
-        )
+        raise UnsupportedKey("an unsafe scheme of convergent encryption", "rotate the key on the old server first")
+
+
+def _schemes(policy: _Policy, versions: dict[int, _Version]) -> dict[int, int]:
+    """Return the scheme of convergent encryption of each version; nothing for other keys."""
+    if not policy.convergent_encryption:
+        return {}
+    return {number: each.convergent_version or policy.convergent_version for number, each in versions.items()}
 
 
 def _converted(kind: KeyType, given: _Version, random: Callable[[int], bytes]) -> KeyVersion:

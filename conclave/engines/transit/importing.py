@@ -1,0 +1,67 @@
+"""The keys and settings of a transit mount of Vault or OpenBao. A key's records are the two parts of its backup."""
+
+from typing import Final
+
+from msgspec import structs
+from typing_extensions import override
+
+from conclave.engines.transit import rotation, vault_backups
+from conclave.engines.transit.imports import WRAPPING_KEY, WrappingKey
+from conclave.engines.transit.keys import CONFIG, MountConfig
+from conclave.engines.transit.keyset import VERSIONS_BYTES_MAX, VERSIONS_MAX, Key
+from conclave.sdk.importing import ImportContext, Importer, Record, Unsupported
+
+_WRAPPING_KEY_NAME: Final = "import/wrapping-key"
+_DERIVED_FIELDS: Final = ("key_size", "archive_version")
+_HISTORY_FIELDS: Final = ("backup_info", "restore_info")
+
+
+class TransitImporter(Importer):
+    known_paths = ("policy/", "archive/", "config/keys", "config/cache")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        _import_config(ctx)
+        for name, policy in ctx.source.items("policy/"):
+            if name == _WRAPPING_KEY_NAME:
+                with ctx.item("wrapping_key"):
+                    key = _converted(ctx, name, policy)
+                    latest = key.versions[key.latest_version]
+                    ctx.storage.put(WRAPPING_KEY, WrappingKey(latest.key, latest.public_text))
+                continue
+            record = Record(policy)
+            record.ignore(*vault_backups.POLICY_FIELDS, *_DERIVED_FIELDS, *_HISTORY_FIELDS)
+            with ctx.item(f"keys/{name}", "transit_keys", record):
+                _store(ctx, _converted(ctx, name, policy))
+
+
+def _import_config(ctx: ImportContext) -> None:
+    keys, cache = (ctx.source.record(path) or Record({}) for path in ("config/keys", "config/cache"))
+    with ctx.item("config/keys", "", keys, cache):
+        ctx.storage.put(CONFIG, MountConfig(keys.flag("disable_upsert"), cache.integer("size")))
+
+
+def _converted(ctx: ImportContext, name: str, policy: bytes) -> Key:
+    archive = ctx.source.get(f"archive/{name}")
+    try:
+        key, older = vault_backups.convert_records(policy, archive, ctx.random, is_from_openbao=ctx.is_from_openbao)
+    except vault_backups.UnsupportedKey as error:
+        raise Unsupported(f"Conclave does not support {error.feature}", error.remedy) from None
+    if not key.is_sound:
+        raise Unsupported("its settings do not fit its type or its versions", "replace the key on the old server")
+    if older:
+        ctx.note(
+            f"keys/{name}",
+            f"its versions up to {max(older)} have an old scheme of convergent encryption: they decrypt, but an "
+            "encryption with one of them gives another ciphertext",
+            "rewrap their ciphertexts before you search for them",
+        )
+    return structs.replace(key, name=name, last_vault_nonce_version=key.latest_version if key.is_convergent else 0)
+
+
+def _store(ctx: ImportContext, key: Key) -> None:
+    if sum(each.size_bytes for each in key.versions.values()) > VERSIONS_BYTES_MAX:
+        raise Unsupported(f"its versions take more than {VERSIONS_BYTES_MAX} bytes", "trim it on the old server")
+    if len(key.versions) >= VERSIONS_MAX:
+        ctx.note(f"keys/{key.name}", f"it cannot be rotated while it has {VERSIONS_MAX} versions or more", "trim it")
+    rotation.keep(ctx, key)

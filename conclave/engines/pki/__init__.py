@@ -2,6 +2,7 @@
 
 Start with `operations/issuing.py`. Each layer imports only those below it:
 
+* `importing.py`             the records in a snapshot of Vault or OpenBao
 * `tidy.py`, `tidy_runs.py`  removal of expired records
 * `acme/`                    certificates for clients that prove their names
 * `operations/`              the other paths, except those of roles
@@ -52,6 +53,7 @@ class Pki(
 
     type = "pki"
     unlisted = ("certs/",)
+    importer = "conclave.engines.pki.importing:PkiImporter"
 
     @override
     def run_task(self, ctx: MountContext, task: str) -> JobResult:

@@ -140,6 +140,13 @@ def start_automatically(ctx: MountContext) -> None:
         _schedule(ctx, settings)
 
 
+def resume(ctx: MountContext, settings: AutoTidy, last_run_ns: int) -> None:
+    """Store the settings of another server, and continue its schedule."""
+    ctx.storage.put(_SETTINGS, settings)
+    if settings.enabled:
+        ctx.schedule(AUTOMATIC_TASK, last_run_ns + settings.interval_duration * NANOSECONDS)
+
+
 def _check_ignored_durations(ctx: Context, settings: AutoTidy) -> None:
     seconds = {name: value for name, value in _shown(settings).items() if name in _IGNORED_SECONDS}
     if seconds != _IGNORED_SECONDS:

@@ -9,7 +9,7 @@ from conclave.engines.pki.acme import bindings, cleanup, jws, limits
 from conclave.engines.pki.acme.exchange import Call, check_usable, respond
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.records import ACCOUNTS, BINDINGS, Account, Status, key_path
-from conclave.sdk import Response
+from conclave.sdk import Response, Storage
 from conclave.sdk.crypto import new_uuid
 
 CONTACTS_MAX: Final = 10
@@ -46,12 +46,17 @@ def register(call: Call) -> Response:
     binding_id = bindings.verified_id(call, requested.external_account_binding)
     contact = _checked(requested.contact or [])
     account = Account(new_uuid(ctx.random), call.directory.path, call.key, ctx.now_ns, ctx.now_ns, contact, binding_id)
-    limits.count(ctx.storage, account, accounts=1)
-    account.save(ctx.storage)
-    ctx.storage.put(key_path(account.directory, account.key), account.id.encode())
+    add(ctx.storage, account)
     if binding_id:
         ctx.storage.delete(BINDINGS + binding_id)
     return _shown(call, account, status=201, binding=requested.external_account_binding)
+
+
+def add(storage: Storage, account: Account) -> None:
+    """Count and store a new account."""
+    limits.count(storage, account, accounts=1)
+    account.save(storage)
+    storage.put(key_path(account.directory, account.key), account.id.encode())
 
 
 def update(call: Call, account_id: str) -> Response:

@@ -106,8 +106,8 @@ def shown(ctx: Context) -> Response:
     return Response(structs.asdict(stored))
 
 
-def change(ctx: Context, body: WriteSettings) -> None:
-    """Store the given fields.
+def change(ctx: Context, body: WriteSettings, *, checks_references: bool = True) -> None:
+    """Store the given fields. A missing role or issuer closes its directories, so an import need not check them.
 
     Raises:
         InvalidRequest: the resulting settings are invalid.
@@ -120,7 +120,8 @@ def change(ctx: Context, body: WriteSettings) -> None:
     )
     if given != {"enabled": False}:  # Disabling must work even after a role or an issuer was deleted.
         _check_values(new)
-        _check_references(ctx, new)
+        if checks_references:
+            _check_references(ctx, new)
     ctx.storage.put(_PATH, new)
 
 

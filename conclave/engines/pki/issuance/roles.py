@@ -174,9 +174,7 @@ class RoleOperations(Engine):
     @operation("roles/{name}", update=Role)
     def write_role(self, ctx: Context, name: str, body: Role) -> Response:
         """Create or replace a role; omitted fields get their defaults."""
-        if not NAME.fullmatch(name):
-            raise InvalidRequest("a role's name has up to 256 letters, digits and `_`, with `-` and `.` between them")
-        return _store(ctx, name, body)
+        return store_role(ctx, name, body)
 
     @operation("roles/{name}", patch=Role)
     def patch_role(self, ctx: Context, name: str, body: Role) -> Response:
@@ -185,7 +183,7 @@ class RoleOperations(Engine):
         role = merged(ctx, current, body)
         if role.key_type != current.key_type:  # the size of the old type does not fit the new one
             role.key_bits = body.key_bits
-        return _store(ctx, name, role)
+        return store_role(ctx, name, role)
 
     @operation("roles/{name}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
@@ -207,7 +205,10 @@ def role_of(storage: Storage, name: str) -> Role:
     return role
 
 
-def _store(ctx: Context, name: str, role: Role) -> Response:
+def store_role(ctx: Context, name: str, role: Role) -> Response:
+    """Check and store a role, and return it as a response."""
+    if not NAME.fullmatch(name):
+        raise InvalidRequest("a role's name has up to 256 letters, digits and `_`, with `-` and `.` between them")
     _complete(ctx, role)
     _check_lifetimes(role)
     _check_name_rules(role)

@@ -24,7 +24,8 @@ from conclave.engines.pki.store.catalog import (
 )
 from conclave.sdk import Context, Engine, InvalidRequest, MountContext, NotFound, Page, Response, hints, operation
 
-_BEHAVIORS: Final = ("err", "truncate", "permit", "always_enforce_err")
+BEHAVIORS: Final = ("err", "truncate", "permit", "always_enforce_err")
+"""The values of `leaf_not_after_behavior`, in the order of their numbers in Vault."""
 
 
 class IssuerOperations(Engine):
@@ -65,8 +66,8 @@ class IssuerOperations(Engine):
         issuer = catalog.issuer(issuer_ref)
         check_name(catalog.issuers, "issuer", body.issuer_name, issuer.id)
         body.check(has_templates=body.enable_aia_url_templating)
-        if body.leaf_not_after_behavior not in _BEHAVIORS:
-            raise InvalidRequest(f"leaf_not_after_behavior must be one of {', '.join(_BEHAVIORS)}")
+        if body.leaf_not_after_behavior not in BEHAVIORS:
+            raise InvalidRequest(f"leaf_not_after_behavior must be one of {', '.join(BEHAVIORS)}")
         issuer.settings = structs.replace(
             body,
             usage=_usage(issuer, body.usage),

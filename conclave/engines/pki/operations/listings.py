@@ -33,7 +33,7 @@ from conclave.sdk import (
     raw_json,
 )
 from conclave.sdk.formats import NANOSECONDS, clean_value, rfc3339
-from conclave.sdk.x509 import Certificate
+from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
 
 SERIALS_MAX: Final = 250_000
 """Serial numbers in one response (15 MB), which is encoded in one step."""
@@ -169,13 +169,20 @@ def _details_if_named(ctx: Context, serial: int, part: str) -> dict[str, Any] | 
 
 
 def _details(certificate: Certificate) -> dict[str, Any]:
-    kind, names = kind_of(supported(certificate.public_key())), find(certificate, x509.SubjectAlternativeName)
+    names = find(certificate, x509.SubjectAlternativeName)
     return {
         "common_name": attribute_of(certificate.subject, NameOID.COMMON_NAME),
         "dns_names": names.get_values_for_type(x509.DNSName)[:_SHOWN_HOSTS_MAX] if names else None,
         "issuer": certificate.issuer.rfc4514_string(),
-        "key_bits": kind.bits or 256,
-        "key_type": kind.type,
+        **_key_details(certificate),
         "not_after": rfc3339(expiry_of(certificate) * NANOSECONDS),
         "not_before": rfc3339(int(certificate.not_valid_before_utc.timestamp()) * NANOSECONDS),
     }
+
+
+def _key_details(certificate: Certificate) -> dict[str, Any]:
+    try:
+        kind = kind_of(supported(certificate.public_key()))
+    except (InvalidRequest, *LIBRARY_ERRORS):  # An imported certificate can have any key.
+        return {"key_bits": 0, "key_type": "unknown"}
+    return {"key_bits": kind.bits or 256, "key_type": kind.type}

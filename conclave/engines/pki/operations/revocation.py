@@ -158,12 +158,13 @@ def earlier_revocation(ctx: Context, serial: int, authority: str) -> Revocation 
     return earlier
 
 
-def record_revocation(ctx: Context, serial: int, not_after: int, authority: str) -> Revocation:
-    """Store a new revocation and its CRL entry, without building a CRL."""
-    now = ctx.now_ns // NANOSECONDS
-    expires_at = max(not_after, now)  # never before the CRL store's cutoff
-    position = CrlStore(ctx.storage, authority).append(expires_at, der.crl_entry(serial, now))
-    revocation = Revocation(expires_at, authority, ctx.now_ns, position)
+def record_revocation(ctx: Context, serial: int, not_after: int, authority: str, revoked_ns: int = 0) -> Revocation:
+    """Store a new revocation and its CRL entry, without building a CRL. Only an import gives an earlier time."""
+    revoked_ns = revoked_ns or ctx.now_ns
+    revoked_at = revoked_ns // NANOSECONDS
+    expires_at = max(not_after, revoked_at)  # never before the CRL store's cutoff
+    position = CrlStore(ctx.storage, authority).append(expires_at, der.crl_entry(serial, revoked_at))
+    revocation = Revocation(expires_at, authority, revoked_ns, position)
     REVOCATIONS.put(ctx.storage, serial, revocation, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
     return revocation
 

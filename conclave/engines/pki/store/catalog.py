@@ -138,6 +138,11 @@ class Issuer(Struct, array_like=True, dict=True):
         return self._own_identifier.digest.hex(":")
 
     @property
+    def reference(self) -> str:
+        """The `signer_reference` of its certificates."""
+        return _reference(self.subject, self._own_identifier.digest)
+
+    @property
     def _own_identifier(self) -> x509.SubjectKeyIdentifier:
         own = extensions.find(self.certificate, x509.SubjectKeyIdentifier)
         return own or x509.SubjectKeyIdentifier.from_public_key(self.certificate.public_key())
@@ -207,6 +212,7 @@ class Catalog(Struct, array_like=True):
     default_key: str = ""
     default_follows_latest_issuer: bool = False
     modified: int = 0  # seconds since 1970
+    absent_authorities: list[str] = []  # signers of imported certificates that the old server had deleted
 
     def find_issuer(self, reference: str) -> Issuer | None:
         """Return the issuer with this id or name, or the default one."""
@@ -288,10 +294,10 @@ class Catalog(Struct, array_like=True):
                 f"a root or intermediate certificate is not authorized to sign for this name: {violation}"
             )
 
-    def add_key(self, ctx: Context, private: PrivateKey, name: str = "") -> tuple[Key, bool]:
+    def add_key(self, ctx: Context, private: PrivateKey, name: str = "", key_id: str = "") -> tuple[Key, bool]:
         """Store a key, unless the mount has it, and link it to its issuers; return it, and whether it is new."""
         public = private.public_key()
-        key = Key(new_uuid(ctx.random), name, kind_of(public).type, fingerprint(public))
+        key = Key(key_id or new_uuid(ctx.random), name, kind_of(public).type, fingerprint(public))
         for known in self.keys.values():
             if known.fingerprint == key.fingerprint:
                 return known, False
@@ -318,6 +324,8 @@ class Catalog(Struct, array_like=True):
         _check_capacity(self.issuers, "issuer")
         authority = sha256(key + certificate.subject_der).hexdigest()[:32]
         issuer = Issuer(issuer_id, der, authority, key, IssuerSettings(issuer_name=name))
+        if self.absent_authorities and issuer.reference in self.absent_authorities:
+            issuer.authority = authority = issuer.reference
         issuer.key_id = next((each.id for each in self.keys.values() if each.fingerprint == key), "")
         if not issuer.is_fit_for_crls:
             issuer.settings.usage.remove(CRL_SIGNING)
@@ -365,6 +373,16 @@ def locations_of(storage: Storage, issuer_id: str, own: IssuerSettings) -> Locat
         return own.filled(cluster_of(storage), issuer_id) if own.enable_aia_url_templating else own
     urls = urls_of(storage)
     return urls.filled(cluster_of(storage), issuer_id) if urls.enable_templating else urls
+
+
+def signer_reference(certificate: Certificate) -> str:
+    """Return a hash of the name and the key identifier of a certificate's signer. It stands in for an unknown authority."""
+    identifier = extensions.find(certificate, x509.AuthorityKeyIdentifier)
+    return _reference(certificate.issuer, (identifier and identifier.key_identifier) or b"")
+
+
+def _reference(name: x509.Name, key_identifier: bytes) -> str:
+    return sha256(key_identifier + name.rfc4514_string().encode()).hexdigest()[:32]
 
 
 def check_name(others: Mapping[str, Issuer | Key], kind: str, name: str, own_id: str = "") -> None:

@@ -59,8 +59,12 @@ class _Build:
         """Build and publish the CRL now if that is quick; return whether it was."""
         if not self._selection.is_small or self._issuer.kind.bits > STEP_KEY_BITS_MAX:
             return False
-        self._sign(list(self._store.read_counted(self._selection)))(ctx)
+        self.at_once(ctx)
         return True
+
+    def at_once(self, ctx: Context) -> None:
+        """Build and publish the CRL now."""
+        self._sign(list(self._store.read_counted(self._selection)))(ctx)
 
     async def cooperatively(self, ctx: Context) -> Step:
         """Build the CRL while other requests go on, and return the step that publishes it."""
@@ -131,6 +135,13 @@ def update(ctx: MountContext, authority: str) -> bool:
     is_current = build is None or build.try_in_step(ctx)
     _schedule(ctx, authority)
     return is_current
+
+
+def update_at_once(ctx: MountContext, authority: str) -> None:
+    """Like `update`, for a CRL of any size. Slow: only for an import, which runs in a thread."""
+    if build := _due_build(ctx, authority):
+        build.at_once(ctx)
+    _schedule(ctx, authority)
 
 
 async def run_task(ctx: MountContext, authority: str) -> Step:

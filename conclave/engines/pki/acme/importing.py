@@ -1,0 +1,141 @@
+"""The ACME records of a pki mount of Vault or OpenBao: the settings, unused bindings, accounts, and their orders.
+
+Only orders with a certificate are kept, because they let an account revoke it. Clients repeat the others.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from conclave.engines.pki.acme import accounts, identifiers, jws, limits, orders, settings
+from conclave.engines.pki.acme.problems import Problem
+from conclave.engines.pki.acme.records import (
+    ACCOUNTS,
+    BINDINGS,
+    SERIALS,
+    Account,
+    Authorization,
+    Binding,
+    Order,
+    Status,
+)
+from conclave.engines.pki.encoding.formats import serial_text
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.importing import ImportContext, Record, Source, Unsupported
+
+KNOWN_PATHS: Final = ("config/acme", "acme/accounts/", "acme/account-thumbprints/", "acme/eab/", "acme/validations/")
+_MANAGEMENT: Final = "acme/mgmt/account/keyid/"
+
+
+def import_acme(ctx: ImportContext) -> None:
+    """Import all ACME records of a mount."""
+    if config := ctx.source.record("config/acme"):
+        with ctx.item("config/acme", "", config):
+            _import_settings(ctx, config)
+    for binding_id, record in ctx.source.records("acme/eab/"):
+        with ctx.item(f"eab/{binding_id}", "acme_bindings", record):
+            record.ignore("key-id", "key-type")
+            binding = Binding(record.text("acme-directory"), record.data("private-bytes"), record.time_ns("created-on"))
+            ctx.storage.put(BINDINGS + binding_id, binding)
+    for name in ctx.source.names("acme/accounts/"):
+        if stored := ctx.source.record(f"acme/accounts/{name}"):  # The other names are directories of orders.
+            _import_account(ctx, name, stored)
+
+
+def _import_settings(ctx: ImportContext, record: Record) -> None:
+    fields = record.take(
+        "enabled",
+        "allowed_roles",
+        "allow_role_ext_key_usage",
+        "default_directory_policy",
+        "dns_resolver",
+        "challenge_permitted_ip_ranges",
+        "challenge_excluded_ip_ranges",
+        allowed_issuers="allowed_issuers=",  # Both servers write this name.
+        eab_policy="eab_policy_name",
+    )
+    if seconds := record.seconds("max_ttl"):
+        fields["max_ttl"] = seconds
+    if record.text("default_directory_policy").startswith("external-policy"):
+        fields["default_directory_policy"] = "forbid"
+        reason = "Conclave has no external policies, so the default directory is closed"
+        ctx.note("config/acme", reason, "set default_directory_policy to a role")
+    settings.change(ctx, convert_fields(settings.WriteSettings, fields), checks_references=False)
+
+
+def _import_account(ctx: ImportContext, account_id: str, record: Record) -> None:
+    with ctx.item(_MANAGEMENT + account_id, "acme_accounts", record), _problems_reported("register the client again"):
+        accounts.add(ctx.storage, _account(account_id, record))
+    if account := ctx.storage.get(ACCOUNTS + account_id, Account):
+        _import_orders(ctx, account)
+
+
+def _import_orders(ctx: ImportContext, account: Account) -> None:
+    path, source = _MANAGEMENT + account.id, ctx.source.below(f"acme/accounts/{account.id}/")
+    recent: list[tuple[int, str]] = []
+    for order_id, stored in source.records("orders/"):
+        with ctx.item(f"{path}/orders/{order_id}"), _problems_reported("revoke its certificate by its key if needed"):
+            if stored.text("cert-serial-number"):
+                order = _order(source, order_id, account.id, stored)
+                limits.count(ctx.storage, account, names=len(order.authorizations))
+                order.save(ctx.storage)
+                ctx.storage.put(SERIALS + order.serial, order.id.encode())
+                account.order_count += 1
+                recent = sorted([*recent, (order.expires_ns, order.id)])[-orders.RECENT_MAX :]
+    account.recent_orders = [order_id for _, order_id in recent]
+    account.save(ctx.storage)
+
+
+def _account(account_id: str, record: Record) -> Account:
+    record.ignore("terms-of-service-agreed", "account-max-cert-expiry")
+    key = jws.Key.of(Record(record.data("jwk")).fields)
+    key.public()  # rejects keys that could never sign a request
+    created_ns, binding = record.time_ns("account-created-date"), record.get("eab")
+    return Account(
+        account_id,
+        record.text("acme-directory"),
+        key,
+        created_ns,
+        record.time_ns("account-revoked-date") or created_ns,
+        record.texts("contact"),
+        binding_id=(Record(binding).text("key-id") or account_id) if binding else "",  # OpenBao does not store the id.
+        status=Status(record.text("status")),
+    )
+
+
+def _order(account: Source, order_id: str, account_id: str, record: Record) -> Order:
+    proofs = [
+        _authorization(Record(identifier), account.record(f"authorizations/{proof_id}") or Record({}))
+        for identifier, proof_id in zip(record.get("identifiers"), record.texts("authorization-ids"), strict=True)
+    ]
+    return Order(
+        order_id,
+        account_id,
+        record.time_ns("expires"),
+        proofs,
+        serial_text(int(record.text("cert-serial-number").replace("-", ""), 16)),
+        record.text("issuer-id"),
+        record.time_ns("cert-expiry") // NANOSECONDS,
+    )
+
+
+def _authorization(identifier: Record, record: Record) -> Authorization:
+    name = identifiers.of_text(identifier.text("original_value") or identifier.text("value"))
+    challenges = map(Record, record.get("challenges") or ())
+    passed = next((each for each in challenges if each.text("status") == Status.VALID), Record({}))
+    return Authorization(
+        name,
+        passed.child("challenge_fields").text("token"),
+        Status.VALID if record.text("status") == Status.VALID else Status.DEACTIVATED,
+        passed.text("type"),
+        validated_ns=passed.time_ns("validated"),
+    )
+
+
+@contextmanager
+def _problems_reported(remedy: str) -> Iterator[None]:
+    try:
+        yield
+    except Problem as problem:
+        raise Unsupported(f"Conclave rejects it: {problem.detail}", remedy) from None

@@ -1,0 +1,383 @@
+"""The records of a pki mount of Vault or OpenBao; `acme/importing.py` has those of ACME.
+
+Issuers and keys keep their ids. The CRLs are built again at the end, and continue the old numbers. Both servers upgrade old
+records only when they read them, so a snapshot can have every earlier form.
+"""
+
+from collections.abc import Iterator, Mapping
+from hashlib import sha256
+from ipaddress import ip_address
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec import Struct, structs
+from typing_extensions import override
+
+from conclave.engines.pki import tidy
+from conclave.engines.pki.acme import importing as acme
+from conclave.engines.pki.encoding import der, settings
+from conclave.engines.pki.encoding.extensions import is_authority
+from conclave.engines.pki.encoding.formats import expiry_of, first_object, load_certificate, load_private_key
+from conclave.engines.pki.encoding.settings import Cluster, CrlSettings, Locations, Urls
+from conclave.engines.pki.issuance.roles import Role, store_role
+from conclave.engines.pki.operations.issuers import BEHAVIORS
+from conclave.engines.pki.operations.revocation import LeasedCertificate, earlier_revocation, record_revocation
+from conclave.engines.pki.store import crl
+from conclave.engines.pki.store.catalog import (
+    CRL_SIGNING,
+    ISSUERS_MAX,
+    ISSUING,
+    OCSP_SIGNING,
+    READ_ONLY,
+    Catalog,
+    Issuer,
+    IssuerSettings,
+    signer_reference,
+)
+from conclave.engines.pki.store.crl_store import CrlStore
+from conclave.engines.pki.store.inventory import find_certificate, store_certificate
+from conclave.sdk import InvalidRequest
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.formats import NANOSECONDS, format_duration, parse_seconds
+from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
+from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
+
+S = TypeVar("S", bound=Struct)
+
+_USAGE_BITS: Final = {ISSUING: 2, CRL_SIGNING: 4, OCSP_SIGNING: 8}
+_SIGNATURE_ALGORITHMS: Final = {
+    0: "",
+    4: "SHA256WithRSA",
+    5: "SHA384WithRSA",
+    6: "SHA512WithRSA",
+    10: "ECDSAWithSHA256",
+    11: "ECDSAWithSHA384",
+    12: "ECDSAWithSHA512",
+    13: "SHA256WithRSAPSS",
+    14: "SHA384WithRSAPSS",
+    15: "SHA512WithRSAPSS",
+    16: "Ed25519",
+}
+"""By their numbers in Go's `x509.SignatureAlgorithm`."""
+_ROLE_LISTS: Final = {
+    "allowed_domains": "allowed_domains_list",
+    "key_usage": "key_usage_list",
+    "ou": "ou_list",
+    "organization": "organization_list",
+}
+"""Old roles have a string with commas under the API's name."""
+_ROLE_SPECIALS: Final = ("ttl", "max_ttl", "not_before_duration", "allowed_ip_sans_cidr", *_ROLE_LISTS)
+
+
+class PkiImporter(Importer):
+    known_paths = (
+        *acme.KNOWN_PATHS,
+        *("config/key/", "config/keys", "config/issuer/", "config/issuers", "config/ca_bundle", "config/legacy"),
+        *("config/cluster", "config/crl", "config/auto-tidy", "urls", "role/", "cel/role/", "certs/", "revoked/"),
+        *("ca", "crl", "delta-crl", "delta-wal/", "unified-crls/", "unified-delta-wal/"),  # built again
+    )
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        _import_settings(ctx)
+        catalog = _imported_catalog(ctx)
+        _Inventory(ctx, catalog).import_all()
+        catalog.save(ctx)
+        _build_crls(ctx, catalog)
+        _import_roles(ctx)
+        acme.import_acme(ctx)
+
+    @override
+    def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
+        serial = Record(lease.internal_data).text("serial_number")
+        stored = find_certificate(ctx.storage, serial)
+        # Early versions gave leases to authorities. Later ones do not revoke these when the lease expires.
+        return ImportedLease(LeasedCertificate("" if stored and is_authority(stored.certificate) else serial))
+
+
+# -- settings --
+
+
+def _import_settings(ctx: ImportContext) -> None:
+    if record := ctx.source.record("config/cluster"):
+        with ctx.item("config/cluster", "", record):
+            ctx.storage.put(settings.CLUSTER, _converted(Cluster, record.take(*Cluster.__struct_fields__)))
+    if record := ctx.source.record("urls"):
+        with ctx.item("config/urls", "", record):
+            ctx.storage.put(settings.URLS, _urls(record))
+    if record := ctx.source.record("config/crl"):
+        with ctx.item("config/crl", "", record):
+            record.ignore("version")
+            options = _converted(CrlSettings, _set_values(record.take(*CrlSettings.__struct_fields__)))
+            options.check()
+            ctx.storage.put(settings.CRL, options)
+    if record := ctx.source.record("config/auto-tidy"):
+        with ctx.item("config/auto-tidy", "", record):
+            last_run = ctx.source.record("config/auto-tidy-last-run") or Record({})
+            tidy.resume(ctx, _auto_tidy(record), last_run.time_ns("LastRunTime") or ctx.now_ns)
+
+
+def _urls(record: Record) -> Urls:
+    """Both servers accept URLs without a scheme, which `Urls.check` would reject."""
+    urls = _converted(Urls, record.take(*Urls.__struct_fields__))
+    if not all(url.isascii() for listed in urls.by_field().values() for url in listed):
+        raise Unsupported("a certificate cannot contain a URL that is not ASCII", "set the URLs again, percent-encoded")
+    return urls
+
+
+def _auto_tidy(record: Record) -> tidy.AutoTidy:
+    fields = {
+        name: record.seconds(name) if name.endswith(("_duration", "_buffer")) else record.get(name)
+        for name in tidy.AutoTidy.__struct_fields__
+    }
+    fields["pause_duration"] = format_duration(record.integer("pause_duration") / NANOSECONDS)
+    return _converted(tidy.AutoTidy, _set_values(fields))
+
+
+def _set_values(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Omit zero values, which stand for the defaults."""
+    return {name: value for name, value in fields.items() if value}
+
+
+def _converted(kind: type[S], fields: Mapping[str, Any]) -> S:
+    """Return a record with exactly these values; a request's fields would be trimmed and split."""
+    try:
+        return msgspec.convert(fields, kind)
+    except msgspec.ValidationError as error:
+        raise InvalidRequest(str(error)) from None
+
+
+# -- keys and issuers --
+
+
+def _imported_catalog(ctx: ImportContext) -> Catalog:
+    catalog = Catalog()
+    keys, issuers = (ctx.source.record(f"config/{kind}") or Record({}) for kind in ("keys", "issuers"))
+    default_key = default_issuer = ""
+    with ctx.item("config/issuers", "", keys, issuers):
+        default_key, default_issuer = keys.text("default"), issuers.text("default")
+        catalog.default_follows_latest_issuer = issuers.flag("default_follows_latest_issuer")
+    for key_id, record in _default_first(ctx, "config/key/", default_key):
+        with ctx.item(f"key/{key_id}", "pki_keys", record):
+            _add_key(ctx, catalog, key_id, record)
+    for issuer_id, record in _default_first(ctx, "config/issuer/", default_issuer):
+        with ctx.item(f"issuer/{issuer_id}", "pki_issuers", record):
+            _add_issuer(ctx, catalog, issuer_id, record)
+    catalog.default_key = default_key if default_key in catalog.keys else ""
+    catalog.default_issuer = default_issuer if default_issuer in catalog.issuers else ""
+    for issuer in catalog.issuers.values():
+        with ctx.item(f"issuer/{issuer.id}"):
+            _keep_chain(ctx, catalog, issuer)
+    if bundle := ctx.source.record("config/ca_bundle"):
+        with ctx.item("config/ca"):
+            _add_bundle(ctx, catalog, bundle)
+    return catalog
+
+
+def _default_first(ctx: ImportContext, directory: str, default_id: str) -> Iterator[tuple[str, Record]]:
+    """Yield the records of a directory. The default must not be among those beyond the catalog's limit."""
+    if default := ctx.source.record(directory + default_id):
+        yield default_id, default
+    yield from (each for each in ctx.source.records(directory) if each[0] != default_id)
+
+
+def _add_key(ctx: ImportContext, catalog: Catalog, key_id: str, record: Record) -> None:
+    record.ignore("id", "public_key")
+    if record.text("external_key_ref") or record.text("private_key_type") == "ManagedPrivateKey":
+        reason = "Conclave has no managed or external keys; the issuers of this key cannot sign"
+        raise Unsupported(reason, "create a new issuer, and keep the old server for the CRLs of this one")
+    private = load_private_key(first_object(record.text("private_key"), "private_key", "PRIVATE KEY"))
+    if not catalog.add_key(ctx, private, record.text("name"), key_id)[1]:
+        raise Unsupported("the mount has the same key under another id", "refer to that id")
+
+
+def _add_issuer(ctx: ImportContext, catalog: Catalog, issuer_id: str, record: Record) -> None:
+    """An item does not undo changes of the catalog, so everything that can fail comes first."""
+    record.ignore("id", "key_id", "ca_chain", "serial_number", "last_modified")
+    certificate = _issuer_certificate(record.text("certificate"))
+    wanted, revoked_ns = _issuer_settings(ctx, issuer_id, record), _revoked_ns(record)
+    is_revoked = record.flag("revoked")
+    issuer, is_new = catalog.add_issuer(issuer_id, certificate, wanted.issuer_name)
+    if not is_new:
+        raise Unsupported("the mount has the same certificate under another id", "refer to that id")
+    issuer.settings = structs.replace(wanted, usage=[each for each in issuer.settings.usage if each in wanted.usage])
+    issuer.revoked_ns = (revoked_ns or ctx.now_ns) if is_revoked else 0
+
+
+def _issuer_certificate(text: str) -> Certificate:
+    return load_certificate(first_object(text, "certificate", "CERTIFICATE"))
+
+
+def _issuer_settings(ctx: ImportContext, issuer_id: str, record: Record) -> IssuerSettings:
+    usage = [READ_ONLY, *(name for name, bit in _USAGE_BITS.items() if record.integer("usage") & bit)]
+    if not record.integer("version") and CRL_SIGNING in usage:  # It is older than the usage for OCSP.
+        usage.append(OCSP_SIGNING)
+    algorithm = _SIGNATURE_ALGORITHMS.get(record.integer("revocation_signature_algorithm"))
+    if algorithm is None:
+        reason = "Conclave lacks its revocation_signature_algorithm, and uses the default for its key"
+        ctx.note(f"issuer/{issuer_id}", reason, "check that your clients accept its CRL")
+    urls = Urls()
+    with ctx.item(f"issuer/{issuer_id} (its URLs)"):
+        urls = _urls(record.child("aia_uris"))
+    return IssuerSettings(
+        **{name: getattr(urls, name) for name in Locations.__struct_fields__},
+        issuer_name=record.text("name"),
+        usage=usage,
+        leaf_not_after_behavior=BEHAVIORS[record.integer("not_after_behavior")],
+        manual_chain=list(dict.fromkeys(record.texts("manual_chain"))),
+        revocation_signature_algorithm=algorithm or "",
+        enable_aia_url_templating=urls.enable_templating,
+    )
+
+
+def _keep_chain(ctx: ImportContext, catalog: Catalog, issuer: Issuer) -> None:
+    """Make the old chain a manual one if Conclave computes another, as it can between cross-signed issuers."""
+    issuer.settings.manual_chain = [each for each in issuer.settings.manual_chain if each in catalog.issuers]
+    record = ctx.source.record(f"config/issuer/{issuer.id}") or Record({})
+    ids = {each.pem: each.id for each in catalog.issuers.values()}
+    old = list(dict.fromkeys(ids[pem] for pem in map(str.strip, record.texts("ca_chain")) if pem in ids))
+    if (
+        not issuer.settings.manual_chain
+        and old[:1] == [issuer.id]
+        and old != [each.id for each in catalog.chain(issuer)]
+    ):
+        issuer.settings.manual_chain = old
+        reason = "Conclave would compute another chain, so the present one is now its manual_chain"
+        ctx.note(f"issuer/{issuer.id}", reason, "update or clear manual_chain when you add a parent")
+
+
+def _add_bundle(ctx: ImportContext, catalog: Catalog, bundle: Record) -> None:
+    """Import the single authority of an old mount, unless the server has already made issuers of it."""
+    own, chain = bundle.text("certificate"), bundle.texts("ca_chain")
+    log = ctx.source.record("config/legacyMigrationBundleLog") or Record({})
+    if log.integer("migrationVersion") and log.text("hash") == sha256("".join([own, *chain]).encode()).hexdigest():
+        return
+    name = f"current-{ctx.now_ns // NANOSECONDS}"  # as both servers would name them
+    with ctx.item("config/ca (its key)", "pki_keys"):
+        private = load_private_key(first_object(bundle.text("private_key"), "private_key", "PRIVATE KEY"))
+        catalog.default_key = catalog.add_key(ctx, private, name)[0].id
+    for text in filter(None, dict.fromkeys([own, *(chain or [bundle.text("issuing_ca")])])):
+        with ctx.item("config/ca", "pki_issuers"):
+            issuer, _ = catalog.add_issuer(new_uuid(ctx.random), _issuer_certificate(text), name if text == own else "")
+            if text == own:
+                catalog.default_issuer = issuer.id
+
+
+# -- certificates and CRLs --
+
+
+class _Inventory:
+    """Imports the certificates and revocations, and finds their authorities."""
+
+    def __init__(self, ctx: ImportContext, catalog: Catalog) -> None:
+        self._ctx = ctx
+        self._catalog = catalog
+        self._by_reference = {issuer.reference: issuer.authority for issuer in catalog.issuers.values()}
+        self._authorities = set(catalog.authorities())
+
+    def import_all(self) -> None:
+        ctx = self._ctx
+        for name, content in ctx.source.items("certs/"):
+            with ctx.item(f"cert/{name}", "pki_certificates"):
+                certificate = _certificate(content)
+                store_certificate(ctx, certificate, self._authority(certificate))
+        for name, record in ctx.source.records("revoked/"):
+            with ctx.item(f"certs/revoked/{name}", "pki_revocations", record):
+                certificate = _certificate(record.data("certificate_bytes"))
+                issuer = self._catalog.issuers.get(record.text("issuer_id"))
+                authority = issuer.authority if issuer else self._authority(certificate)
+                self._revoke(certificate, authority, _revoked_ns(record))
+        for issuer in self._catalog.issuers.values():
+            if issuer.revoked_ns and issuer.parent:
+                with ctx.item(f"issuer/{issuer.id}/revoke"):
+                    self._revoke(issuer.certificate, issuer.parent, issuer.revoked_ns)
+
+    def _authority(self, certificate: Certificate) -> str:
+        """Return the signer. A deleted one is remembered, so that its revocations apply if it is imported again."""
+        if authority := self._catalog.authority_of(certificate):
+            return authority
+        reference, absent = signer_reference(certificate), self._catalog.absent_authorities
+        if reference not in self._by_reference and len(absent) < ISSUERS_MAX:
+            self._by_reference[reference] = reference
+            absent.append(reference)
+        return self._by_reference.get(reference, reference)
+
+    def _revoke(self, certificate: Certificate, authority: str, revoked_ns: int) -> None:
+        ctx, serial = self._ctx, certificate.serial_number
+        if earlier_revocation(ctx, serial, authority) is not None:
+            return
+        revocation = record_revocation(ctx, serial, expiry_of(certificate), authority, revoked_ns)
+        signers = (each.der for each in self._catalog.issuers.values() if each.authority == authority)
+        if set(signers) == {certificate.der}:  # Neither server lists a root on its own CRL.
+            CrlStore(ctx.storage, authority).remove(revocation.position)
+        default = self._catalog.issuers.get(self._catalog.default_issuer)
+        if default and authority not in self._authorities:  # Both servers list these on the default issuer's CRL.
+            entry = der.crl_entry(serial, revocation.revoked_ns // NANOSECONDS)
+            CrlStore(ctx.storage, default.authority).append(revocation.expires_at, entry)
+
+
+def _certificate(content: bytes) -> Certificate:
+    try:
+        return Certificate(content)
+    except LIBRARY_ERRORS:
+        raise Unsupported("Conclave cannot parse the certificate", "keep a copy of it, and of the old CRL") from None
+
+
+def _revoked_ns(record: Record) -> int:
+    seconds = record.integer("revocation_time")
+    return record.time_ns("revocation_time_utc") or seconds * NANOSECONDS
+
+
+def _build_crls(ctx: ImportContext, catalog: Catalog) -> None:
+    config = ctx.source.record("crls/config") or Record({})
+    with ctx.item("crl"):
+        for issuer_id, crl_id in config.text_map("issuer_id_crl_map").items():
+            if issuer := catalog.issuers.get(issuer_id):
+                store = CrlStore(ctx.storage, issuer.authority)
+                state, next_number = store.state(), config.child("crl_number_map").integer(crl_id)
+                store.save(structs.replace(state, crl_number=max(state.crl_number, next_number - 1)))
+    for issuer in catalog.issuers.values():
+        with ctx.item(f"issuer/{issuer.id}/crl"):
+            crl.update_at_once(ctx, issuer.authority)
+
+
+# -- roles --
+
+
+def _import_roles(ctx: ImportContext) -> None:
+    for name, record in ctx.source.records("role/"):
+        with ctx.item(f"roles/{name}", "pki_roles", record):
+            store_role(ctx, name, _converted(Role, _role_fields(record)))
+    for name, _ in ctx.source.items("cel/role/"):
+        ctx.skip(f"cel/roles/{name}", "Conclave has no CEL roles", "create a role with the same limits for its clients")
+
+
+def _role_fields(record: Record) -> dict[str, Any]:
+    record.ignore("name", "no_store_metadata")
+    fields = record.take(
+        *(name for name in Role.__struct_fields__ if name not in _ROLE_SPECIALS),
+        issuer_ref="issuer",
+        ext_key_usage="extended_key_usage_list",
+    )
+    # An absent flag is false, whatever the API's default. Only these two are true in roles that are older than they are.
+    absent = {name: False for name, default in structs.asdict(Role()).items() if default is True}
+    fields = absent | {"allow_wildcard_certificates": True, "generate_lease": True} | fields
+    for name, stored in _ROLE_LISTS.items():
+        listed, old = record.texts(stored), record.text(name)
+        fields[name] = old.split(",") if old else listed
+    if (base := record.text("allowed_base_domain")) and base not in fields["allowed_domains"]:
+        fields["allowed_domains"] = [*fields["allowed_domains"], base]
+    if record.flag("allow_base_domain"):
+        fields["allow_bare_domains"] = True
+    for name, oldest in (("ttl", "lease"), ("max_ttl", "lease_max")):
+        old = next(filter(None, [record.text(name), record.text(oldest)]), "0")
+        fields[name] = record.seconds(f"{name}_duration") or parse_seconds(old)
+    fields["not_before_duration"] = record.seconds("not_before_duration")
+    fields["allowed_ip_sans_cidr"] = [_cidr(Record(each)) for each in record.get("allowed_ip_sans_cidr") or ()]
+    return fields
+
+
+def _cidr(network: Record) -> str:
+    """Return the text of a `net.IPNet` of Go, whose mask for IPv4 may have 16 bytes."""
+    address = ip_address(network.text("IP"))
+    return f"{address}/{int.from_bytes(network.data('Mask')[-len(address.packed) :]).bit_count()}"

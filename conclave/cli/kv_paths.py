@@ -21,11 +21,13 @@ class KvPath(NamedTuple):
         mount: without a trailing slash.
         key: below the mount, may be "".
         is_versioned: whether the engine has versions.
+        engine_type: the type of the mount.
     """
 
     mount: str
     key: str
     is_versioned: bool
+    engine_type: str = "kv"
 
     def api_path(self, family: str = "data") -> str:
         """Return the API path. Versioned engines have several families of paths: "data", "metadata", "delete"..."""
@@ -53,7 +55,7 @@ def kv_path(call: Call, position: int = 0) -> KvPath:
     found = str(response.get("path") or "").strip("/")
     is_versioned = str((response.get("options") or {}).get("version") or "") == "2"
     key = named if mount else named.removeprefix(found).strip("/")
-    return KvPath(found or mount, key, is_versioned)
+    return KvPath(found or mount, key, is_versioned, str(response.get("type") or "kv"))
 
 
 def _clean(path: str) -> str:

@@ -3,7 +3,7 @@
 Rules: The token is only sent in X-Vault-Token, and never unencrypted to another host. At most one redirect is followed, and
 never from https to http. Requests are only retried if BAO_MAX_RETRIES allows it, and only after responses that mean that
 nothing was done (412 and 5xx except 501). A request may be shown instead of sent.
-Not supported: proxies, compression, reuse of connections; most commands make one to three requests.
+Not supported: proxies, compression. Connections are reused only on request; most commands make one to three requests.
 Source: Vault's pages "HTTP API" and "Commands (CLI)"; its environment variables.
 """
 
@@ -34,16 +34,23 @@ _PASSWORD: Final = re.compile(r"^(\w+://[^/@:]*):[^/@]*@")
 
 
 class Client:
-    """Sends requests to one server."""
+    """Sends requests to one server. With `keeps_alive`, it reuses its connections until `close`."""
 
-    def __init__(self, settings: Settings, *, pause: Callable[[float], None] = time.sleep) -> None:
+    def __init__(
+        self, settings: Settings, *, pause: Callable[[float], None] = time.sleep, keeps_alive: bool = False
+    ) -> None:
         self.settings = settings
+        self._keeps_alive = keeps_alive
         self._pause = pause
         self._transport = Transport(settings, lambda: tls_context(settings), header_encoding="utf-8")
 
     def replaced(self, **changes: Any) -> "Client":
         """Return a client with some settings changed, such as `token`, `wrap_ttl` or `show`."""
         return Client(self.settings._replace(**changes), pause=self._pause)
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        self._transport.close()
 
     # --- Vault's operations ---
 
@@ -105,7 +112,7 @@ class Client:
     def request(
         self, method: str, path: str, *, params: Mapping[str, Any] | None = None, body: Any = None
     ) -> HttpReply:
-        """Send one request, with a JSON body or none.
+        """Send one request, with a JSON body or none; bytes are sent as they are.
 
         Raises:
             Missing: status 404.
@@ -113,7 +120,7 @@ class Client:
             Unreachable: there was no response.
             OutputOnly: the request must be shown, not sent.
         """
-        data = None if body is None else compact_json(body).encode()
+        data = body if body is None or isinstance(body, bytes) else compact_json(body).encode()
         sent = self._build(method, path, params, data)
         self._show(sent, path)
         response = self._send_with_retries(sent)
@@ -214,11 +221,12 @@ class Client:
     @contextmanager
     def _open(self, sent: HttpRequest) -> Iterator[http.client.HTTPResponse]:
         """Yield the response, after at most one redirect."""
-        with self._transport.send(sent) as response:
+        with self._transport.send(sent, keeps_alive=self._keeps_alive) as response:
             location = response.getheader("Location")
             if not (location and response.status in _REDIRECTS and self.settings.are_redirects_followed):
                 yield response
                 return
+            response.will_close = True  # its body stays unread
         with self._transport.send(redirected(sent, location)) as response:
             yield response
 

@@ -90,6 +90,11 @@ class Transport:
             raise
         return exchange
 
+    def close(self) -> None:
+        """Close the idle connections."""
+        while connection := self._pool.take():
+            connection.close()
+
     def _connect(self, request: HttpRequest) -> http.client.HTTPConnection:
         """Return a connection that opens with its first request."""
         timeout_seconds = self._settings.timeout_seconds

@@ -17,7 +17,7 @@ sentence with the source, the position and the cause, but never the text itself,
 
 import codecs
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -95,11 +95,37 @@ def decode_text(content: bytes, source: str) -> str:
     Raises:
         TextError: the bytes have another encoding.
     """
+    return _decoded(content, *_encoding_of(content), source)
+
+
+def decode_pieces(pieces: Iterator[bytes], source: str) -> Iterator[str]:
+    """Decode like `decode_text`, but piece by piece. The first piece must be long enough to show the encoding."""
+    piece = next(pieces, b"")
+    encoding = _encoding_of(piece)[1]
+    decoder = codecs.getincrementaldecoder(encoding)()
+    line, is_first = 1, True
+    while True:
+        try:
+            text = decoder.decode(piece, final=not piece)
+        except UnicodeDecodeError as error:
+            line += error.object[: error.start].decode(encoding).count("\n")
+            raise TextError(source, f"line {line} is not valid {encoding[:6].upper()}; save it as UTF-8") from None
+        if "\0" in text:
+            raise TextError(
+                source, f"this is a binary file, not text (line {line + text.count(chr(10), 0, text.index(chr(0)))})"
+            )
+        if not piece:
+            return
+        yield text.lstrip("\ufeff") if is_first else text
+        line, is_first, piece = line + text.count("\n"), False, next(pieces, b"")
+
+
+def _encoding_of(content: bytes) -> tuple[int, str]:
+    """Return the length of the byte-order mark, and the encoding."""
     for mark, encoding in _MARKS:
         if content.startswith(mark):
-            return _decoded(content, len(mark), encoding, source)
-    encoding = next((encoding for pattern, encoding in _UNMARKED if pattern.match(content)), "utf-8")
-    return _decoded(content, 0, encoding, source)
+            return len(mark), encoding
+    return 0, next((encoding for pattern, encoding in _UNMARKED if pattern.match(content)), "utf-8")
 
 
 def decode_exactly(content: bytes, source: str) -> str:

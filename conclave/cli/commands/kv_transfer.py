@@ -1,0 +1,187 @@
+"""Trees of secrets as files: export and import, with any server that has Vault's API. The work is in `migration/kv/`."""
+
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from io import BytesIO
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Final
+
+from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.import_report import show_report
+from conclave.cli.kv_paths import MOUNT, kv_path, nothing_at
+from conclave.cli.reading import STANDARD_INPUT
+from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, UsageError
+from conclave.client.settings import Settings
+from conclave.formats.text import TextError, printable
+
+if TYPE_CHECKING:
+    from conclave.migration.kv.model import Folder, Secret
+    from conclave.migration.outcome import Report
+
+_KV_TYPES: Final = frozenset({"kv", "generic", "cubbyhole", "ns_cubbyhole"})
+_FILE_TYPES: Final = ("export", "env", "kubernetes")
+_CONFLICT_REMEDY: Final = "-overwrite adds a version to it; -replace removes it first, with all its versions."
+
+
+@command("kv export [options] PATH [FILE]", MOUNT, arguments=(0, 2))
+def export(call: Call) -> int:
+    """Write the secrets at and below a path as JSON, with their versions and metadata.
+
+    The output is not encrypted. FILE gets mode 0600, and its name only when it is complete; without it, the output goes to
+    stdout. The API does not return the data of deleted versions. Secrets that the token may not read are listed, and the exit
+    code is then 2.
+
+        $ conclave kv export secret/shop shop.json
+        $ conclave kv export -mount=secret | conclave kv import -mount=copy
+    """
+    from conclave.migration.kv import export_file
+    from conclave.migration.kv.reading import read_tree
+    from conclave.migration.outcome import Report
+    from conclave.migration.remote import Remote
+
+    settings, report = bulk_settings(call), Report()
+    with doing("Error exporting"), closing(Remote(settings, is_read_only=True)) as remote:
+        folder = _folder(call)
+        with_itself = bool(folder.key) and not call.argument(0).endswith("/")
+        secrets = _counted(read_tree(remote, folder, report, with_itself=with_itself), report)
+        with _output(call, call.argument(1)) as file:
+            file.writelines(export_file.encode(secrets, report))
+            if not report.counts["secrets"]:
+                _list_findings(call, report)
+                raise nothing_at(folder.shown(""))
+    _list_findings(call, report)
+    if count := report.counts["deleted"]:
+        call.warn(f"Deleted versions, whose data the API does not return: {count}. Undelete them to export it.")
+    missing = len(report.skipped) + report.unlisted_count
+    call.warn(f"Secrets exported: {report.counts['secrets']}" + (f"; paths left out: {missing}" if missing else ""))
+    return EXIT_SERVER if missing else EXIT_OK
+
+
+def _counted(secrets: "Iterator[Secret]", report: "Report") -> "Iterator[Secret]":
+    for secret in secrets:
+        report.counts.update(secrets=1, deleted=sum(not (each.data or each.destroyed) for each in secret.versions))
+        yield secret
+
+
+def _list_findings(call: Call, report: "Report") -> None:
+    for label, findings in (("Left out", report.skipped), ("Note", report.changed)):
+        for finding in findings:
+            call.warn(printable(f"{label}: {finding.path}: {finding.reason}"))
+
+
+@contextmanager
+def _output(call: Call, name: str) -> Iterator[IO[bytes]]:
+    """Yield stdout, a pipe or device, or a private file that gets its name after the block."""
+    if name in ("", "-"):
+        yield call.stdout.buffer
+        return
+    target = Path(name).expanduser()
+    try:
+        if target.exists() and not target.is_file():
+            with target.open("wb") as file:
+                yield file
+            return
+        target = target.resolve()
+        descriptor, partial = tempfile.mkstemp(".incomplete", f"{target.name}.", target.parent)
+        try:
+            with os.fdopen(descriptor, "wb") as file:
+                yield file
+                file.flush()
+                os.fsync(descriptor)
+            Path(partial).replace(target)
+        finally:
+            Path(partial).unlink(missing_ok=True)
+    except OSError as error:
+        raise CommandError(f"Error writing {name}: {error.strerror}") from error
+
+
+@command(
+    "kv import [options] PATH [FILE]",
+    FORMAT,
+    MOUNT,
+    Flag("by-namespace", "Write a Kubernetes Secret to PATH/NAMESPACE/NAME instead of PATH/NAME.", Kind.BOOLEAN),
+    Flag("current-only", "Import only the current data of each secret, without versions and metadata.", Kind.BOOLEAN),
+    Flag("dry-run", "Change nothing; report what would be written.", Kind.BOOLEAN),
+    Flag("overwrite", "If a different secret exists, write the current data as its next version.", Kind.BOOLEAN),
+    Flag("replace", "If a different secret exists, remove it with all its versions first.", Kind.BOOLEAN),
+    Flag("type", "The type of the file: export, env or kubernetes. By default, its content decides."),
+    arguments=(0, 2),
+)
+def import_secrets(call: Call) -> int:
+    """Write secrets from the output of `kv export`, a .env file or Kubernetes Secret manifests.
+
+    Without FILE, it reads stdin. Nothing is written unless the whole input is valid. Version numbers are preserved, but
+    creation times are new. The command can be repeated after an interruption. The exit code is 2 if a secret is left out.
+
+        $ conclave kv import secret/shop shop.json
+        $ conclave kv import -mount=secret shop/web .env
+        $ kubectl get secrets -o yaml | conclave kv import secret/cluster
+    """
+    from conclave.migration.kv.inputs import Spool, read_secrets
+    from conclave.migration.kv.writing import Existing, Writer
+    from conclave.migration.outcome import Report
+    from conclave.migration.remote import Remote
+
+    flags, report = call.flags, Report()
+    is_dry_run, is_current_only, by_namespace = map(flags.boolean, ("dry-run", "current-only", "by-namespace"))
+    asked = [each for each in (Existing.OVERWRITE, Existing.REPLACE) if flags.boolean(each.name.lower())]
+    if len(asked) > 1:
+        raise UsageError("-overwrite and -replace exclude each other")
+    if flags.text("type") not in ("", *_FILE_TYPES):
+        raise UsageError(f"-type must be one of {', '.join(_FILE_TYPES)}")
+    with doing("Error importing"), closing(Remote(bulk_settings(call))) as remote, tempfile.TemporaryFile() as scratch:
+        folder = _folder(call)
+        with _input(call, call.argument(1)) as (file, source):
+            spool = Spool(scratch, source)
+            for line, secret in read_secrets(file, source, flags.text("type"), report, by_namespace=by_namespace):
+                if not (secret.path or folder.key):
+                    raise UsageError(f"{source} has a secret without a name; give it one, as in {folder.mount}/NAME")
+                spool.add(line, secret.without_history() if is_current_only else secret)
+        writer = Writer(remote, folder, _CONFLICT_REMEDY, asked[0] if asked else Existing.KEEP, is_dry_run)
+        writer.read_config()
+        writer.write_all(spool, report)
+    done = "Dry run: nothing is written to" if is_dry_run else "Imported into"
+    show_report(call, report.describe(), f"{done} {folder.shown('')}")
+    return EXIT_SERVER if report.skipped else EXIT_OK
+
+
+@contextmanager
+def _input(call: Call, name: str) -> Iterator[tuple[IO[bytes], str]]:
+    """Yield a file or stdin, and its name for messages."""
+    if name in ("", "-"):
+        if not name and call.stdin.isatty():
+            raise UsageError('Name a file after the path, or "-" for stdin')
+        yield getattr(call.stdin, "buffer", None) or BytesIO(call.stdin.read().encode()), STANDARD_INPUT
+        return
+    try:
+        file = Path(name).expanduser().open("rb")
+    except OSError as error:
+        raise TextError(name, error.strerror or "it cannot be opened") from error
+    with file:
+        yield file, name
+
+
+def bulk_settings(call: Call) -> Settings:
+    """Return the client's settings for a command that sends many requests.
+
+    Raises:
+        UsageError: a flag only makes sense for a single request.
+    """
+    settings = call.client.settings
+    if settings.show or settings.wrap_ttl:
+        raise UsageError("This command sends many requests; it has no -output-curl-string, -output-policy or -wrap-ttl")
+    return settings
+
+
+def _folder(call: Call) -> "Folder":
+    from conclave.migration.kv.model import Folder
+
+    if not call.path_argument() and not call.flags.text("mount"):
+        raise UsageError("Name a path, or a mount with -mount")
+    place = kv_path(call)
+    if place.engine_type not in _KV_TYPES:
+        raise UsageError(f"{place.mount}/ is not a key/value engine, but of type {place.engine_type}")
+    return Folder(place.mount, place.key, place.is_versioned)

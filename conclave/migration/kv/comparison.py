@@ -1,0 +1,83 @@
+"""Compares a versioned secret with the one on the target, which decides what an import may do. Pure.
+
+The API numbers versions itself, so a version without data is first written as a placeholder, and then destroyed or pruned.
+During that time, the secret's custom metadata is a mark. It tells an interrupted import from a later change, and a
+placeholder from data.
+"""
+
+import json
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import Any, Final, TypeAlias
+
+from msgspec import Raw
+
+from conclave.migration.kv.model import Metadata, Secret, Version
+
+PLACEHOLDER: Final = Raw(b"{}")
+MARK: Final = "incomplete_import_from_version"
+
+SameData: TypeAlias = Callable[[Raw, Raw], bool]
+
+
+class Relation(Enum):
+    """What the target has."""
+
+    SAME = auto()
+    BEGINNING = auto()  # the first versions, or none; the rest can be appended
+    DIFFERENT = auto()
+
+
+def relation(wanted: Secret, found: Secret | None, now_seconds: float, is_same: SameData) -> Relation:
+    """Compare two versioned secrets."""
+    if found is None:
+        return Relation.BEGINNING
+    marked = first_marked_version(found)
+    if found.current_version > wanted.current_version or not (marked or has_same_metadata(wanted, found)):
+        return Relation.DIFFERENT
+    mine = {each.version: each for each in wanted.versions}
+    theirs = {each.version: each for each in found.versions}
+    common = [number for number in mine if number <= found.current_version]
+    if not all(_matches(mine[number], theirs.get(number), marked, now_seconds, is_same) for number in common):
+        return Relation.DIFFERENT
+    # Versions that the source has pruned may be pruned here, too, but only if common data shows that they are its own.
+    is_related = any(mine[number].data for number in common)
+    older = [each for each in found.versions if each.version not in mine]
+    if not is_related and not all(each.destroyed or _is_placeholder(each, marked) for each in older):
+        return Relation.DIFFERENT
+    is_complete = found.current_version == wanted.current_version
+    is_unfinished = marked and not has_same_metadata(wanted, found)
+    return Relation.SAME if is_complete and not is_unfinished else Relation.BEGINNING
+
+
+def is_same_data(one: Raw, other: Raw, number: Callable[[str], Any] = str.encode) -> bool:
+    """Compare JSON without regard to white space, escapes and the order of keys; numbers must have the same digits."""
+    if one == other or not (one and other):
+        return one == other
+    first, second = (json.loads(bytes(each), parse_int=number, parse_float=number) for each in (one, other))
+    return bool(first == second)
+
+
+def is_same_when_rounded(one: Raw, other: Raw) -> bool:
+    """Compare JSON for a versioned mount of Vault or OpenBao, which returns every number as a double."""
+    return is_same_data(one, other, lambda text: repr(float(text)).encode())
+
+
+def has_same_metadata(wanted: Secret, found: Secret) -> bool:
+    return (wanted.metadata or Metadata()).comparable() == (found.metadata or Metadata()).comparable()
+
+
+def first_marked_version(found: Secret | None) -> int:
+    """Return the first version that an interrupted import has written; 0 if the secret has no mark."""
+    text = found.metadata.custom_metadata.get(MARK, "") if found and found.metadata else ""
+    return int(text) if text.isascii() and text.isdigit() else 0
+
+
+def _matches(mine: Version, theirs: Version | None, marked: int, now_seconds: float, is_same: SameData) -> bool:
+    if theirs is None or not theirs.data:
+        return not mine.data or mine.deletion_seconds <= now_seconds
+    return is_same(mine.data, theirs.data) if mine.data else _is_placeholder(theirs, marked)
+
+
+def _is_placeholder(version: Version, marked: int) -> bool:
+    return 0 < marked <= version.version and (not version.data or is_same_data(version.data, PLACEHOLDER))

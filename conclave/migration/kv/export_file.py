@@ -1,0 +1,117 @@
+"""The file of `kv export`: one JSON document, written with one secret on each line, and read in any layout.
+
+The format is documented in docs/guides/secrets/kv.md. A change that older programs would misread needs a new `VERSION`.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from itertools import pairwise
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec import Raw
+
+from conclave.core.importing.report import Report
+from conclave.formats.durations import parse_seconds
+from conclave.migration.kv.json_stream import JsonStream
+from conclave.migration.kv.model import Metadata, Secret, is_addressable
+
+T = TypeVar("T")
+
+FORMAT: Final = "conclave-kv"
+VERSION: Final = 1
+KEYS: Final = ("format", "version", "secrets", "unreadable")
+_NOT_AN_EXPORT: Final = "does not belong to a file of `conclave kv export`"
+_QUOTED_VALUE: Final = re.compile(r"(?<=unknown field) `.*`(?= - at|$)", re.DOTALL)
+
+
+def encode(secrets: Iterable[Secret], report: Report) -> Iterator[bytes]:
+    """Yield a file in pieces. Its end lists the paths that the report has skipped by then."""
+    yield f'{{"format": "{FORMAT}", "version": {VERSION}, "secrets": ['.encode()
+    separator = b"\n"
+    for secret in secrets:
+        yield separator + msgspec.json.encode(secret)
+        separator = b",\n"
+    yield b'\n], "unreadable": ' + msgspec.json.encode([each.path for each in report.skipped]) + b"}\n"
+
+
+def decode(stream: JsonStream, report: Report) -> Iterator[tuple[int, Secret]]:
+    """Yield the secrets with their lines, and report those that the export could not read.
+
+    Raises:
+        TextError: the file is invalid; this may only show at its end.
+    """
+    seen: set[str] = set()
+    for _ in stream.members("{}"):
+        key = _typed(stream, str)
+        if key not in KEYS or key in seen:
+            raise stream.error(_NOT_AN_EXPORT)
+        seen.add(key)
+        stream.expect(":")
+        if key == "secrets":
+            yield from _secrets(stream)
+        elif key == "unreadable":
+            for path in _typed(stream, list[str]):
+                report.skip(path, "The export could not read it.", "Export it with a token that may read it.")
+        elif key == "format" and _typed(stream, str) != FORMAT:
+            raise stream.error(_NOT_AN_EXPORT)
+        elif key == "version" and (version := _typed(stream, int)) != VERSION:
+            raise stream.error(f"has version {version} of the format, but this program reads version {VERSION}")
+    if missing := [key for key in ("format", "version", "secrets") if key not in seen]:
+        raise stream.error(f'ends a document without "{missing[0]}"')
+    if stream.peek():
+        raise stream.error("follows the end of the document; import one export at a time")
+
+
+def _secrets(stream: JsonStream) -> Iterator[tuple[int, Secret]]:
+    for _ in stream.members("[]"):
+        stream.peek()
+        line = stream.line
+        secret = _typed(stream, Secret)
+        if problem := _problem_of(secret):
+            raise stream.error(f"has a secret {problem}", line)
+        if secret.metadata is None and not secret.data:
+            secret.metadata = Metadata()
+        yield line, secret
+
+
+def _typed(stream: JsonStream, as_type: type[T]) -> T:
+    stream.peek()
+    line = stream.line
+    text = stream.value()
+    try:
+        return msgspec.json.decode(text, type=as_type)
+    except msgspec.ValidationError as error:
+        raise stream.error(f"is invalid: {_QUOTED_VALUE.sub('', str(error))}", line) from None
+    except (ValueError, RecursionError):
+        raise stream.error("is not valid JSON", line) from None
+
+
+def _problem_of(secret: Secret) -> str:
+    versions = secret.versions
+    checks = {
+        'whose path has an empty segment, "." or ".."': secret.path and not is_addressable(secret.path),
+        'with both "data" and "metadata" or "versions"': secret.data and (secret.metadata or versions),
+        'without "data", "metadata" and "versions"': not (secret.data or secret.metadata or versions),
+        "whose data is not a JSON object": not all(map(_is_object, [secret.data, *(each.data for each in versions)])),
+        "whose versions are not consecutive": any(new.version != old.version + 1 for old, new in pairwise(versions)),
+        "with data in a destroyed version": any(each.data and each.destroyed for each in versions),
+        "with a version that has no data, but is neither deleted nor destroyed": not all(
+            each.data or each.destroyed or each.deletion_time for each in versions
+        ),
+        "with an invalid deletion_time or delete_version_after": not _has_valid_times(secret),
+    }
+    return next((problem for problem, applies in checks.items() if applies), "")
+
+
+def _is_object(data: Raw) -> bool:
+    return not data or bytes(data).startswith((b"{", b"null"))  # a server stores null, too
+
+
+def _has_valid_times(secret: Secret) -> bool:
+    try:
+        parse_seconds((secret.metadata or Metadata()).delete_version_after)
+        return all(datetime.fromisoformat(each.deletion_time).tzinfo for each in secret.versions if each.deletion_time)
+    except ValueError:
+        return False

@@ -1,0 +1,81 @@
+"""A secret with its history, as an export file has it, and its place on a server. Pure."""
+
+from datetime import datetime
+from typing import Annotated, Any, Final, NamedTuple
+
+from msgspec import Meta, Raw, Struct
+
+from conclave.formats.durations import parse_seconds
+
+NO_DATA: Final = Raw(b"")
+
+
+class Version(Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """One version. It has no data if it is deleted or destroyed."""
+
+    version: Annotated[int, Meta(ge=1)]
+    created_time: str = ""
+    deletion_time: str = ""  # may be in the future
+    destroyed: bool = False
+    data: Raw = NO_DATA
+
+    @property
+    def deletion_seconds(self) -> float:
+        """The time of its deletion since 1970; infinite if there is none."""
+        return datetime.fromisoformat(self.deletion_time).timestamp() if self.deletion_time else float("inf")
+
+
+class Metadata(Struct, forbid_unknown_fields=True):
+    """The settings of a secret, with the names of the API."""
+
+    max_versions: Annotated[int, Meta(ge=0)] = 0
+    cas_required: bool = False
+    delete_version_after: str = "0s"
+    metadata_cas_required: bool = False
+    custom_metadata: dict[str, str] = {}
+
+    def comparable(self) -> tuple[Any, ...]:
+        """Return what all servers show alike; Vault has no `metadata_cas_required`."""
+        return self.max_versions, self.cas_required, parse_seconds(self.delete_version_after), self.custom_metadata
+
+
+class Secret(Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """A secret with `data` alone, or a versioned one with `metadata` and consecutive `versions`, oldest first."""
+
+    path: str  # below the folder; "" for the secret that has the folder's own path
+    data: Raw = NO_DATA
+    metadata: Metadata | None = None
+    versions: list[Version] = []
+
+    @property
+    def current_version(self) -> int:
+        return self.versions[-1].version if self.versions else 0
+
+    @property
+    def current_data(self) -> Raw:
+        """The data that a read returns; empty if there is none."""
+        return self.versions[-1].data if self.versions else self.data
+
+    def without_history(self) -> "Secret":
+        return Secret(self.path, self.current_data)
+
+
+class Folder(NamedTuple):
+    """A path in a kv mount; neither part has a slash at an end."""
+
+    mount: str
+    key: str
+    is_versioned: bool
+
+    def shown(self, path: str) -> str:
+        """Return a secret's path as users write it."""
+        return "/".join(part for part in (self.mount, self.key, path) if part)
+
+    def api_path(self, family: str, path: str) -> str:
+        """Return a secret's path in the API; the family, such as "data", counts only for a versioned mount."""
+        return "/".join(part for part in (self.mount, family if self.is_versioned else "", self.key, path) if part)
+
+
+def is_addressable(path: str) -> bool:
+    """Tell whether a URL can name this relative path. Servers would resolve empty and dot segments to another path."""
+    return {"", ".", ".."}.isdisjoint(path.split("/"))

@@ -1,0 +1,275 @@
+"""Writes secrets with their versions to a server, and reads them back.
+
+Each secret is first compared with the target's (`comparison.py`), and each version is written with check-and-set. So an
+import can be repeated at any point without duplicate versions, and does not overwrite a concurrent change of a versioned
+secret.
+"""
+
+import math
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from enum import Enum, auto
+from typing import Any, Final
+
+import msgspec
+from msgspec import Raw, Struct
+
+from conclave.core.importing.report import Report
+from conclave.migration.kv import comparison
+from conclave.migration.kv.comparison import MARK, PLACEHOLDER, Relation
+from conclave.migration.kv.model import Folder, Metadata, Secret, Version
+from conclave.migration.kv.reading import TooLarge, read_secret, read_state
+from conclave.migration.outcome import Outcome
+from conclave.migration.remote import Refused, Remote, concurrently
+
+VERSIONS_DEFAULT: Final = 10
+"""Versions that a server keeps without a setting."""
+VERSION_NUMBER_MAX: Final = 100_000
+"""Reaching a number takes as many writes."""
+ATTEMPTS_MAX: Final = 3
+"""After a failed check-and-set, which a repeated request also causes, the secret is compared again."""
+_BY_HAND: Final = "Correct it and run the command again, or copy this secret with `conclave kv put`."
+_ROUNDED: Final = ("The target returns its numbers as doubles, with other digits.", "Store such numbers as strings.")
+
+
+class Existing(Enum):
+    """What happens to a different secret on the target."""
+
+    KEEP = auto()
+    OVERWRITE = auto()  # it gets the current data as a new version
+    REPLACE = auto()  # it is removed with all its versions
+
+
+class Writer(Struct):
+    """Writes into one folder.
+
+    Attributes:
+        conflict_remedy: what the operator can do about a different secret.
+        mount_versions_max: the mount's `max_versions`; None if it is unknown.
+        rounds_numbers: whether the mount returns numbers as doubles.
+    """
+
+    remote: Remote
+    folder: Folder
+    conflict_remedy: str
+    existing: Existing = Existing.KEEP
+    is_dry_run: bool = False
+    mount_versions_max: int | None = None
+    rounds_numbers: bool = False
+
+    def read_config(self) -> None:
+        """Find out how the mount treats numbers, and how many versions it keeps, if the token may."""
+        if self.folder.is_versioned:
+            with suppress(Refused):
+                mount = self.remote.fields(f"sys/internal/ui/mounts/{self.folder.mount}") or {}
+                self.rounds_numbers = "conclave" not in str(mount.get("running_plugin_version"))
+                self.mount_versions_max = (self.remote.fields(f"{self.folder.mount}/config") or {}).get("max_versions")
+
+    def write_all(
+        self, secrets: Iterable[Secret], report: Report, on_each: Callable[[Outcome], None] | None = None
+    ) -> None:
+        """Write secrets concurrently, and report the results."""
+        has_history = False
+
+        def watched() -> Iterator[Secret]:
+            nonlocal has_history
+            for secret in secrets:
+                has_history |= secret.metadata is not None
+                yield secret
+
+        for outcome in concurrently(self._write, watched(), self.remote):
+            outcome.add_to(report, "kv_secrets")
+            if on_each:
+                on_each(outcome)
+        if has_history and not self.folder.is_versioned:
+            text = "This mount has no versions, so it gets only the current data, without metadata."
+            report.note(f"{self.folder.mount}/", text, "Use a mount of version 2 to keep them.")
+
+    def _write(self, secret: Secret) -> Outcome:
+        for _ in range(ATTEMPTS_MAX):
+            outcome = Outcome(self.folder.shown(secret.path))
+            try:
+                found = read_secret(self.remote, self.folder, secret.path)
+                if secret.metadata is not None and self.folder.is_versioned:
+                    self._write_history(secret, found, outcome)
+                else:
+                    self._write_current(secret, found, outcome)
+            except TooLarge:
+                outcome.fail("The target's secret is too large to compare.", "Destroy some of its old versions.")
+            except Refused as error:
+                outcome.fail(str(error), error.remedy(_BY_HAND))
+                if "check-and-set" in str(error):
+                    continue
+            break
+        return outcome
+
+    def _is_same(self, one: Raw, other: Raw) -> bool:
+        return (comparison.is_same_when_rounded if self.rounds_numbers else comparison.is_same_data)(one, other)
+
+    # -- without history --
+
+    def _write_current(self, secret: Secret, found: Secret | None, outcome: Outcome) -> None:
+        data = secret.current_data
+        if not data:
+            outcome.note("It is left out, because its current version is deleted, destroyed or missing.")
+        elif found is not None and self._is_same(data, found.current_data):
+            outcome.result = "unchanged"
+        elif found is not None and (found.versions or found.data) and self.existing is Existing.KEEP:
+            outcome.fail("The target has a different secret.", self.conflict_remedy)
+        elif found is not None and self.existing is Existing.REPLACE and self.folder.is_versioned:
+            versioned = Secret(secret.path, metadata=Metadata(), versions=[Version(1, data=data)])
+            self._write_history(versioned, found, outcome)
+        else:
+            outcome.result = "created" if found is None else "updated"
+            if not self.is_dry_run:
+                self._put(secret.path, data, found.current_version if found else 0)
+                self._verify_current(secret, outcome)
+
+    def _verify_current(self, secret: Secret, outcome: Outcome) -> None:
+        stored = read_secret(self.remote, self.folder, secret.path)
+        if stored is None or not self._is_same(secret.current_data, stored.current_data):
+            outcome.fail("It was written, but the target returns other data.", _BY_HAND)
+        elif not comparison.is_same_data(secret.current_data, stored.current_data):
+            outcome.note(*_ROUNDED)
+
+    def _put(self, path: str, data: Raw, current_version: int) -> None:
+        body = {"data": data, "options": {"cas": current_version}} if self.folder.is_versioned else data
+        self.remote.write(self.folder.api_path("data", path), body)
+
+    # -- with history --
+
+    def _write_history(self, secret: Secret, found: Secret | None, outcome: Outcome) -> None:
+        relation = comparison.relation(secret, found, time.time(), self._is_same)
+        if relation is Relation.SAME:
+            outcome.result = "unchanged"
+            return
+        if relation is Relation.DIFFERENT and self.existing is not Existing.REPLACE:
+            assert found is not None, "nothing is not different"
+            self._resolve(secret, found, outcome)
+            return
+        kept = found if relation is Relation.BEGINNING else None
+        if secret.current_version > VERSION_NUMBER_MAX:
+            remedy = "Use `conclave kv export` and `conclave kv import -current-only` for it."
+            outcome.fail(f"Its version number is higher than {VERSION_NUMBER_MAX}.", remedy)
+            return
+        outcome.result = "created" if found is None else "updated"
+        if not self.is_dry_run:
+            if found is not None and kept is None:
+                self._remove(secret, found)
+            self._append(secret, kept)
+            self._verify_history(secret, outcome)
+        if outcome.result:
+            self._note_losses(secret, outcome)
+
+    def _resolve(self, secret: Secret, found: Secret, outcome: Outcome) -> None:
+        has_data = self._is_same(secret.current_data, found.current_data)
+        has_metadata = comparison.has_same_metadata(secret, found)
+        if has_data and has_metadata:
+            outcome.result = "unchanged"
+            outcome.note("The target has the same current data, but other versions.", self.conflict_remedy)
+        elif self.existing is Existing.KEEP:
+            difference = "other metadata" if has_data else "a different secret"
+            outcome.fail(f"The target has {difference}.", self.conflict_remedy)
+        elif not (has_data or secret.current_data):
+            outcome.fail("Its current version has no data to overwrite the target's secret with.", self.conflict_remedy)
+        else:
+            outcome.result = "updated"
+            if not self.is_dry_run:
+                if not has_data:
+                    self._put(secret.path, secret.current_data, found.current_version)
+                if not has_metadata:
+                    self._set_metadata(secret.path, secret.metadata)
+                self._verify_current(secret, outcome)
+
+    def _remove(self, secret: Secret, found: Secret) -> None:
+        """Remove the target's secret, but only after it has accepted the new data and metadata."""
+        if secret.current_data:
+            self._put(secret.path, secret.current_data, found.current_version)
+        if secret.metadata != Metadata():
+            self._set_metadata(secret.path, secret.metadata)
+        self.remote.delete(self.folder.api_path("metadata", secret.path))
+
+    def _append(self, secret: Secret, found: Secret | None) -> None:
+        metadata = secret.metadata or Metadata()
+        first = (found.current_version if found else 0) + 1
+        is_plain = (
+            secret.current_version == len(secret.versions) <= self._kept_versions(metadata)
+            and all(each.data and not each.deletion_time for each in secret.versions)
+            and metadata.delete_version_after == Metadata().delete_version_after
+        )
+        marked = comparison.first_marked_version(found)
+        if marked or not is_plain:
+            self._append_marked(secret, first, marked or first)
+            return
+        if found is None and (metadata != Metadata() or not secret.versions):
+            self._set_metadata(secret.path, metadata)
+        for version in secret.versions[first - 1 :]:
+            self._put(secret.path, version.data, version.version - 1)
+
+    def _append_marked(self, secret: Secret, first: int, marked: int) -> None:
+        """Write versions under temporary settings, so that the server prunes and deletes the same ones as the source."""
+        path, by_number = secret.path, {each.version: each for each in secret.versions}
+        temporary = Metadata(max_versions=len(by_number), custom_metadata={MARK: str(marked)})
+        stored = None
+        for number in range(first, secret.current_version + 1):
+            version = by_number.get(number, Version(number))
+            left_seconds = version.deletion_seconds - time.time() if version.data else math.inf
+            lifetime = f"{math.ceil(left_seconds) if 0 < left_seconds < math.inf else 0}s"
+            if stored != (wanted := msgspec.structs.replace(temporary, delete_version_after=lifetime)):
+                self._set_metadata(path, stored := wanted)
+            self._put(path, version.data or PLACEHOLDER, number - 1)
+        state = read_state(self.remote, self.folder, path)
+        written = [by_number.get(n, Version(n)) for n in (state and state.versions) or () if n >= marked]
+        self._change("delete", path, [each for each in written if _is_deleted(each)])
+        # A placeholder that is only deleted could be undeleted, and applications would get an empty secret.
+        self._change("destroy", path, [each for each in written if not each.data])
+        self._set_metadata(path, secret.metadata)
+
+    def _change(self, family: str, path: str, versions: list[Version]) -> None:
+        if versions:
+            self.remote.write(self.folder.api_path(family, path), {"versions": [each.version for each in versions]})
+
+    def _set_metadata(self, path: str, metadata: Metadata | None) -> None:
+        state = read_state(self.remote, self.folder, path)
+        fields: dict[str, Any] = msgspec.to_builtins(metadata or Metadata())
+        fields["metadata_cas"] = (state and state.current_metadata_version) or 0  # Vault ignores it
+        self.remote.write(self.folder.api_path("metadata", path), fields)
+
+    def _kept_versions(self, metadata: Metadata) -> int:
+        return max(metadata.max_versions, self.mount_versions_max or 0) or VERSIONS_DEFAULT
+
+    def _verify_history(self, secret: Secret, outcome: Outcome) -> None:
+        stored = read_secret(self.remote, self.folder, secret.path)
+        if stored is None or comparison.relation(secret, stored, time.time(), self._is_same) is not Relation.SAME:
+            outcome.fail("It was written, but the target returns other versions or metadata.", _BY_HAND)
+            return
+        if (secret.metadata or Metadata()).metadata_cas_required > (
+            stored.metadata or Metadata()
+        ).metadata_cas_required:
+            outcome.note("The target does not support metadata_cas_required.")
+        returned = {each.version: each.data for each in stored.versions if each.data}
+        if not all(
+            comparison.is_same_data(each.data, returned.get(each.version, each.data)) for each in secret.versions
+        ):
+            outcome.note(*_ROUNDED)
+        lasting = {each.version for each in secret.versions if each.data and not each.deletion_time}
+        if any(each.deletion_time and each.version in lasting for each in stored.versions):
+            remedy = "Unset it, and undelete the versions."
+            outcome.note("The delete_version_after of the target's mount will delete its versions.", remedy)
+
+    def _note_losses(self, secret: Secret, outcome: Outcome) -> None:
+        if deleted := [str(each.version) for each in secret.versions if not (each.data or each.destroyed)]:
+            outcome.note(
+                f"The API does not return the data of deleted versions, so these are destroyed: {', '.join(deleted)}.",
+                "To keep their data, undelete them on the source first.",
+            )
+        kept = self._kept_versions(secret.metadata or Metadata())
+        if self.mount_versions_max is not None and len(secret.versions) > kept:
+            outcome.note(f"The next write prunes all but {kept} of its versions.", "Raise max_versions to keep them.")
+
+
+def _is_deleted(version: Version) -> bool:
+    return version.deletion_seconds <= time.time() or bool(
+        version.deletion_time and not (version.data or version.destroyed)
+    )

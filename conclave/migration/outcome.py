@@ -1,0 +1,41 @@
+"""The result for one secret or object. A thread fills it, and the main thread adds it to the report."""
+
+from msgspec import Struct
+
+from conclave.core.importing.report import Finding
+from conclave.core.importing.report import Report as Report  # noqa: PLC0414  (for the commands)
+
+
+class Outcome(Struct):
+    """What happened at one path.
+
+    Attributes:
+        result: "created", "updated" or "unchanged"; "" if it is left out.
+        is_failure: whether the command must exit with an error.
+    """
+
+    path: str
+    result: str = ""
+    is_failure: bool = False
+    skipped: list[Finding] = []
+    notes: list[Finding] = []
+
+    def fail(self, reason: str, remedy: str) -> None:
+        """Leave it out, although the API could have carried it."""
+        self.result, self.is_failure = "", True
+        self.skip(reason, remedy)
+
+    def skip(self, reason: str, remedy: str) -> None:
+        """Leave it, or a part of it, out."""
+        self.skipped.append(Finding(self.path, reason, remedy))
+
+    def note(self, text: str, remedy: str = "") -> None:
+        self.notes.append(Finding(self.path, text, remedy))
+
+    def add_to(self, report: Report, kind: str) -> None:
+        if self.result:
+            report.counts[f"{kind}_{self.result}"] += 1
+        for finding in self.skipped:
+            report.skip(finding.path, finding.reason, finding.remedy)
+        for finding in self.notes:
+            report.note(finding.path, finding.reason, finding.remedy)

@@ -1,0 +1,175 @@
+"""A server with Vault's API, for many requests from several threads.
+
+Requests are repeated after status 412, 429 and 5xx, and after a lost connection, so writes must be safe to repeat. An error
+that concerns one path is a `Refused`; every other `ServerError` ends the command.
+"""
+
+import random
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from http import HTTPStatus
+from itertools import count
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from conclave.client.api import Client
+from conclave.client.errors import Missing, NoResponse, Rejected, ServerError
+from conclave.client.responses import HttpReply
+from conclave.client.settings import Settings
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+THREADS: Final = 8
+FIRST_PAUSE_SECONDS: Final = 0.1
+PAUSE_SECONDS_MAX: Final = 5.0
+RETRIES_MAX: Final = 12
+"""About half a minute: longer than an election."""
+RATE_LIMIT_RETRIES_MAX: Final = 80
+"""About five minutes."""
+INTERNAL_ERROR_RETRIES_MAX: Final = 3
+"""Vault also has status 500 for some invalid requests, which never succeed."""
+MESSAGE_CHARACTERS_MAX: Final = 400
+
+
+class Refused(ServerError):
+    """The server rejected a request for one path; requests for others may succeed."""
+
+    def __init__(self, method: str, path: str, error: Rejected) -> None:
+        said = " ".join(" ".join(error.messages).split()).removeprefix("1 error occurred: * ")
+        super().__init__(f"{method} {path}: status {error.status}: {said[:MESSAGE_CHARACTERS_MAX] or 'no message'}")
+        self.status = error.status
+
+    @property
+    def is_denied(self) -> bool:
+        return self.status == HTTPStatus.FORBIDDEN
+
+    def remedy(self, otherwise: str) -> str:
+        """Return what the operator can do."""
+        return "Run the command again with a token that may do this." if self.is_denied else otherwise
+
+
+class Remote:
+    """One server. Paths may start with a namespace."""
+
+    def __init__(self, settings: Settings, *, is_read_only: bool = False) -> None:
+        self._client = Client(settings._replace(retries_max=0), keeps_alive=True)
+        self._is_read_only = is_read_only
+        self._has_responded = False
+        self._is_stopping = threading.Event()
+
+    def close(self) -> None:
+        self._client.close()
+
+    def stop_retrying(self) -> None:
+        """Let all threads that wait for another attempt fail at once."""
+        self._is_stopping.set()
+
+    def read(self, path: str, as_type: type[T], params: Mapping[str, str] | None = None) -> T | None:
+        """Return the `data` of a path; None if it does not exist.
+
+        Raises:
+            Refused, ServerError: see above; the same holds for all methods here.
+        """
+        try:
+            reply = self._send("GET", path, params, None)
+        except Refused as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                return None
+            raise
+        try:
+            data = msgspec.json.decode(reply.body or b"{}", type=dict[str, msgspec.Raw]).get("data", b"null")
+            return None if bytes(data) == b"null" else msgspec.json.decode(data, type=as_type)
+        except (ValueError, RecursionError):
+            raise ServerError(f"the response of {reply.url} is not one of Vault's API") from None
+
+    def fields(self, path: str) -> dict[str, Any] | None:
+        """Return the fields at a path; None if it does not exist."""
+        return self.read(path, dict[str, Any])
+
+    def names(self, path: str) -> list[str]:
+        """Return the sorted names in a folder.
+
+        A policy of OpenBao can shorten a listing without notice, so this asks for more until there are none.
+        """
+        found: set[str] = set()
+        params = {"list": "true"}
+        while page := (self.read(path, dict[str, Any], params) or {}).get("keys"):
+            if found.issuperset(page):
+                break
+            found.update(page)
+            params["after"] = page[-1]
+        return sorted(found)
+
+    def write(self, path: str, fields: Any) -> dict[str, Any]:
+        """Write, and return the response with its envelope."""
+        return self._send("POST", path, None, msgspec.json.encode(fields)).json()
+
+    def delete(self, path: str) -> None:
+        self._send("DELETE", path, None, None)
+
+    def _send(self, method: str, path: str, params: Mapping[str, str] | None, body: bytes | None) -> HttpReply:
+        assert method == "GET" or not self._is_read_only, "a source is only read"
+        for attempt in count():
+            try:
+                reply = self._client.request(method, path, params=params, body=body)
+                break
+            except (Rejected, NoResponse) as error:
+                self._has_responded |= isinstance(error, Rejected)
+                pause_seconds = min(FIRST_PAUSE_SECONDS * 2**attempt, PAUSE_SECONDS_MAX) * random.uniform(0.5, 1)
+                if attempt < self._retries_after(error) and not self._is_stopping.wait(pause_seconds):
+                    continue
+                if isinstance(error, Rejected) and _concerns_one_path(error):
+                    raise Refused(method, path, error) from None
+                raise
+        self._has_responded = True
+        if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
+            raise ServerError(f"{reply.url} redirects to another server; use the address of the active node")
+        return reply
+
+    def _retries_after(self, error: Rejected | NoResponse) -> int:
+        if isinstance(error, NoResponse):
+            return RETRIES_MAX if self._has_responded else 0  # a wrong address fails at once
+        if error.status == HTTPStatus.TOO_MANY_REQUESTS:
+            return RATE_LIMIT_RETRIES_MAX
+        if error.status == HTTPStatus.INTERNAL_SERVER_ERROR:
+            return INTERNAL_ERROR_RETRIES_MAX
+        is_upgrading = any("Upgrading from non-versioned" in message for message in error.messages)  # a new kv mount
+        return RETRIES_MAX if is_upgrading or _is_unavailable(error) else 0
+
+
+def _is_unavailable(error: Rejected) -> bool:
+    return error.status > HTTPStatus.NOT_IMPLEMENTED or error.status in (
+        HTTPStatus.PRECONDITION_FAILED,
+        HTTPStatus.TOO_MANY_REQUESTS,
+    )
+
+
+def _concerns_one_path(error: Rejected) -> bool:
+    return isinstance(error, Missing) or not (
+        _is_unavailable(error) or any("invalid token" in message for message in error.messages)
+    )
+
+
+def concurrently(work: Callable[[T], R], items: Iterable[T], *remotes: Remote) -> Iterator[R]:
+    """Yield the results in the order of the items, taking only a few items in advance.
+
+    After an error or an interruption, `remotes` stop retrying, so that the threads end soon.
+    """
+    pending: deque[Future[R]] = deque()
+    with ThreadPoolExecutor(THREADS) as pool:
+        try:
+            for item in items:
+                pending.append(pool.submit(work, item))
+                if len(pending) >= 2 * THREADS:
+                    yield pending.popleft().result()
+            while pending:
+                yield pending.popleft().result()
+        except BaseException:
+            for remote in remotes:
+                remote.stop_retrying()
+            pool.shutdown(cancel_futures=True)
+            raise

@@ -52,7 +52,7 @@ SECRET_BYTES = "9f01020302" + "8202950500c2000003950607c30102" + SECRET_SETTINGS
 @pytest.mark.parametrize(
     ("record", "written"),
     [
-        (KEY, "dc0013" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_CHAINS) + "c2c3c2c2"),
+        (KEY, "dc0014" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_CHAINS) + "c2c3c2c2" + "00"),
         (Issuers({"i": Issuer("i", "n", b"k", "p")}, "i"), "92" + "81a169" + "95a169a16ec4016ba170a0" + "a169"),
         (
             Role("ca", "u", "*", ttl=1, max_ttl=2, allow_user_certificates=True, allow_subdomains=True),
@@ -72,6 +72,12 @@ def test_a_record_has_this_layout(record: Struct, written: str) -> None:
 
 def test_a_key_of_release_0_1_0_opens() -> None:
     assert msgspec.msgpack.decode(bytes.fromhex("9f" + KEY_FIELDS), type=Key) == KEY
+
+
+def test_a_key_without_the_field_for_imported_nonces_opens() -> None:
+    written = "dc0013" + KEY_FIELDS.replace(VERSIONS, VERSIONS_WITH_CHAINS) + "c2c3c2c2"
+
+    assert msgspec.msgpack.decode(bytes.fromhex(written), type=Key) == KEY
 
 
 def test_a_secret_without_authors_opens() -> None:

@@ -2,7 +2,7 @@
 
 Start with `operations/issuing.py`. Each layer imports only those below it:
 
-* `importing.py`             the records in a snapshot of Vault or OpenBao
+* `importing.py`             the records in a snapshot of Vault or OpenBao, with `acme_importing.py`
 * `tidy.py`, `tidy_runs.py`  removal of expired records
 * `acme/`                    certificates for clients that prove their names
 * `operations/`              the other paths, except those of roles

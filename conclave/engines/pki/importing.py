@@ -1,4 +1,4 @@
-"""The records of a pki mount of Vault or OpenBao; `acme/importing.py` has those of ACME.
+"""The records of a pki mount of Vault or OpenBao; `acme_importing.py` has those of ACME.
 
 Issuers and keys keep their ids. The CRLs are built again at the end, and continue the old numbers. Both servers upgrade old
 records only when they read them, so a snapshot can have every earlier form.
@@ -13,8 +13,7 @@ import msgspec
 from msgspec import Struct, structs
 from typing_extensions import override
 
-from conclave.engines.pki import tidy
-from conclave.engines.pki.acme import importing as acme
+from conclave.engines.pki import acme_importing, tidy
 from conclave.engines.pki.encoding import der, settings
 from conclave.engines.pki.encoding.extensions import is_authority
 from conclave.engines.pki.encoding.formats import expiry_of, first_object, load_certificate, load_private_key
@@ -71,7 +70,7 @@ _ROLE_SPECIALS: Final = ("ttl", "max_ttl", "not_before_duration", "allowed_ip_sa
 
 class PkiImporter(Importer):
     known_paths = (
-        *acme.KNOWN_PATHS,
+        *acme_importing.KNOWN_PATHS,
         *("config/key/", "config/keys", "config/issuer/", "config/issuers", "config/ca_bundle", "config/legacy"),
         *("config/cluster", "config/crl", "config/auto-tidy", "urls", "role/", "cel/role/", "certs/", "revoked/"),
         *("ca", "crl", "delta-crl", "delta-wal/", "unified-crls/", "unified-delta-wal/"),  # built again
@@ -85,7 +84,7 @@ class PkiImporter(Importer):
         catalog.save(ctx)
         _build_crls(ctx, catalog)
         _import_roles(ctx)
-        acme.import_acme(ctx)
+        acme_importing.import_acme(ctx)
 
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:

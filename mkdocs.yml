@@ -161,3 +161,4 @@ nav:
           - "0023: tuning that is left out": internals/adr/0023-tuning-that-is-left-out.md
           - "0024: search": internals/adr/0024-search.md
           - "0025: a server-rendered web interface": internals/adr/0025-a-server-rendered-interface.md
+          - "0026: importing into a copy of the state": internals/adr/0026-importing-into-a-copy.md

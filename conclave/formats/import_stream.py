@@ -56,6 +56,15 @@ decode_header: Final = msgspec.msgpack.Decoder(Header).decode
 decode_block: Final = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 
 
+class _Versioned(Struct):
+    version: int
+
+
+def version_of(header: bytes) -> int:
+    """Return the version in a header, whose other fields may be unknown."""
+    return msgspec.msgpack.decode(header, type=_Versioned).version
+
+
 class FrameReader:
     """Splits the pieces of a stream into the contents of its frames."""
 

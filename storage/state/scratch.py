@@ -6,7 +6,7 @@ It is an LMDB file without a name, so nothing remains after a crash, and nothing
 import contextlib
 import itertools
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from pathlib import Path
 from typing import Final
@@ -15,31 +15,49 @@ import lmdb
 from typing_extensions import override
 
 from conclave.storage.environment import MAP_BYTES
-from conclave.storage.errors import Full
+from conclave.storage.errors import Full, LimitExceeded
 from conclave.storage.state.transaction import Transaction
+from conclave.storage.state.writeset import ENTRY_BYTES_MAX
 
-UNWRITTEN_CHANGES_MAX: Final = 200_000
-"""Changed pages stay in memory until this many changes have been made."""
+RECORD_BYTES_MAX: Final = ENTRY_BYTES_MAX - 64
+"""Of a key with its value: each record must fit into a log entry, together with the entry's own fields."""
+UNWRITTEN_BYTES_MAX: Final = 64 << 20
+"""Changed pages stay in memory until this much has been put."""
 
 
 class Scratch(Transaction):
-    """A transaction of any size, on its own copy of the records.
+    """A transaction of any size, on its own copy of the records. Use it within `no_space`.
 
     Args:
         directory: on the disk that holds the copy.
-        records: the state to begin with, in order.
     """
 
-    __slots__ = ("_change_count", "_environment", "_lmdb", "_undo")
+    __slots__ = ("_environment", "_lmdb", "_undo", "_unwritten_bytes")
 
-    def __init__(self, directory: Path, records: Iterable[tuple[bytes, bytes]]) -> None:
+    def __init__(self, directory: Path) -> None:
         self.is_writable = True
         self._undo: list[tuple[bytes, bytes | None]] = []
-        self._change_count = 0
-        with tempfile.NamedTemporaryFile(dir=directory) as file, no_space():
+        self._unwritten_bytes = 0
+        with tempfile.NamedTemporaryFile(dir=directory) as file:
             self._environment = lmdb.open(file.name, map_size=MAP_BYTES, subdir=False, lock=False, sync=False)
-            self._lmdb = self._environment.begin(write=True)
-            self._lmdb.cursor().putmulti(records, append=True)
+        self._lmdb = self._environment.begin(write=True)
+
+    def extend(self, records: Sequence[tuple[bytes, bytes]]) -> None:
+        """Add the next records of the state to begin with, in order."""
+        self._lmdb.cursor().putmulti(records, append=True)
+        self._unwritten_bytes += sum(len(key) + len(value) for key, value in records)
+        self.settle()
+
+    @property
+    def count(self) -> int:
+        """The number of records."""
+        return int(self._lmdb.stat(self._environment.open_db())["entries"])
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the pages with the records."""
+        pages = self._lmdb.stat(self._environment.open_db())
+        return int(pages["psize"] * (pages["leaf_pages"] + pages["overflow_pages"]))
 
     @override
     def get(self, key: bytes) -> bytes | None:
@@ -66,7 +84,11 @@ class Scratch(Transaction):
 
     @override
     def put(self, key: bytes, value: bytes) -> None:
+        size_bytes = len(key) + len(value)
+        if size_bytes > RECORD_BYTES_MAX:
+            raise LimitExceeded(f"a record has {size_bytes} bytes; the most is {RECORD_BYTES_MAX}")
         self._undo.append((key, self._lmdb.replace(key, value)))
+        self._unwritten_bytes += size_bytes
 
     @override
     def delete(self, key: bytes) -> None:
@@ -87,11 +109,10 @@ class Scratch(Transaction):
 
     def settle(self) -> None:
         """Give up all savepoints, and free memory if it is time."""
-        self._change_count += len(self._undo)
         self._undo.clear()
-        if self._change_count >= UNWRITTEN_CHANGES_MAX:
+        if self._unwritten_bytes >= UNWRITTEN_BYTES_MAX:
             self._lmdb.commit()
-            self._lmdb, self._change_count = self._environment.begin(write=True), 0
+            self._lmdb, self._unwritten_bytes = self._environment.begin(write=True), 0
 
     def pairs(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield all records in order."""

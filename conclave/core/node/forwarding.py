@@ -72,6 +72,7 @@ class RpcRequest(Struct, array_like=True, frozen=True):
     Attributes:
         after_index: the forwarding node's applied index before the first attempt; the request's entry can only be after it.
         piece: of an upload, where an empty one is the end; or the encoded response to wrap.
+        is_aborted: the upload's client has failed. An older leader takes this for the end, and rejects the incomplete file.
     """
 
     version: int
@@ -80,6 +81,7 @@ class RpcRequest(Struct, array_like=True, frozen=True):
     request: Request | None = None
     after_index: int = 0
     piece: bytes = b""
+    is_aborted: bool = False
 
 
 class LeaderReply(Struct, array_like=True, frozen=True):

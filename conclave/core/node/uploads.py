@@ -9,10 +9,12 @@ Rules it enforces:
 * Only one piece is in transit at a time, so the client is read as fast as the leader can store the pieces.
 * Nothing is sent twice. A piece without a response aborts the upload: nothing has happened, unless it was the last one;
   then only the log knows the outcome.
+* If the client fails, the leader is told at once, so that the next upload need not wait.
 * The number of simultaneous uploads and the pauses between pieces are limited.
 """
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Callable
 from os import urandom
 from typing import Any, Final
@@ -70,13 +72,18 @@ class Uploads:
         assert request.upload is not None, "only for requests with an upload"
         upload_id = urandom(UPLOAD_ID_BYTES)
         first: Request | None = structs.replace(request, upload=None)
-        async for piece in _regular(request.upload):
-            outcome = await self._call(
-                RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first, piece=piece), PIECE_SECONDS_MAX
-            )
-            if outcome is not None:
-                return outcome
-            first = None
+        try:
+            async for piece in _regular(request.upload):
+                outcome = await self._call(
+                    RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first, piece=piece), PIECE_SECONDS_MAX
+                )
+                if outcome is not None:
+                    return outcome
+                first = None
+        except InvalidRequest:
+            with contextlib.suppress(Unavailable):
+                await self._call(RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, is_aborted=True), PIECE_SECONDS_MAX)
+            raise
         outcome = await self._call(RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first), END_SECONDS_MAX)
         return outcome if outcome is not None else Unavailable(UNKNOWN_OUTCOME)
 
@@ -102,6 +109,7 @@ class Uploads:
             if len(self._arriving) >= ARRIVING_MAX:
                 return _respond(Unavailable(TOO_MANY))
             arriving = self._begin(upload_id, request, sender)
+        arriving.is_aborted = rpc.is_aborted
         outcome = await arriving.take(rpc.piece)
         if outcome is None:
             return LeaderReply(VERSION, Reply.RESPONSE)
@@ -129,6 +137,7 @@ class _Arriving:
 
     def __init__(self, outcome: "asyncio.Future[Outcome]") -> None:
         self.outcome = outcome
+        self.is_aborted = False
         self._pieces: asyncio.Queue[bytes] = asyncio.Queue(maxsize=1)
 
     def done(self, outcome: Outcome) -> None:
@@ -157,6 +166,8 @@ class _Arriving:
                 piece = await self._pieces.get()
         except TimeoutError:
             raise InvalidRequest(BROKEN_OFF) from None
+        if self.is_aborted:
+            raise InvalidRequest(BROKEN_OFF)
         if not piece:
             raise StopAsyncIteration
         return piece

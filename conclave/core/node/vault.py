@@ -126,9 +126,10 @@ class Vault(LocalNode):
         store.on_replaced = self._state_replaced
         peers.serve(self.forwarder.serve)
 
-    def subscribe(self, event: Event, subscriber: Callable[[], None]) -> None:
-        """Call a function at each occurrence of an event."""
+    def subscribe(self, event: Event, subscriber: Callable[[], None]) -> Callable[[], None]:
+        """Call a function at each occurrence of an event; return a function that cancels the subscription."""
         self._subscribers.append((event, subscriber))
+        return partial(self._subscribers.remove, (event, subscriber))
 
     @override
     def publish(self, event: Event) -> None:

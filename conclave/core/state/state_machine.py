@@ -129,6 +129,7 @@ class ReplicatedState(StateMachine):
         self._is_idle.set()
         self._is_being_replaced = False
         self._freeze: Freeze | None = None
+        self._freeze_reason = RESTORING  # of the last freeze
         self._read_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="snapshot")
 
     def connect(self, replica: Replica) -> None:
@@ -215,7 +216,7 @@ class ReplicatedState(StateMachine):
             self.settled(done)
             return
         if self._freeze is not None or transaction.is_outdated:
-            raise Unavailable(RESTORING)
+            raise Unavailable(self._freeze_reason)
         self._propose(write_set, done)
 
     def commit_changes(
@@ -265,11 +266,12 @@ class ReplicatedState(StateMachine):
         """Whether there is a staged state without a restore in progress."""
         return self.overlay.staging_since > 0 and self._freeze is None
 
-    def freeze(self, *, changes_keys: bool = False) -> Freeze:
+    def freeze(self, *, changes_keys: bool = False, reason: str = RESTORING) -> Freeze:
         """Stop all other proposals from now on; earlier ones precede the restore in the log.
 
         Args:
             changes_keys: see `Freeze`.
+            reason: the message for rejected writes.
 
         Raises:
             NotLeader: this node does not lead.
@@ -278,8 +280,8 @@ class ReplicatedState(StateMachine):
         if self.replica.node_state is not NodeState.LEADER:
             raise NotLeader("this node does not lead")
         if self._freeze is not None:
-            raise Unavailable(RESTORING)
-        self._freeze = Freeze(changes_keys=changes_keys)
+            raise Unavailable(self._freeze_reason)
+        self._freeze, self._freeze_reason = Freeze(changes_keys=changes_keys), reason
         self._need_changed()
         return self._freeze
 

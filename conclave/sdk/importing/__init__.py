@@ -1,6 +1,6 @@
 """The translation of an engine's records from a snapshot of Vault or OpenBao. Start with `importer.py`.
 
-An engine's `importer` names its class, which is in a file `importing.py` beside the engine.
+An engine's `importer` names its class, which is in a module `importing` beside the engine.
 """
 
 from conclave.formats.protobuf import Timestamp, message, nanoseconds_of

@@ -230,7 +230,7 @@ class Snapshots:
 
     def _require_space(self, received_bytes: int) -> None:
         """Check that there is space for two more copies, in the log and beside the live state."""
-        if shutil.disk_usage(self.spool_directory).free < DISK_RESERVE_BYTES + 2 * received_bytes:
+        if not has_space(self.spool_directory, 2 * received_bytes):
             raise TooLarge("there is no space on this node's disk for the snapshot")
 
     async def check(self, file: IO[bytes]) -> int:
@@ -300,6 +300,11 @@ class Snapshots:
             await store.flush_up_to(store.overlay.swapped_at)
         except (StorageError, Unavailable) as error:
             log.warning("the restored state is not on disk yet, only in the log", extra={"reason": str(error)})
+
+
+def has_space(directory: Path, needed_bytes: int) -> bool:
+    """Whether a disk can take this much, and still has its reserve."""
+    return shutil.disk_usage(directory).free >= DISK_RESERVE_BYTES + needed_bytes
 
 
 def _barrier_of(reader: StateReader, keys: Keys) -> Barrier:

@@ -12,7 +12,7 @@ from typing import Final
 from conclave.cluster.errors import NotLeader
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.node.vault import Vault
-from conclave.core.state.state_machine import Freeze, ProposalResult, ReplicatedState
+from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState, result_of
 from conclave.sdk.errors import InternalError, Unavailable
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.writeset import Stage
@@ -28,21 +28,28 @@ NOT_WHOLE: Final = "the staged records differ from the snapshot; nothing has cha
 
 
 @contextlib.contextmanager
-def replacing_state(vault: Vault, *, changes_keys: bool = False) -> Iterator["Staging"]:
+def replacing_state(
+    vault: Vault, *, changes_keys: bool = False, reason: str = RESTORING, broken_off: str = BROKEN_OFF
+) -> Iterator["Staging"]:
     """Stop all other writes while the block stages a new state.
+
+    Args:
+        changes_keys: see `Freeze`.
+        reason: the message for rejected writes.
+        broken_off: the message if leadership is lost.
 
     Raises:
         NotLeader: this node does not lead.
-        Unavailable: another restore is in progress, or leadership was lost.
+        Unavailable: another restore or import is in progress, or leadership was lost.
     """
-    freeze = vault.store.freeze(changes_keys=changes_keys)
+    freeze = vault.store.freeze(changes_keys=changes_keys, reason=reason)
     try:
         yield Staging(vault.store, freeze)
     except NotLeader as error:
-        raise Unavailable(BROKEN_OFF) from error
+        raise Unavailable(broken_off) from error
     finally:
         vault.store.thaw(freeze)
-        if vault.is_active:
+        if vault.is_active and not vault.is_stopping:
             vault.background.start()  # it was stopped during the freeze; it also cleans up after a failure
 
 
@@ -54,7 +61,7 @@ class Staging:
         freeze: the exclusive right to propose.
 
     Attributes:
-        before_swap: called after the last staged record; an exception ends the restore.
+        before_swap: called after the last staged record; an exception prevents the swap.
     """
 
     def __init__(self, store: ReplicatedState, freeze: Freeze) -> None:
@@ -81,8 +88,8 @@ class Staging:
         await self._swap()
 
     async def settle(self) -> None:
-        """Wait until the staged entries are applied, and with them everything that was proposed before the freeze."""
-        await self._wait(0)
+        """Wait until everything that was proposed before the freeze is applied; raises like `run`."""
+        _check(await result_of(self._store.settled))
 
     def _stage(self, stage: Stage, puts: Pairs) -> None:
         future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
@@ -93,11 +100,7 @@ class Staging:
     async def _wait(self, left_count: int) -> None:
         """Wait until at most this many entries are in flight."""
         while len(self._in_flight) > left_count:
-            result = await self._in_flight.popleft()
-            if result is ProposalResult.UNKNOWN:
-                raise Unavailable("the cluster did not take the snapshot in time; nothing has changed, try again")
-            if result is not ProposalResult.COMMITTED:
-                raise NotLeader("leadership was lost during the restore")
+            _check(await self._in_flight.popleft())
 
     async def _swap(self) -> None:
         future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
@@ -127,6 +130,13 @@ async def portions_of(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes |
             size_bytes += record_bytes
     if portion:
         yield portion
+
+
+def _check(result: ProposalResult) -> None:
+    if result is ProposalResult.UNKNOWN:
+        raise Unavailable("the cluster did not take the snapshot in time; nothing has changed, try again")
+    if result is ProposalResult.LOST:
+        raise NotLeader("leadership was lost before the swap")
 
 
 def _setter(future: "asyncio.Future[ProposalResult]") -> Callable[[ProposalResult], None]:

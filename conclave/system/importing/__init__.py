@@ -1,5 +1,5 @@
 """The server's part of `operator import`: translates the records of Vault or OpenBao, and commits them all at once.
 
 Start with `imports.py`; `translation.py` has the order of the steps. `conclave/migration/` is the command's part. A
-node loads this package at its first import.
+node loads all but `marker.py` at its first import.
 """

@@ -7,40 +7,72 @@
   the old state or the new one. Nothing of the import is visible, expires or rotates before it.
 * A dry run translates into a copy, too, and drops it. It freezes nothing.
 * Files have no names, and staged records are dropped by the next leader. So an interrupted import leaves nothing behind.
+* The swap includes a marker (`marker.py`), which tells the outcome, and prevents a second import.
+
+See docs/internals/adr/0026-importing-into-a-copy.md.
 """
 
 import asyncio
-import itertools
+import contextlib
 import logging
 import os
-from collections.abc import AsyncIterator, Callable
+import traceback
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
+import msgspec
+
+from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.importing.context import AuditRules, Import
+from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
 from conclave.core.state.router_cache import new_router
 from conclave.core.state.view import StateView
 from conclave.formats import import_stream
-from conclave.sdk.errors import InvalidRequest, TooLarge
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, TooLarge, Unavailable
 from conclave.sdk.importing import Source
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import Full
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.scratch import Scratch, no_space
-from conclave.system.backup.staging import Staging, portions_of, replacing_state
+from conclave.system.backup.snapshots import has_space
+from conclave.system.backup.staging import STAGED_BYTES, Staging, portions_of, replacing_state
+from conclave.system.importing.marker import require_first_import, shortened, write_marker
 from conclave.system.importing.spool import Spool
 from conclave.system.importing.translation import translate
 
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
+File = TypeVar("File", Spool, Scratch)
 
-CHUNK_RECORDS: Final = 256
-"""Records that are read from the copy at once."""
+SILENCE_SECONDS_MAX: Final = 30
+"""The longest pause in the stream, so that a stalled command does not block further imports."""
+REPORT_BYTES_MAX: Final = 16 << 20
+"""The response must fit into a frame to a standby."""
+CLUSTER_ID_CHARACTERS_MAX: Final = 256
+
+IMPORTING: Final = "a snapshot is being imported"
+BROKEN_OFF: Final = (
+    "the active node lost its leadership or was sealed during the import; nothing has changed, try again"
+)
+SILENT: Final = f"the command sent nothing of the import for {SILENCE_SECONDS_MAX} seconds; nothing has changed"
+MALFORMED: Final = "the body is not a stream of `conclave operator import`; nothing has changed"
+INCOMPLETE: Final = "the stream of the import is incomplete; nothing has changed"
+OTHER_VERSION: Final = "the command and the server have different versions; import with the server's program"
+NO_SPACE: Final = "there is no space on this node's disk for the import; nothing has changed"
+FAILED: Final = "the import failed with an internal error, which the active node has logged; nothing has changed"
+
+
+class Progress(NamedTuple):
+    """A phase, and its records."""
+
+    phase: str
+    done: int
+    total: int
 
 
 class ImportJob:
@@ -48,15 +80,22 @@ class ImportJob:
 
     Args:
         directory: for its files.
+        allows_audit_creation: whether the API may enable audit devices.
+
+    Attributes:
+        progress: returns the present progress.
     """
 
     def __init__(self, vault: Vault, directory: Path, *, allows_audit_creation: bool) -> None:
+        self.progress: Callable[[], Progress] = lambda: Progress("receiving", 0, 0)
         self._vault = vault
         self._directory = directory
         self._audit_rules = AuditRules(allows_audit_creation, vault.audit_broker.forbidden)
         self._thread = ThreadPoolExecutor(1, "import")
-        self._spool = Spool(directory)
-        self._run: Import | None = None
+        self._files = contextlib.ExitStack()  # of the thread
+        self._interruption = asyncio.timeout(None)
+        self._is_swapping = False
+        self._staged_count = 0
 
     async def run(self, upload: AsyncIterator[bytes], *, is_dry: bool) -> dict[str, Any]:
         """Import a stream, and return the report.
@@ -64,54 +103,83 @@ class ImportJob:
         Raises:
             InvalidRequest: the stream is invalid, or this cluster has something in its way; nothing has changed.
             TooLarge: the disk is full; nothing has changed.
-            Unavailable: leadership was lost; the message tells the outcome.
+            InternalError: an importer has a bug; nothing has changed.
+            Unavailable: a restore is in progress, or this node is no longer active; the message tells the outcome.
         """
+        unsubscribe = self._vault.subscribe(Event.STANDBY, self._interrupt)
         try:
-            header = await self._receive(upload)
-            if is_dry:
-                return (await self._translate(header)).report.describe()
-            with replacing_state(self._vault) as staging:
-                await staging.run(portions_of(self._new_state(header, staging), {}))
+            async with self._interruption:
+                self._require_active()
+                spool = await self._in_thread(partial(self._open, Spool))
+                header = await self._receive(upload, spool)
+                self.progress = lambda: Progress("translating", spool.read_count, spool.record_count)
+                if is_dry:
+                    return (await self._translate(header, spool))[1]
+                return await self._import(header, spool)
+        except (TimeoutError, ClusterError) as error:
+            raise Unavailable(BROKEN_OFF) from error
         except (OSError, Full) as error:
-            raise TooLarge("there is no space on this node's disk for the import; nothing has changed") from error
+            log.warning("cannot write the files of an import", extra={"reason": str(error)})
+            raise TooLarge(NO_SPACE) from error
         finally:
-            self._close()
-        assert self._run is not None, "it was staged"
-        log.info("imported a snapshot", extra={"product": header.product, "records": self._spool.record_count})
-        return self._run.report.describe()
+            unsubscribe()
+            self._thread.submit(self._files.close)
+            self._thread.shutdown(wait=False)
 
-    async def _receive(self, upload: AsyncIterator[bytes]) -> import_stream.Header:
+    def _interrupt(self) -> None:
+        """End the import at once. After the swap is proposed, only the log knows the outcome, so it has to wait for that."""
+        if not self._is_swapping and not self._interruption.expired():
+            self._interruption.reschedule(0)
+
+    def _require_active(self) -> None:
+        if not self._vault.is_active or self._interruption.when() is not None:
+            raise NotLeader("this node is not active")
+
+    def _require_space(self, needed_bytes: int) -> None:
+        if not has_space(self._directory, needed_bytes):
+            raise TooLarge(NO_SPACE)
+
+    # -- receiving --
+
+    async def _receive(self, upload: AsyncIterator[bytes], spool: Spool) -> import_stream.Header:
         frames, header = import_stream.FrameReader(), None
         try:
-            async for piece in upload:
+            while (piece := await _next_piece(upload)) is not None:
                 blocks = frames.take(piece)
                 if header is None and blocks:
-                    header = _checked(import_stream.decode_header(blocks.pop(0)))
-                await self._in_thread(partial(self._spool.append, blocks))
-        except ValueError:  # msgspec's messages may quote the stream
-            raise InvalidRequest("the body is not a stream of `conclave operator import`") from None
+                    header = self._accept(blocks.pop(0), spool)
+                await self._in_thread(partial(self._store, blocks, spool))
+        except (ValueError, msgspec.DecodeError):  # msgspec's messages may quote the stream
+            raise InvalidRequest(MALFORMED) from None
         if header is None or not frames.has_ended:
-            raise InvalidRequest("the stream of the import is incomplete; nothing has changed")
+            raise InvalidRequest(INCOMPLETE)
         return header
 
-    async def _new_state(self, header: import_stream.Header, staging: Staging) -> AsyncIterator[Pairs]:
-        """Yield the records of the state with the import."""
-        await staging.settle()
-        run = await self._translate(header)
-        self._vault.serving_keys().barrier.encryption_count += run.view.barrier.encryption_count
-        records = await self._in_thread(run.scratch.pairs)
-        while chunk := await self._in_thread(lambda: list(itertools.islice(records, CHUNK_RECORDS))):
-            yield chunk
+    def _accept(self, frame: bytes, spool: Spool) -> import_stream.Header:
+        if import_stream.version_of(frame) != import_stream.VERSION:
+            raise InvalidRequest(OTHER_VERSION)
+        header = import_stream.decode_header(frame)
+        if header.product not in {"vault", "openbao"} or len(header.cluster_id) > CLUSTER_ID_CHARACTERS_MAX:
+            raise InvalidRequest(MALFORMED)
+        require_first_import(self._vault.view(self._vault.serving_keys(), self._vault.store.reading()))
+        self.progress = lambda: Progress("receiving", spool.record_count, max(spool.record_count, header.record_count))
+        return header
 
-    async def _translate(self, header: import_stream.Header) -> Import:
+    def _store(self, blocks: list[bytes], spool: Spool) -> None:
+        spool.append(blocks)
+        self._require_space(3 * spool.size_bytes)  # in the copy, in the log, and beside the live state
+
+    # -- translating --
+
+    async def _translate(self, header: import_stream.Header, spool: Spool) -> tuple[Scratch, dict[str, Any]]:
+        """Return a copy of the state with the import, and the report."""
         vault, pipeline = self._vault, self._vault.pipeline
-        await vault.store.flush_up_to(await vault.replica.read_barrier())
-        keys = vault.serving_keys()
-        with closing(vault.store.overlay.open_reader()) as reader:
-            scratch = await self._in_thread(lambda: Scratch(self._directory, reader.pairs()))
+        scratch = await self._copy_state(spool.size_bytes)
+        self._require_active()
+        barrier = vault.serving_keys().barrier
         view = StateView(
             scratch,
-            Barrier(keys.barrier.keyring),  # with caches of its own, for the thread
+            Barrier(barrier.keyring),  # with caches of its own, for the thread
             now_ns=vault.store.now_ns(),
             random=os.urandom,
             limits=pipeline.limits,
@@ -120,25 +188,97 @@ class ImportJob:
             router_of=new_router,
             namespace_keys={},
         )
-        run = self._run = Import(header, Source(self._spool), scratch, view, pipeline.runtime)
+        run = Import(header, Source(spool), scratch, view, pipeline.runtime)
         run.audit_rules = self._audit_rules
-        with no_space():
-            await self._in_thread(partial(translate, run))
-        return run
+        try:
+            return scratch, await self._in_thread(partial(_translated, run))
+        except (RequestError, Full, OSError):
+            raise
+        except Exception as error:  # noqa: BLE001  # its message may quote a secret, so the log gets only its place
+            place = "".join(traceback.format_tb(error.__traceback__))
+            log.error("an importer failed", extra={"error": type(error).__name__, "place": place})  # noqa: TRY400
+            raise InternalError(FAILED) from None
+        finally:
+            run.must_stop.set()
+            barrier.encryption_count += view.barrier.encryption_count
+
+    async def _copy_state(self, received_bytes: int) -> Scratch:
+        store = self._vault.store
+        scratch = await self._in_thread(partial(self._open, Scratch))
+        await store.flush_up_to(await self._vault.replica.read_barrier())
+        reader = store.overlay.open_reader()
+        try:  # The store's own thread reads, because a stopping node waits for that one before it closes the state.
+            records = await store.in_thread(reader.pairs)
+            while chunk := await store.in_thread(partial(_next_chunk, records)):
+                await self._in_thread(partial(scratch.extend, chunk))
+                self._require_space(3 * received_bytes)
+        finally:
+            store.in_thread_later(reader.close)
+        return scratch
+
+    # -- committing --
+
+    async def _import(self, header: import_stream.Header, spool: Spool) -> dict[str, Any]:
+        self._require_active()
+        with replacing_state(self._vault, reason=IMPORTING, broken_off=BROKEN_OFF) as staging:
+            await staging.settle()
+            scratch, report = await self._translate(header, spool)
+            await self._commit(scratch, staging)
+        log.info("imported a snapshot", extra={"product": header.product, "records": spool.record_count})
+        return report
+
+    async def _commit(self, scratch: Scratch, staging: Staging) -> None:
+        count, size_bytes = await self._in_thread(lambda: (scratch.count, scratch.size_bytes))
+        self._require_space(2 * size_bytes)  # in the log, and beside the live state
+        self.progress = lambda: Progress("committing", self._staged_count, count)
+        staging.before_swap = self._begin_swap
+        await staging.run(portions_of(self._chunks_of(scratch), {}))
+
+    async def _chunks_of(self, scratch: Scratch) -> AsyncIterator[Pairs]:
+        records = await self._in_thread(scratch.pairs)
+        while chunk := await self._in_thread(partial(_next_chunk, records)):
+            yield chunk
+            self._staged_count += len(chunk)
+
+    def _begin_swap(self) -> None:
+        self._require_active()
+        self._is_swapping = True
+
+    # -- the thread --
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+        with no_space():
+            return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
-    def _close(self) -> None:
-        """Stop the thread's work, and let it close the files."""
-        if self._run is not None:
-            self._run.must_stop.set()
-            self._thread.submit(self._run.scratch.close)
-        self._thread.submit(self._spool.close)
-        self._thread.shutdown(wait=False)
+    def _open(self, kind: Callable[[Path], File]) -> File:
+        file = kind(self._directory)
+        self._files.callback(file.close)
+        return file
 
 
-def _checked(header: import_stream.Header) -> import_stream.Header:
-    if header.version != import_stream.VERSION:
-        raise InvalidRequest("the command and the server have different versions; use the server's")
-    return header
+async def _next_piece(upload: AsyncIterator[bytes]) -> bytes | None:
+    try:
+        async with asyncio.timeout(SILENCE_SECONDS_MAX):
+            return await anext(upload, None)
+    except TimeoutError:
+        raise InvalidRequest(SILENT) from None
+
+
+def _next_chunk(records: Iterator[tuple[bytes, bytes]]) -> Pairs:
+    """Return the next records, about as many as fit into one log entry."""
+    chunk, size_bytes = [], 0
+    for record in records:
+        chunk.append(record)
+        size_bytes += len(record[0]) + len(record[1])
+        if size_bytes >= STAGED_BYTES:
+            break
+    return chunk
+
+
+def _translated(run: Import) -> dict[str, Any]:
+    """Translate all records, add the marker, and return the report."""
+    require_first_import(run.view)  # again: a restore may have come in between
+    translate(run)
+    report = run.report.describe()
+    write_marker(run.view, run.header.cluster_id, run.header.index, report)
+    return shortened(report, REPORT_BYTES_MAX)

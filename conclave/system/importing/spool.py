@@ -1,6 +1,7 @@
 """The received records of an import: a sorted table in an unnamed file, under a key that only this process has."""
 
 import bisect
+import contextlib
 import os
 from array import array
 from collections.abc import Iterator
@@ -16,10 +17,17 @@ from conclave.sdk.importing.source import SortedRecords
 from conclave.storage.snapshot.archive import new_spool
 
 BLOCKS_CACHED_MAX: Final = 64
+CACHED_BLOCK_BYTES_MAX: Final = 256 << 10
+"""Of larger blocks, only the last one is cached."""
 
 
 class Spool(SortedRecords):
-    """Encrypted blocks, as the stream has them; memory holds only the first path of each. One thread at a time may use it."""
+    """Encrypted blocks, as the stream has them; memory holds only the first path of each. One thread at a time may use it.
+
+    Attributes:
+        record_count: of all blocks.
+        read_count: the records of the blocks that have been read, for progress.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._file = new_spool(directory)
@@ -27,8 +35,10 @@ class Spool(SortedRecords):
         self._first_paths: list[str] = []
         self._offsets = array("Q", [0])
         self._last_path = ""
-        self._block = lru_cache(BLOCKS_CACHED_MAX)(self._read_block)
-        self.record_count = 0
+        self._was_read = bytearray()
+        self._small_block = lru_cache(BLOCKS_CACHED_MAX)(self._read_block)
+        self._large_block = lru_cache(1)(self._read_block)
+        self.record_count = self.read_count = 0
 
     @property
     def size_bytes(self) -> int:
@@ -48,6 +58,7 @@ class Spool(SortedRecords):
             written = self._file.write(self._cipher.encrypt(_nonce(len(self._first_paths)), block, None))
             self._offsets.append(self._offsets[-1] + written)
             self._first_paths.append(paths[0])
+            self._was_read.append(False)
             self._last_path = paths[-1]
             self.record_count += len(paths)
         self._file.flush()
@@ -65,14 +76,23 @@ class Spool(SortedRecords):
             yield from (each for each in records if each[0] >= start) if number == first else records
 
     def close(self) -> None:
-        self._block.cache_clear()
-        self._file.close()
+        self._small_block.cache_clear()
+        self._large_block.cache_clear()
+        with contextlib.suppress(OSError):  # a full disk rejects the buffered rest; the file is closed all the same
+            self._file.close()
+
+    def _block(self, number: int) -> dict[str, bytes]:
+        is_large = self._offsets[number + 1] - self._offsets[number] > CACHED_BLOCK_BYTES_MAX
+        return self._large_block(number) if is_large else self._small_block(number)
 
     def _read_block(self, number: int) -> dict[str, bytes]:
         start, end = self._offsets[number], self._offsets[number + 1]
-        return decode_block(
-            self._cipher.decrypt(_nonce(number), os.pread(self._file.fileno(), end - start, start), None)
-        )
+        encrypted = os.pread(self._file.fileno(), end - start, start)
+        block = decode_block(self._cipher.decrypt(_nonce(number), encrypted, None))
+        if not self._was_read[number]:
+            self._was_read[number] = True
+            self.read_count += len(block)
+        return block
 
 
 def _nonce(block_number: int) -> bytes:

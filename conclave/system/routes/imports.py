@@ -6,15 +6,21 @@ The body is a stream (`formats/import_stream.py`). `system/importing/` does the 
 import asyncio
 import importlib
 from collections.abc import AsyncIterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from conclave.core.context.request_context import core_context
 from conclave.sdk.engine import Context, Engine, Feature, Response, operation
-from conclave.sdk.errors import PermissionDenied, Unavailable
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, Unavailable
 from conclave.system.backup.snapshots import Snapshots
+from conclave.system.importing.marker import read_marker
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.snapshots import upload_to_leader
 
+if TYPE_CHECKING:
+    from conclave.system.importing.imports import ImportJob
+
 IN_PROGRESS: Final = "another import is in progress"
+NOT_WRAPPED: Final = "the report of an import cannot be wrapped; it contains no secrets"
 
 
 class ImportOperations(Engine):
@@ -23,30 +29,39 @@ class ImportOperations(Engine):
     type = "system-imports"
     lifecycle: Lifecycle
     snapshots: Snapshots
-    _is_importing = False
+    _import_job: "ImportJob | None" = None
+
+    @operation("import", read=True, writes=True, sudo=True)  # only the leader knows the progress
+    def import_status(self, ctx: Context) -> Response:
+        """Return the progress of the running import, and the report of the completed one."""
+        _require_root(ctx)
+        phase, done, total = self._import_job.progress() if self._import_job else ("", 0, 0)
+        marker = read_marker(core_context(ctx).view)
+        return Response({"phase": phase, "done": done, "total": total, "imported": marker and marker.describe()})
 
     @operation("import", update=True, is_local=True, sudo=True)
     async def import_snapshot(self, ctx: Context) -> Response:
         """Import the decrypted records of a snapshot of Vault or OpenBao; with `?dry_run=true`, only report on them."""
-        if ctx.token is None or not ctx.token.is_root:
-            raise PermissionDenied("an import needs a root token, because it can create root tokens")
+        _require_root(ctx)
         ctx.require(Feature.IMPORT)
+        if ctx.request.wrap_ttl_seconds:  # wrapping could fail after the import has succeeded
+            raise InvalidRequest(NOT_WRAPPED)
         vault, is_dry = self.lifecycle.vault, ctx.request.query.get("dry_run", "false") != "false"
 
         async def receive(upload: AsyncIterator[bytes]) -> Response:
             imports = await asyncio.to_thread(importlib.import_module, "conclave.system.importing.imports")
-            if self._is_importing:
+            if self._import_job is not None:
                 raise Unavailable(IN_PROGRESS)
-            self._is_importing = True
+            directory, allows = self.snapshots.spool_directory, self.lifecycle.unsafe_options.audit_creation
+            job = self._import_job = imports.ImportJob(vault, directory, allows_audit_creation=allows)
             try:
-                return Response(
-                    await imports.ImportJob(
-                        vault,
-                        self.snapshots.spool_directory,
-                        allows_audit_creation=self.lifecycle.unsafe_options.audit_creation,
-                    ).run(upload, is_dry=is_dry)
-                )
+                return Response(await job.run(upload, is_dry=is_dry))
             finally:
-                self._is_importing = False
+                self._import_job = None
 
         return await upload_to_leader(vault, ctx.request, receive)
+
+
+def _require_root(ctx: Context) -> None:
+    if ctx.token is None or not ctx.token.is_root:
+        raise PermissionDenied("an import needs a root token, because it can create root tokens")

@@ -11,7 +11,7 @@ import http.client
 import re
 import socket
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import IO, Any, Final
 from urllib.parse import quote, urlencode
@@ -23,6 +23,7 @@ from conclave.client.responses import HttpReply, Secret, json_object, rejection,
 from conclave.client.settings import Settings
 from conclave.client.tls import tls_context
 from conclave.formats.documents import compact_json
+from conclave.formats.text import printable
 
 RETRY_WAIT_SECONDS: Final = 1.0
 _REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
@@ -166,6 +167,23 @@ class Client:
             raise rejection(response, self.settings.namespace)
         return response.body
 
+    def stream(self, path: str, pieces: Iterable[bytes], params: Mapping[str, Any] | None = None) -> HttpReply:
+        """Send pieces as the body of a POST, and wait as long as the server works. Nothing is sent twice.
+
+        Raises:
+            ServerError: the server redirects the request.
+        """
+        sent = self._build("POST", path, params, None)
+        self._reject_dry_run()
+        with self._transport.stream(sent, pieces) as response:
+            if response.status in _REDIRECTS:
+                target = printable(response.getheader("Location") or "").partition("/v1/")[0]
+                raise ServerError(f"the server redirects to {target}; run the command again with that -address")
+            reply = _reply_of(response, sent)
+        if reply.status >= http.client.BAD_REQUEST:
+            raise rejection(reply, self.settings.namespace)
+        return reply
+
     def _build(
         self, method: str, path: str, params: Mapping[str, Any] | None, body: bytes | IO[bytes] | None
     ) -> HttpRequest:
@@ -213,10 +231,7 @@ class Client:
 
     def _send(self, sent: HttpRequest) -> HttpReply:
         with self._open(sent) as response:
-            body = response.read(RESPONSE_BYTES_MAX + 1)
-            if len(body) > RESPONSE_BYTES_MAX:
-                raise ServerError(f"the response of {sent.url} is larger than {RESPONSE_BYTES_MAX} bytes")
-            return HttpReply(response.status, body, sent.method, sent.url)
+            return _reply_of(response, sent)
 
     @contextmanager
     def _open(self, sent: HttpRequest) -> Iterator[http.client.HTTPResponse]:
@@ -250,6 +265,13 @@ class Feed:
         """Close it, and wake the reading thread."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
+
+
+def _reply_of(response: http.client.HTTPResponse, sent: HttpRequest) -> HttpReply:
+    body = response.read(RESPONSE_BYTES_MAX + 1)
+    if len(body) > RESPONSE_BYTES_MAX:
+        raise ServerError(f"the response of {sent.url} is larger than {RESPONSE_BYTES_MAX} bytes")
+    return HttpReply(response.status, body, sent.method, sent.url)
 
 
 def _check_header(name: str, value: str) -> None:

@@ -11,7 +11,7 @@ import ssl
 import time
 from base64 import b64encode
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import IO, Final, NamedTuple
 from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
@@ -21,6 +21,10 @@ from conclave.client.settings import Settings
 RESPONSE_BYTES_MAX: Final = 64 << 20
 """The largest response that is read into memory: twice the largest request."""
 COPY_BYTES: Final = 1 << 16
+KEEPALIVE_SECONDS: Final = 15
+"""The pause between TCP's probes of a server that works without a time limit."""
+REFUSAL_SECONDS_MAX: Final = 2.0
+"""How long to look for the response of a server that has stopped reading a body."""
 IDLE_CONNECTIONS_MAX: Final = 8
 IDLE_SECONDS_MAX: Final = 30.0
 """Older connections are not reused: load balancers drop idle ones without notice."""
@@ -80,9 +84,7 @@ class Transport:
         try:
             if request.body is not None and not isinstance(request.body, bytes):
                 request.body.seek(0)
-            parts = urlsplit(request.url)
-            headers = {name: value.encode(self._header_encoding) for name, value in request.headers.items()}
-            connection.request(request.method, parts.path + (parts.query and "?" + parts.query), request.body, headers)
+            self._request(connection, request, request.body)
             exchange.sock = connection.sock  # after the head of the response, only the response may hold it
             exchange.response = connection.getresponse()
         except BaseException as error:
@@ -94,6 +96,42 @@ class Transport:
         """Close the idle connections."""
         while connection := self._pool.take():
             connection.close()
+
+    def stream(self, request: HttpRequest, pieces: Iterable[bytes]) -> "Exchange":
+        """Send a body of unknown length in chunks, and wait without a time limit for the head of the response.
+
+        If `pieces` raises an error, the connection is closed without the last chunk. A server may respond before it has read
+        the body; then that is the response.
+
+        Raises:
+            NoResponse, Unreachable, ValueError: see `send`.
+        """
+        connection = self._connect(request)
+        exchange = Exchange(request, self._unix_url or request.url, connection, None)
+        try:
+            connection.connect()
+            exchange.sock = connection.sock
+            try:
+                self._request(connection, request, _regular(pieces))
+            except OSError as error:
+                exchange.response = _early_response(exchange.sock, error)
+            else:
+                _wait_without_limit(exchange.sock)
+                exchange.response = connection.getresponse()
+        except BaseException as error:
+            exchange.abort(error)
+            raise
+        return exchange
+
+    def _request(
+        self,
+        connection: http.client.HTTPConnection,
+        request: HttpRequest,
+        body: bytes | IO[bytes] | Iterable[bytes] | None,
+    ) -> None:
+        parts = urlsplit(request.url)
+        headers = {name: value.encode(self._header_encoding) for name, value in request.headers.items()}
+        connection.request(request.method, parts.path + (parts.query and "?" + parts.query), body, headers)
 
     def _connect(self, request: HttpRequest) -> http.client.HTTPConnection:
         """Return a connection that opens with its first request."""
@@ -172,6 +210,40 @@ def redirected(sent: HttpRequest, target: str) -> HttpRequest:
     if urlsplit(sent.url).scheme == "https" and urlsplit(url).scheme != "https":
         raise Unreachable(f'{sent.method.capitalize()} "{sent.url}": redirect would cause protocol downgrade')
     return sent._replace(url=url)
+
+
+def _regular(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Join small pieces and split large ones, because each chunk is copied and has a system call of its own."""
+    chunk = bytearray()
+    for piece in pieces:
+        for start in range(0, len(piece), COPY_BYTES):
+            chunk += piece[start : start + COPY_BYTES]
+            if len(chunk) >= COPY_BYTES:
+                yield bytes(chunk)
+                chunk.clear()
+    yield bytes(chunk)
+
+
+def _early_response(sock: socket.socket, failure: OSError) -> http.client.HTTPResponse:
+    """Return the response that a server sent before it stopped reading; without one, raise the failure of the sending."""
+    response = http.client.HTTPResponse(sock)
+    try:
+        sock.settimeout(REFUSAL_SECONDS_MAX)
+        response.begin()
+    except (OSError, http.client.HTTPException):
+        response.close()
+        raise failure from None
+    return response
+
+
+def _wait_without_limit(sock: socket.socket) -> None:
+    """Remove the time limit. TCP's probes still notice a host that is gone, and keep a firewall's entry alive."""
+    sock.settimeout(None)
+    if sock.family != socket.AF_UNIX:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name in ("TCP_KEEPIDLE", "TCP_KEEPINTVL"):
+            if hasattr(socket, name):
+                sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), KEEPALIVE_SECONDS)
 
 
 class _Pool:

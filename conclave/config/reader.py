@@ -31,7 +31,7 @@ from conclave.config.schema import (
     listener_name,
 )
 from conclave.config.seal_rules import complete_seals
-from conclave.config.seals import SEALS
+from conclave.config.seals import SEALS, Seal
 from conclave.config.unsupported import unsupported_key
 from conclave.config.values import WrongValue, convert, headers, is_empty, meta_of, options, plain_type
 from conclave.formats.hcl import HclError, Item, Object, parse
@@ -113,6 +113,22 @@ def load(paths: Sequence[Path], environment: Mapping[str, str], base: ServerConf
         raise ConfigError(f"{error.filename}: {error.strerror}") from error
 
 
+def load_seal_blocks(path: Path, environment: Mapping[str, str]) -> tuple[tuple[Seal, ...], list[str]]:
+    """Return the `seal` blocks of another server's configuration, and their warnings. Its other keys are not looked at.
+
+    Raises:
+        ConfigError: a file cannot be read, or a block is invalid.
+    """
+    reader = _Reader({})
+    try:
+        blocks = [block for file in _files([path]) for block in reader.seal_blocks(file)]
+        return complete_seals(blocks, environment), list(reader.warnings())
+    except (HclError, TextError, WrongValue) as error:
+        raise ConfigError(str(error)) from error
+    except OSError as error:  # an unreadable directory
+        raise ConfigError(f"{error.filename}: {error.strerror}") from error
+
+
 def _files(paths: Sequence[Path]) -> Iterator[Path]:
     for path in paths:
         if not path.is_dir():
@@ -173,6 +189,13 @@ class _Reader:
             if name in values:
                 values[name] = self._values.get(name, ()) + values[name]
         self._values |= values
+
+    def seal_blocks(self, file: Path) -> tuple[Seal, ...]:
+        """Read only the `seal` blocks of one file."""
+        self._source = str(file)
+        body = parse(_text(file), self._source).body
+        seals = Object(tuple(item for item in body.items if item.key == "seal"), body.line)
+        return tuple(self._fields(ServerConfig, seals, "").get("seal", ()))
 
     def finish(self, environment: Mapping[str, str]) -> ServerConfig:
         """Return the complete configuration.

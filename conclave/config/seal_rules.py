@@ -41,5 +41,5 @@ def _completed(seal: Seal, environment: Mapping[str, str], *, may_override: bool
             except WrongValue as error:
                 raise WrongValue(f"{name}: {error}") from error
         elif is_missing and rules["is_required"]:
-            raise WrongValue(f"{seal!r}: {field.encode_name} is missing; set it, or {names[-1]}")
+            raise WrongValue(f"{seal!r}: {field.encode_name} is missing; set it, or {rules['overrides'][-1]}")
     return structs.replace(seal, **values)

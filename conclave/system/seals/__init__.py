@@ -31,13 +31,14 @@ def load_seals(blocks: Sequence[Seal]) -> Seals:
     Raises:
         SealFailed: a library is missing, or a block cannot work.
     """
-    services = {block.disabled: _load(block) for block in blocks if not isinstance(block, ShamirSeal)}
+    services = {block.disabled: load_service(block) for block in blocks if not isinstance(block, ShamirSeal)}
     if len({service.fingerprint for service in services.values()}) < len(services):
         raise SealFailed("the disabled seal and the enabled seal name the same key; remove the disabled one")
     return Seals(current=services.get(False), disabled=services.get(True))
 
 
-def _load(block: Seal) -> KeyService:
+def load_service(block: Seal) -> KeyService:
+    """Return the service of one block, like `load_seals`."""
     try:
         service: KeyService = pkgutil.resolve_name(f"{__name__}.{_SERVICES[block.type]}")(block)
     except ImportError as error:

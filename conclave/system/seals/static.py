@@ -39,17 +39,26 @@ class StaticKey(BlockingService):
     def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         return self._block.current_key_id, wrap(self._current, PURPOSE, plaintext)
 
-    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+    def key_with_id(self, key_id: str) -> bytes:
+        """Read the current or the previous key.
+
+        Raises:
+            SealFailed, TextError: neither has this id, or it cannot be read.
+        """
         block = self._block
-        is_current = stored.key_id == block.current_key_id
-        if not is_current and stored.key_id != block.previous_key_id:
-            raise SealFailed(f"the data needs the key with the id {stored.key_id!r}; set it as current or previous key")
-        key = _read(block.current_key, "current_key") if is_current else _read(block.previous_key, "previous_key")
+        if key_id == block.current_key_id:
+            return _read(block.current_key, "current_key")
+        if key_id != block.previous_key_id:
+            raise SealFailed(f"the data needs the key with the id {key_id!r}; set it as current or previous key")
+        return _read(block.previous_key, "previous_key")
+
+    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+        key = self.key_with_id(stored.key_id)
         try:
             plaintext = unwrap(key, PURPOSE, stored.ciphertext)
         except WrongKey:
             raise SealFailed(f"the key with the id {stored.key_id!r} is not the one that encrypted the data") from None
-        if is_current:
+        if stored.key_id == self._block.current_key_id:
             self._current = key  # the file may have been corrected since the start
         return plaintext
 

@@ -12,6 +12,7 @@ from conclave.core.background import namespace_lifecycle
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
+from conclave.core.seal.namespace_seals import unwrapped_key, wrapped_seal
 from conclave.core.seal.shares import Progress, parse_share
 from conclave.core.state.view import AREA_UNSEALED
 from conclave.crypto.primitives import Random
@@ -19,7 +20,7 @@ from conclave.formats import hcl
 from conclave.sdk.engine import Context, Engine, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier import shamir
-from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
+from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.errors import InvalidSealConfig, WrongKey
 from conclave.system.lifecycle import Lifecycle
@@ -31,7 +32,6 @@ SHARES_MAX: Final = 32
 TEXT_CHARACTERS_MAX: Final = 1024
 """The longest seal configuration, and the longest share."""
 
-_PURPOSE: Final = b"conclave namespace key under unseal key"
 _FORM: Final = 'seal must have the form: seal "shamir" { shares = 5 threshold = 3 }'
 
 
@@ -143,7 +143,7 @@ def new_seal(text: str, random: Random) -> tuple[NamespaceSeal, bytes, list[str]
         raise InvalidRequest(f"a namespace has at most {SHARES_MAX} key shares")
     unseal_key, key = random(KEY_BYTES), random(KEY_BYTES)
     shares = shamir.split(unseal_key, total=total, threshold=threshold, random=random)
-    return NamespaceSeal(total, threshold, wrap(unseal_key, _PURPOSE, key)), key, [share.hex() for share in shares]
+    return wrapped_seal(total, threshold, unseal_key, key), key, [share.hex() for share in shares]
 
 
 def _numbers(text: str) -> tuple[int, int]:
@@ -167,7 +167,7 @@ def _sealable(ctx: RequestContext, name: str) -> tuple[Namespace, NamespaceSeal]
 
 def _opened(seal: NamespaceSeal, unseal_key: bytes) -> bytes:
     try:
-        return unwrap(unseal_key, _PURPOSE, seal.wrapped_key)
+        return unwrapped_key(seal, unseal_key)
     except WrongKey:
         raise InvalidRequest("invalid key: these shares do not unseal the namespace; enter all of them again") from None
 

@@ -70,7 +70,7 @@ screenshots: tools ## regenerate the pictures of the web interface
 	$(BIN)/python -m tests.e2e.ui.screenshots
 
 ##@ Simulate and inject faults
-.PHONY: simulate chaos kills failover orphans seals steady revocations
+.PHONY: simulate chaos kills failover orphans seals steady revocations fuzz-import
 
 simulate: tools ## run more seeds of the simulator (SEEDS or HOURS)
 	$(BIN)/python -m tests.simulator $(if $(HOURS),--hours $(HOURS),--seeds $(SEEDS))
@@ -97,6 +97,9 @@ steady: tools ## check that busy cores cause no election (STEADY_MINUTES, BURNER
 
 revocations: tools ## check that every worker denies a revoked token
 	REVOCATION_ROUNDS=10000 $(BIN)/pytest -q tests/workers/test_three_nodes.py -k revoked
+
+fuzz-import: tools ## damage snapshots of Vault at each layer, and read them (MINUTES, SEED)
+	$(BIN)/python -m tests.migration.fuzz --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 ##@ Test with other programs
 .PHONY: test-vault test-terraform test-acme test-kubernetes replay pki-roles

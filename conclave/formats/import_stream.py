@@ -19,6 +19,25 @@ FRAME_BYTES_MAX: Final = 64 << 20
 """Vault's requests have at most 32 MiB, and Base64 adds a third."""
 
 _LENGTH_BYTES: Final = 4
+END: Final = bytes(_LENGTH_BYTES)
+
+
+class NamespaceKey(Struct, frozen=True):
+    """The new key of a namespace with its own seal. The command wraps it, so that the old shares need not be sent."""
+
+    shares: int
+    threshold: int
+    wrapped_key: bytes  # opened by the combined old shares
+    key: bytes
+    is_sealed: bool  # by an operator of the source; otherwise, the import unseals it
+
+
+class LeftOut(Struct, frozen=True):
+    """Something whose records the command does not send, for the report."""
+
+    path: str
+    reason: str
+    remedy: str
 
 
 class Header(Struct, frozen=True):
@@ -29,6 +48,8 @@ class Header(Struct, frozen=True):
     cluster_id: str
     index: int  # of the source's log
     record_count: int  # of the snapshot, for progress; the stream leaves some out
+    namespace_keys: dict[str, NamespaceKey] = {}  # by the namespace's id
+    left_out: tuple[LeftOut, ...] = ()
 
 
 def encode(header: Header, records: Iterable[tuple[str, bytes]]) -> Iterator[bytes]:
@@ -44,7 +65,7 @@ def encode(header: Header, records: Iterable[tuple[str, bytes]]) -> Iterator[byt
             block, size_bytes = {}, 0
     if block:
         yield _frame(block)
-    yield bytes(_LENGTH_BYTES)
+    yield END
 
 
 def _frame(content: object) -> bytes:

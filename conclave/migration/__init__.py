@@ -1,1 +1,5 @@
-"""The operator's side of a move from Vault or OpenBao. Start with `snapshot.py`, which opens a Raft snapshot."""
+"""The operator's side of a move from Vault or OpenBao.
+
+For the import of a Raft snapshot, start with `snapshot.py`, which opens it; `transfer.py` sends its records. `kv/` moves
+secrets through the API.
+"""

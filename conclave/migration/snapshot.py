@@ -1,62 +1,215 @@
-"""Opens a Raft snapshot of Vault or OpenBao with its key shares, and yields its records in clear. Nothing is written.
+"""Opens a Raft snapshot of Vault or OpenBao, and yields the records for the server in clear. Nothing is written to disk.
 
-The file is a gzipped tar. Its `state.bin` has the records sorted by path, so it is read twice: first for the keys.
+snapshot = Snapshot(archive)                     checks the file, and finds the records with the keys
+snapshot.unseal(ShareSeal(shares, threshold))    checks that the file is the source's own
+snapshot.open_namespaces(shares_of)              asks for the shares of namespaces with their own seal
+snapshot.header, snapshot.records()              reads the file again
 """
 
-import base64
-import json
-import tarfile
-from collections.abc import Iterator, Sequence
-from pathlib import Path
-from typing import Final
+import os
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import Annotated, Final
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from msgspec import Meta, Struct
 
+from conclave.core.seal.namespace_seals import wrapped_seal
 from conclave.formats import import_stream
-from conclave.formats.protobuf import message
-from conclave.storage.barrier import shamir
+from conclave.formats.import_stream import Header, LeftOut, NamespaceKey
+from conclave.migration.archive import Archive, sum_lines
+from conclave.migration.errors import Unreadable, damaged
+from conclave.migration.keys import KEYRING, ROOT_KEY, SEAL_CONFIG, Keyring, Seal, SealConfig, blob_of, parsed, required
+from conclave.migration.selection import is_sent, unknown_feature
+from conclave.migration.shares import ShareSeal
+from conclave.storage.barrier.keyring import KEY_BYTES
 
-_Entry: Final = message("Entry", path=(1, str), value=(2, bytes))
-_Blob: Final = message("Blob", ciphertext=(1, bytes))
-_NOT_SENT: Final = ("core/master", "core/root-key", "core/shamir-kek", "core/hsm/", "core/keyring")
+KEPT_BYTES_MAX: Final = 32 << 20
+"""Of the records about namespaces and keys, which stay in memory: about 30,000 namespaces."""
+ENTRY_BYTES: Final = 200
+AREA_BYTES: Final = 500
+"""What Python needs for an entry, and for an area, besides their content."""
+PROGRESS_RECORDS: Final = 1000
+
+_AREAS: Final = "namespaces/"
+_CHILDREN: Final = "core/namespaces/"
+_CLUSTER: Final = "core/cluster/local/info"
+_OPENBAO_MARKS: Final = ("core/root-key", "core/mounts/")
+_KEPT: Final = (SEAL_CONFIG, ROOT_KEY, KEYRING, _CLUSTER, _CHILDREN)
+_SKIPPED: Final = (
+    "-skip-namespace leaves out this namespace and those below it, so Conclave will not revoke their leases",
+    "revoke them on the old server, and create again what you need",
+)
+_ORPHANED: Final = (
+    "these records belong to no namespace",
+    "nothing: clients of the old server cannot reach them either",
+)
+_UNKNOWN: Final = (
+    "these records belong to a feature that Conclave does not know",
+    "check that you do not rely on it, above all as a restriction",
+)
+
+SharesOf = Callable[[str, int], Sequence[bytes]]
+"""Returns the shares for the path of a namespace and its threshold."""
+
+
+class _Cluster(Struct, frozen=True):
+    id: Annotated[str, Meta(max_length=128)] = ""
+
+
+class _Namespace(Struct, frozen=True):
+    id: str
+    path: str
+    tainted: bool = False
+    manually_sealed: bool = False
+
+
+class _Area(Struct):
+    """What the first pass notes about the records of one namespace."""
+
+    children: list[str] = []  # their uuids
+    unknown_features: set[str] = set()
 
 
 class Snapshot:
-    def __init__(self, file: Path, shares: Sequence[bytes]) -> None:
-        self._file = file
-        core = {path: value for path, value in self._entries() if path.startswith("core/")}
-        unseal_key = shamir.combine(shares) if len(shares) > 1 else shares[0]
-        stored = _Blob.FromString(core["core/hsm/barrier-unseal-keys"]).ciphertext
-        root_key = base64.b64decode(json.loads(AESGCM(unseal_key).decrypt(stored[:12], stored[12:], None))[0])
-        self._terms = json.loads(_decrypt(AESGCM(root_key), "core/keyring", core["core/keyring"]))["Keys"]
-        self._ciphers = {each["Term"].to_bytes(4): AESGCM(base64.b64decode(each["Value"])) for each in self._terms}
-        product = "openbao" if "core/root-key" in core else "vault"
-        self.header = import_stream.Header(import_stream.VERSION, product, "", 0, 0)
+    """A checked snapshot. All methods raise `Unreadable` for a fault of the file or of the keys.
+
+    Args:
+        on_progress: is called now and then during the check.
+
+    Attributes:
+        seal_config: the source's seal.
+        cluster_id: the source's, after `unseal`.
+    """
+
+    def __init__(self, archive: Archive, on_progress: Callable[[], None] = lambda: None) -> None:
+        self._archive = archive
+        self._kept: dict[str, bytes] = {}
+        self._areas: dict[str, _Area] = {}  # by their prefixes
+        self._keyrings: dict[str, Keyring] = {}  # of each area that is sent
+        self._dropped: set[str] = set()  # the records of the namespaces that are left out
+        self._namespace_keys: dict[str, NamespaceKey] = {}
+        self._left_out: list[LeftOut] = []
+        self._product, self._record_count = "vault", 0
+        self._scan(on_progress)
+        self.cluster_id = ""
+        self.seal_config = parsed(required(self._kept, SEAL_CONFIG), SealConfig, SEAL_CONFIG)
+
+    def _scan(self, on_progress: Callable[[], None]) -> None:
+        kept_bytes = 0
+        for path, value in self._archive.entries():
+            area, inner = _split(path)
+            self._record_count += 1
+            if not self._record_count % PROGRESS_RECORDS:
+                on_progress()
+            if area not in self._areas or inner.startswith("core/"):
+                kept_bytes += self._note(area, inner, value)
+            if kept_bytes > KEPT_BYTES_MAX:
+                raise Unreadable(f"the snapshot has more than {KEPT_BYTES_MAX >> 20} MiB of namespaces and keys")
+
+    def _note(self, prefix: str, path: str, value: bytes) -> int:
+        """Remember what a record tells about the keys and the namespaces; return the memory that this takes."""
+        size_bytes = 0 if prefix in self._areas else len(prefix) + AREA_BYTES
+        area = self._areas.setdefault(prefix, _Area())
+        if path.startswith(_OPENBAO_MARKS):
+            self._product = "openbao"
+        if path.startswith(_CHILDREN):
+            area.children.append(path.removeprefix(_CHILDREN))
+        if path.startswith(_KEPT):
+            self._kept[prefix + path] = value
+            size_bytes += len(prefix + path) + len(value) + ENTRY_BYTES
+        elif (feature := unknown_feature(path)) and feature not in area.unknown_features:
+            area.unknown_features.add(feature)
+            size_bytes += len(feature) + ENTRY_BYTES
+        return size_bytes
+
+    def unseal(self, seal: Seal) -> None:
+        """Decrypt the keyring, and check the sealed checksums, which authenticate the whole file."""
+        keyring = self._keyring(seal, "")
+        sums = seal.open(blob_of(self._archive.sealed_sums))
+        if sums is None or sum_lines(sums) != self._archive.sums:
+            raise damaged("its sealed checksums do not match")
+        self._keyrings[""] = keyring
+        self.cluster_id = parsed(self._decrypted(keyring, _CLUSTER), _Cluster, _CLUSTER).id
+
+    def open_namespaces(self, shares_of: SharesOf, skipped: Collection[str] = ()) -> set[str]:
+        """Find the keyring of each namespace, parents first; return the paths of those that were found.
+
+        Args:
+            skipped: paths like "team/app/", which are left out with everything below them.
+        """
+        found: set[str] = set()
+        opened, unvisited = [("", "")], self._areas.keys() - {""}
+        for prefix, path in opened:
+            area = self._areas.get(prefix, _Area())
+            self._left_out += [LeftOut(f"{path}sys/raw/{each}", *_UNKNOWN) for each in sorted(area.unknown_features)]
+            for uuid in area.children:
+                record, child = f"{prefix}{_CHILDREN}{uuid}", f"{_AREAS}{uuid}/"
+                namespace = parsed(self._decrypted(self._keyrings[prefix], record), _Namespace, _CHILDREN)
+                if child in self._keyrings or namespace.path in found or "/" in uuid:
+                    raise damaged("its namespaces are not a tree")
+                found.add(namespace.path)
+                unvisited.discard(child)
+                if namespace.path in skipped:
+                    self._left_out.append(LeftOut(namespace.path, *_SKIPPED))
+                    self._dropped.add(record)
+                elif not namespace.tainted:  # the server reports a tainted one
+                    self._keyrings[child] = self._keyring_of(namespace, child, self._keyrings[prefix], shares_of)
+                    opened.append((child, namespace.path))
+        if len(found) < len(opened):  # all were opened, so these are not the children of one that is left out
+            self._left_out += [LeftOut(f"sys/raw/{each}", *_ORPHANED) for each in sorted(unvisited)]
+        return found
+
+    def _keyring_of(self, namespace: _Namespace, area: str, parent: Keyring, shares_of: SharesOf) -> Keyring:
+        """Return a namespace's keyring: its parent's, unless it has a seal. Then it gets a new key under its old shares."""
+        if area + SEAL_CONFIG not in self._kept:
+            return parent
+        config, path = parsed(self._decrypted(parent, area + SEAL_CONFIG), SealConfig, SEAL_CONFIG), namespace.path
+        if not config.has_shares:
+            raise Unreadable(f'namespace {path} has seal "{config.type}"; leave it out with -skip-namespace={path}')
+        seal = ShareSeal(shares_of(path, config.threshold), config.threshold, f"namespace {path}")
+        keyring, key = self._keyring(seal, area), os.urandom(KEY_BYTES)
+        wrapped_key = wrapped_seal(config.shares, config.threshold, seal.unseal_key, key).wrapped_key
+        self._namespace_keys[namespace.id] = NamespaceKey(
+            config.shares, config.threshold, wrapped_key, key, is_sealed=namespace.manually_sealed
+        )
+        return keyring
+
+    def _keyring(self, seal: Seal, area: str) -> Keyring:
+        root_keys = seal.open(blob_of(required(self._kept, area + ROOT_KEY)))
+        if root_keys is None:
+            raise Unreadable(seal.mismatch)
+        return Keyring(root_keys, self._kept, area)
+
+    def _decrypted(self, keyring: Keyring, path: str) -> bytes:
+        return keyring.decrypt(path, required(self._kept, path))
+
+    @property
+    def header(self) -> Header:
+        return Header(
+            import_stream.VERSION,
+            self._product,
+            self.cluster_id,
+            self._archive.index,
+            self._record_count,
+            namespace_keys=self._namespace_keys,
+            left_out=tuple(self._left_out),
+        )
 
     def records(self) -> Iterator[tuple[str, bytes]]:
-        for path, value in self._entries():
-            if path == "core/keyring":
-                yield path, json.dumps({"Keys": self._terms}).encode()
-            elif (cipher := self._ciphers.get(value[:4])) and not path.startswith(_NOT_SENT):
-                try:
-                    yield path, _decrypt(cipher, path, value)
-                except InvalidTag:
-                    continue
-
-    def _entries(self) -> Iterator[tuple[str, bytes]]:
-        with tarfile.open(self._file, "r|gz") as archive:
-            member = next(each for each in archive if each.name == "state.bin")
-            state = archive.extractfile(member)
-            assert state is not None
-            while first := state.read(1):
-                length, shift = first[0] & 0x7F, 7
-                while first[0] & 0x80:
-                    first = state.read(1)
-                    length, shift = length | (first[0] & 0x7F) << shift, shift + 7
-                entry = _Entry.FromString(state.read(length))
-                yield entry.path, entry.value
+        """Yield the records for the server, in order. It ends without an error only if the file is still the checked one."""
+        for path, value in self._archive.entries():
+            area, inner = _split(path)
+            keyring = self._keyrings.get(area)
+            if keyring is None:
+                continue
+            if is_sent(inner) and path not in self._dropped:
+                yield path, keyring.decrypt(path, value)
+            elif path == KEYRING:  # its keys open the old batch tokens, those of all namespaces
+                yield path, keyring.encode()
 
 
-def _decrypt(cipher: AESGCM, path: str, value: bytes) -> bytes:
-    return cipher.decrypt(value[5:17], value[17:], path.encode() if value[4] == 2 else None)
+def _split(path: str) -> tuple[str, str]:
+    """Return the prefix of a record's namespace, which is empty for the root namespace, and the rest of its path."""
+    if not path.startswith(_AREAS):
+        return "", path
+    end = path.find("/", len(_AREAS)) + 1
+    return path[:end], path[end:]

@@ -57,6 +57,8 @@ from conclave.methods.cert import roles as cert_roles
 from conclave.methods.jwt import browser
 from conclave.methods.jwt import roles as jwt_roles
 from conclave.methods.jwt import settings as jwt_settings
+from conclave.migration.archive import RECORD_BYTES_MAX
+from conclave.migration.snapshot import KEPT_BYTES_MAX
 from conclave.sdk import body_check, jwt
 from conclave.sdk.auth import token_fields
 from conclave.sdk.connectors import http_client
@@ -85,6 +87,7 @@ FIGURES: dict[str, list[float]] = {
     "connections": [connection.CONNECTIONS_MAX],
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
+    "snapshot of Vault or OpenBao": [RECORD_BYTES_MAX, KEPT_BYTES_MAX],
     "storage path": [tree.DEPTH_MAX],
     "path of a mount": [mounts.PATH_CHARACTERS_MAX],
     "policy": [policies.POLICY_CHARACTERS_MAX, policies.NAME_CHARACTERS_MAX],

@@ -186,7 +186,7 @@ class ImportJob:
             engines=pipeline.engines,
             methods=pipeline.methods,
             router_of=new_router,
-            namespace_keys={},
+            namespace_keys={namespace_id: own.key for namespace_id, own in header.namespace_keys.items()},
         )
         run = Import(header, Source(spool), scratch, view, pipeline.runtime)
         run.audit_rules = self._audit_rules
@@ -225,7 +225,15 @@ class ImportJob:
             scratch, report = await self._translate(header, spool)
             await self._commit(scratch, staging)
         log.info("imported a snapshot", extra={"product": header.product, "records": spool.record_count})
+        await self._share_namespace_keys(header)
         return report
+
+    async def _share_namespace_keys(self, header: import_stream.Header) -> None:
+        """Unseal the namespaces with their own seal. If this node was sealed meanwhile, their shares must do that."""
+        with contextlib.suppress(ClusterError):
+            for namespace_id, own in header.namespace_keys.items():
+                if not own.is_sealed:
+                    await self._vault.namespace_keys.share(namespace_id, own.key)
 
     async def _commit(self, scratch: Scratch, staging: Staging) -> None:
         count, size_bytes = await self._in_thread(lambda: (scratch.count, scratch.size_bytes))

@@ -1,10 +1,8 @@
 """Reports the records that no importer takes: those of features that Conclave lacks, and the data of no mount."""
 
-from collections.abc import Iterator
 from typing import Final
 
 from conclave.core.importing.context import Import, NamespaceImport
-from conclave.sdk.importing import Source
 from conclave.system.importing import mounts, namespaces, policies, quotas, settings
 
 _LOCKED_USERS: Final = "core/login/lockedUsers/"
@@ -22,17 +20,12 @@ _TRANSLATED: Final = (
     *quotas.KNOWN_PATHS,
     *settings.KNOWN_PATHS,
 )
-_OF_THE_OLD_CLUSTER: Final = (
-    *("core/cluster/", "core/leader", "core/lock", "core/initialize-lock", "core/raft/", "raftchunking/"),
-    *("core/hsm/", "core/seal-", "core/recovery-", "core/shamir-kek", "core/unseal-keys-backup"),
-    *("core/master", "core/root-key", "core/canary-keyring", "core/upgrade/"),
-    *("core/index-header-hmac-key", "core/sscGenCounter/", "core/status/", "core/versions/"),
-    *("sys/billing/", "sys/counters/"),
-)
-"""Its members, seals, keys and statistics."""
+"""The command withholds the old cluster's own records, and names unknown ones of `core/` in the stream's header."""
 
 
 def report_leftovers(run: Import) -> None:
+    for each in run.header.left_out:
+        run.report.skip(each.path, each.reason, each.remedy)
     for namespace in run.namespaces.values():
         _report_unknown_records(namespace)
         _report_data_of_no_mount(namespace)
@@ -40,16 +33,12 @@ def report_leftovers(run: Import) -> None:
     for name, _ in run.source.items(mounts.PLUGIN_CATALOG):
         remedy = "use a built-in engine or method, or keep the old server for the plugin's clients"
         run.report.skip(f"sys/plugins/catalog/{name}", "Conclave runs no external plugins", remedy)
-    known = set(_namespace_directories(run.source, run.source))
-    for name in run.source.names("namespaces/"):
-        if name not in known:
-            _report_unreachable(run, f"sys/raw/namespaces/{name}", "namespace")
 
 
 def _report_unknown_records(namespace: NamespaceImport) -> None:
     """Report each directory of a feature once; the names in it may be confidential."""
     last = ""
-    for path in namespace.source.other_paths(_TRANSLATED + _OF_THE_OLD_CLUSTER):
+    for path in namespace.source.other_paths(_TRANSLATED):
         segments = path.split("/")
         feature = "/".join(segments[: 2 if segments[0] in _SHARED_DIRECTORIES else 1])
         if feature != last:
@@ -65,13 +54,8 @@ def _report_data_of_no_mount(namespace: NamespaceImport) -> None:
         known = {f"{entry.get('uuid')}/" for entry in mounts.entries(source, table)}
         for name in source.names(directory):
             if name not in known:
-                _report_unreachable(namespace.run, f"{namespace.path}sys/raw/{directory}{name}", "mount")
-
-
-def _report_unreachable(run: Import, path: str, owner: str) -> None:
-    run.report.skip(
-        path, f"these records belong to no {owner}", "nothing: clients of the old server cannot reach them either"
-    )
+                path, reason = f"{namespace.path}sys/raw/{directory}{name}", "these records belong to no mount"
+                namespace.run.report.skip(path, reason, "nothing: clients of the old server cannot reach them either")
 
 
 def _report_locked_users(namespace: NamespaceImport) -> None:
@@ -79,10 +63,3 @@ def _report_locked_users(namespace: NamespaceImport) -> None:
     if count := sum(1 for _ in namespace.source.items(_LOCKED_USERS)):
         reason = f"lockouts after failed logins end with the import; the old server has {count}"
         namespace.run.report.skip(f"{namespace.path}sys/locked-users", reason, "list them there, and watch these users")
-
-
-def _namespace_directories(root: Source, parent: Source) -> Iterator[str]:
-    """Yield the directories of the namespaces below one, also of those that are left out."""
-    for uuid, _ in parent.items(namespaces.NAMESPACES):
-        yield f"{uuid}/"
-        yield from _namespace_directories(root, root.below(f"namespaces/{uuid}/"))

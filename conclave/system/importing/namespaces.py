@@ -6,9 +6,10 @@ from msgspec import structs
 
 from conclave.core.background import namespace_lifecycle
 from conclave.core.importing.context import Import, NamespaceImport
+from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.routing.mounts import MountTable
-from conclave.core.routing.namespaces import lock_of
-from conclave.core.state.view import AREA_MOUNTS, StateView
+from conclave.core.routing.namespaces import NamespaceSeal, lock_of
+from conclave.core.state.view import AREA_MOUNTS, AREA_UNSEALED, StateView
 from conclave.sdk.importing import Record, Unsupported
 from conclave.system.importing.target import Obstacles
 
@@ -19,6 +20,17 @@ def import_namespaces(run: Import, obstacles: Obstacles) -> None:
     """Create all namespaces, and fill `run.namespaces`."""
     root = run.namespaces[""] = NamespaceImport(run, run.source, run.view)
     _import_children(root, obstacles)
+
+
+def restore_seals(run: Import) -> None:
+    """Seal the namespaces that an operator of the source had sealed, once all their records are written."""
+    for namespace_id, key in run.header.namespace_keys.items():
+        if key.is_sealed:
+            run.view.area(AREA_UNSEALED).delete(namespace_id)
+    if run.header.namespace_keys:
+        run.report.notices.append(
+            "Namespaces with their own seal keep their key shares. They are unsealed, unless they were sealed by hand."
+        )
 
 
 def _import_children(parent: NamespaceImport, obstacles: Obstacles) -> None:
@@ -46,7 +58,14 @@ def _create(parent: NamespaceImport, name: str, record: Record) -> NamespaceImpo
     if record.flag("tainted"):
         raise Unsupported("it was being created or deleted", "to keep it, take a new snapshot once it is created")
     metadata = record.text_map("custom_metadata")
-    created = namespace_lifecycle.create(parent.view, name, metadata, ids=(record.text("id"), uuid))
+    ids, own = (record.text("id"), uuid), run.header.namespace_keys.get(record.text("id"))
+    if own is None:
+        created = namespace_lifecycle.create(parent.view, name, metadata, ids=ids)
+    else:
+        record.ignore("manually_sealed")
+        seal = NamespaceSeal(own.shares, own.threshold, own.wrapped_key)
+        created = namespace_lifecycle.create(parent.view, name, metadata, seal, own.key, ids=ids)
+        run.view.area(AREA_UNSEALED).put(created.id, fingerprint(own.key))
     if unlock_key := record.text("unlock_key"):
         created = structs.replace(created, lock=lock_of(unlock_key))
         run.view.namespaces.put(created)

@@ -28,6 +28,7 @@ def translate(run: Import) -> None:
         for namespace in run.namespaces.values():
             leases.import_leases(namespace)
     leftovers.report_leftovers(run)
+    namespaces.restore_seals(run)
 
 
 def _import_system(run: Import) -> None:

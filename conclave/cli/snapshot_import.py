@@ -1,0 +1,157 @@
+"""The steps of `operator import SNAPSHOT`, with its prompts. `conclave/migration/` does the work.
+
+The order spares the holders of the shares: everything that can fail without them is checked first.
+"""
+
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final
+
+from conclave.cli.command import Call, doing
+from conclave.cli.import_report import show_report
+from conclave.client.errors import EXIT_INTERRUPTED, EXIT_OK, CommandError, UsageError
+from conclave.formats.text import TextError, clean_value, printable
+from conclave.migration.archive import Archive, open_archive
+from conclave.migration.errors import Unreadable
+from conclave.migration.keys import Seal, SealConfig
+from conclave.migration.progress import Progress
+from conclave.migration.shares import ShareSeal, read_shares, share_of
+from conclave.migration.snapshot import Snapshot
+from conclave.migration.transfer import UNCHANGED, UNKNOWN_OUTCOME, Transfer
+
+FAILURE: Final = "Error importing"
+TYPOS_MAX: Final = 3
+"""Wrong entries in a row at a prompt."""
+
+
+def run_import(call: Call) -> int:
+    """Run the import or the dry run, and print its report."""
+    keys = _OldKeys(call)
+    if call.format not in ("table", "json", "yaml"):
+        raise UsageError(f"This command does not support the -format={call.format} option.")
+    if call.client.settings.namespace.strip("/") not in ("", "root"):
+        raise UsageError("A snapshot is imported into the root namespace; remove -namespace, or its variable.")
+    transfer = Transfer(call.client, call.stderr, is_dry=call.flags.boolean("dry-run"))
+    try:
+        with doing(FAILURE):
+            heading, report = _import(call, keys, transfer)
+    except Unreadable as error:
+        raise CommandError(f"{FAILURE} {printable(call.argument(0))}: {error}") from None
+    except KeyboardInterrupt:
+        call.warn(f"Interrupted. {UNKNOWN_OUTCOME if transfer.may_have_changed else UNCHANGED}")
+        return EXIT_INTERRUPTED
+    show_report(call, report, heading)
+    return EXIT_OK
+
+
+def _import(call: Call, keys: "_OldKeys", transfer: Transfer) -> tuple[str, dict[str, Any]]:
+    """Return the heading of the report, and the report."""
+    with open_archive(Path(call.argument(0)).expanduser()) as archive:
+        status = transfer.check_server()
+        keys.read_files()
+        snapshot = _checked(call, archive)
+        snapshot.unseal(keys.seal(snapshot.seal_config))
+        if imported := status.import_of(snapshot.header):
+            repeated = f"This snapshot was already imported at {printable(imported.time)}. {UNCHANGED}"
+            if call.format != "table":
+                call.warn(repeated)
+            return f"{repeated} The report of that import:", imported.report
+        keys.open_namespaces(snapshot)
+        report = transfer.send(snapshot, archive)
+    if call.flags.boolean("dry-run"):
+        return f"Dry run. {UNCHANGED} The report of an import would be:", report
+    return "Success! Imported the snapshot.", report
+
+
+def _checked(call: Call, archive: Archive) -> Snapshot:
+    with closing(Progress(call.stderr)) as progress:
+        return Snapshot(
+            archive, lambda: progress.show("Checking the snapshot", archive.position_bytes, archive.size_bytes)
+        )
+
+
+class _OldKeys:
+    """The keys of the source, from the files that the flags name, or from prompts."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._shares_file, self._seal_file = call.flags.text("unseal-keys-file"), call.flags.text("seal-config")
+        self._files = {_namespace_path(path): file for path, file in call.flags.pairs("namespace-keys-file").items()}
+        self._skipped = {_namespace_path(path) for path in call.flags.strings("skip-namespace")}
+        self._shares: dict[str, list[bytes]] = {}  # by the path of the namespace
+
+    def read_files(self) -> None:
+        files = self._files | ({"": self._shares_file} if self._shares_file else {})
+        self._shares = {path: read_shares(Path(file).expanduser()) for path, file in files.items()}
+
+    def seal(self, config: SealConfig) -> Seal:
+        if config.has_shares:
+            if self._seal_file and not self._shares_file:
+                raise Unreadable("the snapshot has key shares, not an automatic seal; remove -seal-config")
+            return ShareSeal(self._shares_of("", config.threshold), config.threshold)
+        from conclave.migration.seals import AutomaticSeal, read_seal_blocks
+
+        if not self._seal_file:
+            return AutomaticSeal(config.type, ())
+        blocks, warnings = read_seal_blocks(Path(self._seal_file).expanduser(), self._call.environment)
+        for warning in warnings:
+            self._call.warn(f"WARNING! {warning}")
+        return AutomaticSeal(config.type, blocks)
+
+    def open_namespaces(self, snapshot: Snapshot) -> None:
+        found = snapshot.open_namespaces(self._shares_of, self._skipped)
+        below_skipped = tuple(self._skipped & found)
+        for path in sorted((self._skipped | self._files.keys()) - found):
+            if not path.startswith(below_skipped):
+                raise Unreadable(f"the snapshot has no namespace {path}")
+
+    def _shares_of(self, namespace: str, threshold: int) -> Sequence[bytes]:
+        if namespace in self._shares:
+            return self._shares[namespace]
+        path = printable(namespace)
+        if _can_prompt(self._call):
+            return self._prompted(f"namespace {path}" if path else "the old server", threshold)
+        if path:
+            raise Unreadable(
+                f"namespace {path} has its own seal; pass {threshold} of its key shares with "
+                f"-namespace-keys-file={path}=FILE, or leave it out with -skip-namespace={path}"
+            )
+        raise Unreadable(
+            f"the snapshot needs {threshold} key shares, and there is no terminal for a prompt; "
+            "pass them with -unseal-keys-file=FILE"
+        )
+
+    def _prompted(self, owner: str, threshold: int) -> list[bytes]:
+        shares: list[bytes] = []
+        typos = 0
+        while len(shares) < threshold:
+            text = self._call.prompt_hidden(f"Key share {len(shares) + 1} of {threshold} of {owner} (will be hidden): ")
+            if problem := _add_share(shares, text):
+                typos += 1
+                if typos == TYPOS_MAX:
+                    raise Unreadable(problem)
+                self._call.warn(f"Try again: {problem}.")
+            else:
+                typos = 0
+        return shares
+
+
+def _can_prompt(call: Call) -> bool:
+    return call.stdin.isatty() and not call.flags.boolean("non-interactive")
+
+
+def _add_share(shares: list[bytes], text: str) -> str:
+    """Add an entered share, or return what is wrong with it."""
+    try:
+        share = share_of(text, "", "the input")
+    except TextError as error:
+        return error.problem
+    if share in shares:
+        return "this key share was already entered"
+    shares.append(share)
+    return ""
+
+
+def _namespace_path(text: str) -> str:
+    return clean_value(text).strip("/") + "/"

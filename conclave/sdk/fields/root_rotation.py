@@ -3,7 +3,7 @@
 Clients such as Terraform send them empty, and expect them in a read. A schedule is rejected, as by Vault's community edition.
 """
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
@@ -11,6 +11,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import HIDDEN
 
+SCHEDULE_FIELDS: Final = ("rotation_period", "rotation_schedule", "rotation_window", "rotation_policy")
 _ONLY_EMPTY = Meta(description="Must be empty: the mount's own password is not changed on a schedule.")
 
 
@@ -34,7 +35,7 @@ def reject_schedule(sent: RootRotation) -> None:
     Raises:
         InvalidRequest: one is.
     """
-    for name in ("rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"):
+    for name in SCHEDULE_FIELDS:
         if getattr(sent, name):
             raise InvalidRequest(
                 f"{name} is not supported: as in Vault's community edition, the mount's own password is not changed on a "

@@ -80,6 +80,8 @@ class SourceLease(Struct, frozen=True):
     path: str  # of its request, below the mount: "creds/reader"
     internal_data: Mapping[str, Any]
     data: Mapping[str, Any]  # the response, with its secrets
+    expires_ns: int = 0
+    token_accessor: str = ""  # of the token that holds it; a batch token has none
 
 
 class ImportedLease(Struct, frozen=True):

@@ -9,6 +9,7 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.leases.store import LeaseKind, LeaseRecord
 from conclave.core.routing.namespaces import namespace_id_in
 from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.importing import SourceLease, Unsupported, seconds_of, time_ns_of
 
 
@@ -29,14 +30,17 @@ def _record(namespace: NamespaceImport, lease: StoredLease, terms: Terms) -> Lea
             "the mount of this lease is left out, so Conclave cannot revoke its secret",
             "revoke the lease before the snapshot, or remove the secret by hand",
         )
-    source = SourceLease(lease.path.removeprefix(mount.record.path), terms.internal_data or {}, lease.data or {})
+    token = _token(namespace.run, lease.client_token)
+    expires_ns = namespace.view.now_ns if lease.revoke_error else time_ns_of(lease.expire_time)
+    path, accessor = lease.path.removeprefix(mount.record.path), "" if token is None else token.accessor
+    source = SourceLease(path, terms.internal_data or {}, lease.data or {}, expires_ns, accessor)
     imported = mount.importer.import_lease(mount, source)
     return LeaseRecord(
         id=lease.lease_id,
         kind=LeaseKind.SECRET,
         issued_ns=time_ns_of(lease.issue_time),
-        expires_ns=namespace.view.now_ns if lease.revoke_error else time_ns_of(lease.expire_time),
-        token=_holder(namespace.run, lease.client_token),
+        expires_ns=expires_ns,
+        token=_holder(namespace.run, token),
         is_renewable=terms.renewable,
         renewed_ns=time_ns_of(lease.last_renewal_time),
         ttl_seconds=seconds_of(terms.lease),
@@ -47,10 +51,13 @@ def _record(namespace: NamespaceImport, lease: StoredLease, terms: Terms) -> Lea
     )
 
 
-def _holder(run: Import, text: str) -> str:
-    """Return the name of the token that a lease is revoked with: its own, or a batch token's parent; empty if none."""
+def _token(run: Import, text: str) -> TokenRecord | None:
     owner = run.namespaces.get(namespace_id_in(text))
-    record = None if owner is None else tokens_of(owner.view).find(owner.view.area(AREA_TOKENS), text)
+    return None if owner is None else tokens_of(owner.view).find(owner.view.area(AREA_TOKENS), text)
+
+
+def _holder(run: Import, record: TokenRecord | None) -> str:
+    """Return the name of the token that a lease is revoked with: its own, or a batch token's parent; empty if none."""
     name = "" if record is None else record.name or record.parent
     owner = run.namespaces.get(namespace_id_in(name))
     return name if name and owner is not None and owner.view.area(AREA_TOKENS).exists(name) else ""

@@ -1,0 +1,51 @@
+"""What the importers of engines for external systems share: unfinished rotations, and settings that need a correction."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from conclave.sdk.errors import RequestError
+from conclave.sdk.fields.root_rotation import SCHEDULE_FIELDS
+from conclave.sdk.importing.importer import ImportContext
+from conclave.sdk.importing.record import Record
+
+
+@contextmanager
+def noting_rejection(ctx: ImportContext, path: str) -> Iterator[None]:
+    """Report a failed check of an object, and keep the object: it may hold the only copy of a rotated password."""
+    try:
+        yield
+    except RequestError as error:
+        text = f"it is imported, but may not work: {'; '.join(error.messages)}"
+        ctx.note(path, text, "correct that before its clients use Conclave")
+
+
+def note_root_schedule(ctx: ImportContext, path: str, config: Record) -> None:
+    """Report a schedule by which the source rotates the password of a mount's own account."""
+    config.ignore(*SCHEDULE_FIELDS)
+    if not config.flag("disable_automated_rotation") and any(map(config.get, SCHEDULE_FIELDS)):
+        ctx.note(path, "Conclave does not rotate its password on a schedule", "call rotate-root from a job of your own")
+
+
+def unfinished_rotations(ctx: ImportContext, kind: str, name_field: str) -> Iterator[tuple[str, Record]]:
+    """Yield the name and the data of the latest entry of a kind for each role or connection in `wal/`.
+
+    The source writes such an entry before it sends a new password, so the external system may have either password.
+    """
+    latest: dict[str, tuple[int, str]] = {}
+    for entry_id, entry in ctx.source.records("wal/"):
+        with ctx.item(f"wal/{entry_id}"):
+            if entry.text("type") == kind:
+                name, found = entry.child("data").text(name_field), (entry.integer("created_at"), entry_id)
+                latest[name] = max(latest.get(name, found), found)
+    for name, (_, entry_id) in latest.items():
+        yield name, Record(ctx.source.get(f"wal/{entry_id}") or {}).child("data")
+
+
+def pending_password(rotation: Record, username: str, rotated_ns: int) -> str:
+    """Return the new password of a static role's unfinished rotation; empty if the source would discard the entry.
+
+    It discards those of a failed creation, which have no time, and those from before the role's last rotation.
+    """
+    since_ns = rotation.time_ns("last_vault_rotation")
+    is_current = since_ns and since_ns >= rotated_ns and rotation.text("username") == username
+    return rotation.text("new_password") if is_current else ""

@@ -61,6 +61,7 @@ class Database(Engine):
     """Accounts in PostgreSQL, MySQL, MariaDB, Redis and Valkey."""
 
     type = "database"
+    importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     swept = "spared/"
     plugins = tuple(PLUGINS)
@@ -79,7 +80,7 @@ class Database(Engine):
             ctx.require(Feature.VAULT_FIELDS)
         if connection.password_policy:
             ctx.password(connection.password_policy)
-        _account_name(ctx, connection, "role", "name")
+        account_name(ctx, connection, "role", "name")
         try:
             if connection.is_verified:
                 await opened.verify()
@@ -195,7 +196,7 @@ class Database(Engine):
             statements = plugin_class(connection.plugin).default_creation
         if not statements:
             raise InternalError("empty creation statements")
-        username = _account_name(ctx, connection, name, await _display_name(ctx, connection, role))
+        username = account_name(ctx, connection, name, await _display_name(ctx, connection, role))
         hosts = await scanned(statements, lambda: hosts_in(statements)) if connection.plugin.startswith("mysql") else []
         account = Account(role.db_name, username, name, role.revocation_statements, hosts)
         password = ctx.password(role.credential_config.get("password_policy") or connection.password_policy)
@@ -354,7 +355,7 @@ async def _display_name(ctx: Context, connection: Connection, role: Role) -> str
     return name if is_kept else plain_name(name)
 
 
-def _account_name(ctx: Context, connection: Connection, role: str, display_name: str) -> str:
+def account_name(ctx: Context, connection: Connection, role: str, display_name: str) -> str:
     plugin = plugin_class(connection.plugin)
     template = connection.details.get("username_template") or plugin.name_template
     try:

@@ -30,7 +30,7 @@ PERIOD_SECONDS_MIN: Final = 5
 WINDOW_SECONDS_MIN: Final = 3600
 _PLACEHOLDERS: Final = ("{{username}}", "{{password}}")
 ADDRESS_CHARACTERS_MAX: Final = 8_192
-_OWN_FIELDS: Final = frozenset(
+OWN_FIELDS: Final = frozenset(
     {
         "plugin_name",
         "plugin_version",
@@ -44,7 +44,7 @@ _OWN_FIELDS: Final = frozenset(
     }
 )
 _KEYS: Final = frozenset({"tls_certificate_key", "private_key"})
-_TLS_FIELDS: Final = (
+TLS_FIELDS: Final = (
     "tls",
     "ca_cert",
     "tls_ca",
@@ -200,7 +200,7 @@ def changed_connection(before: Connection | None, sent: WriteConnection) -> Conn
         raise InvalidRequest("empty plugin name")
     _check_supported(sent, plugin)
     given = {
-        name: value for name, value in structs.asdict(sent).items() if name not in _OWN_FIELDS and value is not None
+        name: value for name, value in structs.asdict(sent).items() if name not in OWN_FIELDS and value is not None
     }
     details = (before.details if before else {}) | given
     for value in (sent.username, sent.password):
@@ -237,7 +237,7 @@ def _check_supported(sent: WriteConnection, plugin: str) -> None:
             "auth_type and self_managed are not supported: the engine logs in with an account of its own"
         )
     applied = plugin_class(plugin).tls_fields
-    for name in _TLS_FIELDS:
+    for name in TLS_FIELDS:
         if getattr(sent, name) and name not in applied:
             raise InvalidRequest(
                 f"{plugin} does not use {name}; TLS is set in connection_url, and by {', '.join(applied)}"

@@ -127,6 +127,8 @@ PLUGINS: Final[dict[str, tuple[str, str]]] = {
     "valkey-database-plugin": ("redis", "Redis"),
 }
 """Module and class of each plugin name."""
+_DRIVERS: Final = {"postgresql": "asyncpg", "mysql": "aiomysql", "redis": "redis"}
+"""The driver of each module; the extra that brings it has the module's name."""
 
 
 def plugin_class(name: str) -> type[Plugin]:
@@ -154,6 +156,12 @@ def driver(module: str, extra: str) -> Any:
         raise InvalidRequest(
             f"the driver {module!r} is not installed on this node: install Conclave with the extra '{extra}'"
         ) from None
+
+
+def check_driver(plugin: str) -> None:
+    """Check that this node has the driver of a plugin; raises like `driver`."""
+    module, _ = PLUGINS[plugin]
+    driver(_DRIVERS[module], module)
 
 
 def open_plugin(settings: Settings) -> Plugin:

@@ -1,0 +1,170 @@
+"""The connections, roles and leases of a database mount of Vault or OpenBao. No password changes during the import."""
+
+from typing import Final
+
+from msgspec import structs
+from typing_extensions import override
+
+from conclave.engines.database import account_name
+from conclave.engines.database.fields import (
+    OWN_FIELDS,
+    TLS_FIELDS,
+    WriteConnection,
+    WriteStaticRole,
+    changed_connection,
+    changed_static_role,
+)
+from conclave.engines.database.mysql_address import hosts_in
+from conclave.engines.database.plugins import PLUGINS, check_driver, open_plugin, plugin_class
+from conclave.engines.database.records import Account, Connection, Role, StaticRole
+from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, connection_path, due_ns, settings_of, static_path
+from conclave.engines.database.statements import statement_list
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.fields.cron import next_ns
+from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
+from conclave.sdk.importing.external import note_root_schedule, noting_rejection, pending_password, unfinished_rotations
+
+_DETAILS: Final = ("password", *(name for name in WriteConnection.__struct_fields__ if name not in OWN_FIELDS))
+_KEEP_SOURCE: Final = "keep the old server for this database"
+
+
+class DatabaseImporter(Importer):
+    known_paths = ("config/", "role/", "static-role/", "wal/")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        for name, record in ctx.source.records("config/"):
+            with ctx.item(f"config/{name}", "database_connections", record):
+                _import_connection(ctx, name, record)
+        for name, record in ctx.source.records("role/"):
+            with ctx.item(f"roles/{name}", "database_roles", record):
+                ctx.storage.put(f"role/{name}", _role(ctx, record))
+        for name, record in ctx.source.records("static-role/"):
+            with ctx.item(f"static-roles/{name}", "database_static_roles", record):
+                _import_static_role(ctx, name, record)
+        for name, rotation in unfinished_rotations(ctx, "rotateRootWALKey", "ConnectionName"):
+            with ctx.item(f"rotate-root/{name}"):
+                _resume_root_rotation(ctx, name, rotation)
+        for name, rotation in unfinished_rotations(ctx, "staticRotationKey", "role_name"):
+            with ctx.item(f"rotate-role/{name}"):
+                _resume_rotation(ctx, name, rotation)
+
+    @override
+    def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
+        held = Record(lease.internal_data)
+        username, role_name = held.text("username"), held.text("role")
+        role = ctx.source.record(f"role/{role_name}") or Record({})
+        db_name = held.text("db_name") or role.text("db_name")  # old leases name only their role
+        remedy = f"revoke the lease before the snapshot, or delete the account {username!r} yourself"
+        if not (username and db_name):
+            raise Unsupported("it does not say which account in which database it has", remedy)
+        connection = _connection(ctx, db_name, remedy)
+        is_mysql = connection is not None and connection.plugin.startswith("mysql")
+        hosts = hosts_in(_statements(role, "creation")) if is_mysql and role.text("db_name") == db_name else []
+        statements = statement_list(held.get("revocation_statements"), "revocation_statements")
+        return ImportedLease(Account(db_name, username, role_name, statements, hosts), target=db_name)
+
+
+def _import_connection(ctx: ImportContext, name: str, record: Record) -> None:
+    path, plugin = connection_path(name), record.text("plugin_name")
+    if plugin not in PLUGINS:
+        raise Unsupported(f"Conclave has no plugin {plugin}", _KEEP_SOURCE)
+    details = record.child("connection_details")
+    unused = set(TLS_FIELDS) - set(plugin_class(plugin).tls_fields)  # the source stores any field
+    fields = details.take(*(field for field in _DETAILS if field not in unused)) | record.take(
+        "plugin_name",
+        "allowed_roles",
+        "password_policy",
+        "verify_connection",
+        "skip_static_role_import_rotation",
+        "disable_automated_rotation",
+        root_rotation_statements="root_credentials_rotate_statements",
+    )
+    record.ignore("plugin_version")
+    details.ignore("backend", "name")  # Terraform sends them
+    connection = changed_connection(None, convert_fields(WriteConnection, fields))
+    ctx.storage.put(path, connection)
+    note_root_schedule(ctx, path, record)
+    with noting_rejection(ctx, path):
+        open_plugin(structs.replace(settings_of(ctx, connection), is_new=True))  # this does not connect
+        account_name(ctx, connection, "role", "name")
+    with noting_rejection(ctx, path):
+        check_driver(plugin)
+
+
+def _connection(ctx: ImportContext, name: str, remedy: str) -> Connection | None:
+    """Return an imported connection; None if the source lacks it, too.
+
+    Raises:
+        Unsupported: it was left out.
+    """
+    connection = ctx.storage.get(connection_path(name), Connection)
+    if connection is None and ctx.source.get(connection_path(name)) is not None:
+        raise Unsupported(f"its connection {name!r} is not imported", remedy)
+    return connection
+
+
+def _role(ctx: ImportContext, record: Record) -> Role:
+    """Return the fields that both kinds of role have."""
+    record.ignore("name")
+    _connection(ctx, record.text("db_name"), _KEEP_SOURCE)
+    if record.integer("credential_type"):
+        remedy = "create the role again with credential_type=password, or keep the old server for it"
+        raise Unsupported("Conclave's database accounts have passwords, and no keys or certificates", remedy)
+    return Role(
+        record.text("db_name"),
+        creation_statements=_statements(record, "creation"),
+        revocation_statements=_statements(record, "revocation"),
+        renew_statements=_statements(record, "renewal", "renew"),
+        rollback_statements=_statements(record, "rollback"),
+        default_ttl=record.seconds("default_ttl"),
+        max_ttl=record.seconds("max_ttl"),
+        credential_config=record.text_map("credential_config"),
+    )
+
+
+def _statements(role: Record, kind: str, older_kind: str = "") -> list[str]:
+    """Return the statements of a kind. Old versions stored one text, and some versions store both forms."""
+    statements, field = role.child("statements"), f"{older_kind or kind}_statements"
+    older = statements.get(field)
+    return statement_list(statements.get(kind) or older, field)
+
+
+def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
+    common, account = _role(ctx, record), record.child("static_account")
+    account.ignore("schedule")  # the parsed `rotation_schedule`
+    sent = WriteStaticRole(
+        db_name=common.db_name,
+        username=account.text("username"),
+        rotation_period=account.seconds("rotation_period"),
+        rotation_schedule=account.text("rotation_schedule"),
+        rotation_window=account.seconds("rotation_window"),
+        rotation_statements=_statements(record, "rotation"),
+        skip_import_rotation=record.flag("skip_import_rotation"),
+        credential_config=common.credential_config,
+    )
+    role = changed_static_role(None, sent)
+    planned_ns = account.time_ns("next_vault_rotation")
+    created_ns = planned_ns - role.period_seconds * NANOSECONDS if planned_ns and not role.schedule else ctx.now_ns
+    rotated_ns = account.time_ns("last_vault_rotation") or created_ns
+    role = structs.replace(role, password=account.text("password"), rotated_ns=rotated_ns)
+    ctx.storage.put(static_path(name), role)
+    ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+    if role.schedule and planned_ns and next_ns(role.schedule, planned_ns - 1) != planned_ns:
+        text = "the old server read its schedule in another time zone; Conclave reads it in UTC"
+        ctx.note(f"static-roles/{name}", text, "put the zone in front of rotation_schedule: CRON_TZ=Europe/Berlin")
+
+
+def _resume_root_rotation(ctx: ImportContext, name: str, rotation: Record) -> None:
+    connection = ctx.storage.get(connection_path(name), Connection)
+    if connection is not None and connection.password == rotation.text("OldPassword"):
+        ctx.storage.put(connection_path(name), structs.replace(connection, next_password=rotation.text("NewPassword")))
+        ctx.schedule(ROOT_TASK + name, ctx.now_ns, target=name)
+
+
+def _resume_rotation(ctx: ImportContext, name: str, rotation: Record) -> None:
+    role = ctx.storage.get(static_path(name), StaticRole)
+    if role is not None and (password := pending_password(rotation, role.username, role.rotated_ns)):
+        ctx.storage.put(static_path(name), structs.replace(role, next_password=password))
+        ctx.schedule(STATIC_TASK + name, ctx.now_ns, target=role.db_name)

@@ -21,6 +21,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
 
     type = "ldap"
+    importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
 
     @override

@@ -30,6 +30,7 @@ class Loan(Struct, frozen=True, array_like=True):
     id: str
     token: str  # a hash of it
     entity_id: str = ""
+    accessor: str = ""  # of the token, if the loan was imported: `token` is then Vault's hash
 
 
 class Account(Struct, frozen=True, array_like=True):

@@ -54,7 +54,7 @@ USER_ATTRIBUTES: Final = {"openldap": "cn", "racf": "racfid", "ad": "userPrincip
 """By schema, the attribute that holds a user's name."""
 _ATTRIBUTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,63}|\d+(\.\d+){1,31}")
 _SECRET: Final = ("bindpass", "client_tls_key", "last_password", "next_password", "rotated_ns", "only_shown")
-_ONLY_SHOWN: Final[dict[str, Any]] = {
+ONLY_SHOWN: Final[dict[str, Any]] = {
     "anonymous_group_search": False,
     "case_sensitive_names": False,
     "deny_null_bind": True,
@@ -83,7 +83,7 @@ class Config(Struct, frozen=True, array_like=True):
         next_password: of the engine's entry, stored before it is sent to the directory; empty when it is in use.
         last_password: the former one.
         rotated_ns: when the engine last changed the password; 0: never.
-        only_shown: the fields of `_ONLY_SHOWN` that were written.
+        only_shown: the fields of `ONLY_SHOWN` that were written.
     """
 
     url: str = "ldap://127.0.0.1"
@@ -226,29 +226,13 @@ class ConfigOperations(Engine):
             )
         if has_paths(body.url or ""):
             ctx.require(Feature.VAULT_FIELDS)
-        before = ctx.storage.get("config", Config) or Config()
-        sent = {name: value for name, value in asdict(body).items() if value is not None}
-        config = replace(
-            before,
-            only_shown=before.only_shown | {name: sent[name] for name in _ONLY_SHOWN if name in sent},
-            **{name: sent[name] for name in Config.__struct_fields__ if name in sent},
-        )
-        if config.schema not in USER_ATTRIBUTES:
-            known = ", ".join(USER_ATTRIBUTES)
-            raise failure(f"the configured schema {config.schema} is not valid. Supported schemas: {known}")
-        if not config.userattr:
-            config = replace(config, userattr=USER_ATTRIBUTES[config.schema])
-        if not _ATTRIBUTE.fullmatch(config.userattr):
-            raise failure(f"unsupported userattr {config.userattr!r}")
-        if config.password_policy and config.length:
-            raise failure("cannot set both 'password_policy' and 'length'")
-        new_password(ctx, config)
-        if "bindpass" in sent or "binddn" in sent:
+        config = changed_config(ctx.storage.get("config", Config) or Config(), body)
+        if body.bindpass is not None or body.binddn is not None:
             config = replace(config, next_password="", last_password="", rotated_ns=0)
             ctx.unschedule(ROOT_TASK)
-        settings = config.settings(ctx.now_ns)
-        check_tls(settings)
-        is_clear = not config.starttls and any(url.lower().startswith("ldap:") for url in settings.urls)
+        check_config(ctx, config)
+        new_password(ctx, config)
+        is_clear = not config.starttls and any(url.lower().startswith("ldap:") for url in check_urls(config.url))
         if is_clear and (config.certificate or config.client_tls_cert):
             ctx.warn("The certificates are not used with an ldap:// address: use ldaps://, or set starttls=true.")
         ctx.storage.put("config", config)
@@ -261,7 +245,7 @@ class ConfigOperations(Engine):
         if config is None:
             raise NotFound
         shown = {name: value for name, value in asdict(config).items() if name not in _SECRET}
-        shown |= described_rotation(is_disabled=False) | _ONLY_SHOWN | config.only_shown
+        shown |= described_rotation(is_disabled=False) | ONLY_SHOWN | config.only_shown
         hidden = {name for name in ("length", "password_policy") if not shown[name]}
         hidden |= {name for name, value in shown.items() if value is None}
         if config.rotated_ns:
@@ -283,6 +267,29 @@ class ConfigOperations(Engine):
     async def rotate_root(self, ctx: MountContext) -> Step:
         """Rotate the password of the engine's own entry; nobody else knows the new one."""
         return await renew_root(ctx)
+
+
+def changed_config(before: Config, body: WriteConfig) -> Config:
+    """Return a configuration with the sent fields."""
+    sent = {name: value for name, value in asdict(body).items() if value is not None}
+    config = replace(
+        before,
+        only_shown=before.only_shown | {name: sent[name] for name in ONLY_SHOWN if name in sent},
+        **{name: sent[name] for name in Config.__struct_fields__ if name in sent},
+    )
+    if config.schema not in USER_ATTRIBUTES:
+        known = ", ".join(USER_ATTRIBUTES)
+        raise failure(f"the configured schema {config.schema} is not valid. Supported schemas: {known}")
+    return replace(config, userattr=config.userattr or USER_ATTRIBUTES[config.schema])
+
+
+def check_config(ctx: Context, config: Config) -> None:
+    """Check that a configuration can be used, without connecting."""
+    if not _ATTRIBUTE.fullmatch(config.userattr):
+        raise failure(f"unsupported userattr {config.userattr!r}")
+    if config.password_policy and config.length:
+        raise failure("cannot set both 'password_policy' and 'length'")
+    check_tls(config.settings(ctx.now_ns))
 
 
 async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:

@@ -107,6 +107,7 @@ class TemplateData(Struct, frozen=True, array_like=True):
     issued_ns: int
     expires_ns: int
     seed: bytes
+    escapes_names: bool = True  # Vault does not escape them in DNs
 
     def changes(self, template: str) -> list[EntryChange]:
         """Return what an LDIF template says for this user.
@@ -116,7 +117,8 @@ class TemplateData(Struct, frozen=True, array_like=True):
         """
         names = (self.username, self.display_name, self.role)
         text = self._text(template, str)
-        escaped = self._text(template, dn_value) if any(dn_value(each) != each for each in names) else text
+        needs_escapes = self.escapes_names and any(dn_value(each) != each for each in names)
+        escaped = self._text(template, dn_value) if needs_escapes else text
         try:
             return parse_ldif(text, escaped)
         except LdifError as error:
@@ -167,7 +169,7 @@ class DynamicRoleOperations(Engine):
             if field in sent:
                 sent[field] = _without_base64(sent[field])
         role = replace(ctx.storage.get(path, Role) or Role(), **sent)
-        _check(ctx, role)
+        check_role(ctx, role)
         if body.password_policy:
             ctx.password(body.password_policy)
         ctx.storage.put(path, role)
@@ -211,7 +213,10 @@ class DynamicRoleOperations(Engine):
         subject = _subject(ctx, role, name, _writable_password(ctx, config, role))
         lease = await ctx.begin_lease(
             DynamicLease(
-                name, subject.changes(role.deletion_ldif), _hash(role.deletion_ldif), replace(subject, password="")
+                name,
+                subject.changes(role.deletion_ldif),
+                deletion_hash(role.deletion_ldif),
+                replace(subject, password=""),
             ),
             ttl_seconds=role.default_ttl,
             max_ttl_seconds=role.max_ttl,
@@ -239,7 +244,7 @@ async def delete_entries(ctx: MountContext, leased: DynamicLease) -> None:
     """Delete the entries of a lease."""
     config, role = configured(ctx), ctx.storage.get(f"role/{leased.role}", Role)
     current = []
-    if role is not None and leased.subject is not None and _hash(role.deletion_ldif) != leased.deletion_hash:
+    if role is not None and leased.subject is not None and deletion_hash(role.deletion_ldif) != leased.deletion_hash:
         with suppress(InvalidRequest):  # it cannot be filled for this user
             current = leased.subject.changes(role.deletion_ldif)
     unknown = new_base62(ctx.random, PASSWORD_CHARACTERS)
@@ -260,7 +265,7 @@ async def delete_entries(ctx: MountContext, leased: DynamicLease) -> None:
     await call_directory(ctx, config.settings(ctx.now_ns), delete, secrets=[unknown])
 
 
-def _hash(ldif: str) -> str:
+def deletion_hash(ldif: str) -> str:
     return hash_text(ldif, "ldap deletion")
 
 
@@ -329,7 +334,7 @@ def _writable_password(ctx: MountContext, config: Config, role: Role) -> str:
     )
 
 
-def _check(ctx: Context, role: Role) -> None:
+def check_role(ctx: Context, role: Role) -> None:
     """Check that templates can be filled, and produce LDIF."""
     for field in ("creation_ldif", "deletion_ldif"):
         if not getattr(role, field):

@@ -248,9 +248,14 @@ async def _check_in(ctx: MountContext, name: str, usernames: Sequence[str], *, i
 
 
 def _is_borrower(ctx: Context, account: Account) -> bool:
-    entity_id = ctx.token.entity_id if ctx.token else ""
-    loan = account.loan
-    return loan is not None and (loan.token == _borrower(ctx) or bool(entity_id and loan.entity_id == entity_id))
+    loan, token = account.loan, ctx.token
+    if loan is None or token is None:
+        return False
+    return (
+        loan.token == _borrower(ctx)
+        or bool(token.entity_id and loan.entity_id == token.entity_id)
+        or bool(token.accessor and loan.accessor == token.accessor)
+    )
 
 
 async def _take_back(ctx: MountContext, accounts: Sequence[Account], response: Response) -> Step:

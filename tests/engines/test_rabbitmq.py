@@ -1,4 +1,4 @@
-"""conclave/engines/rabbitmq.py, against a management API that keeps its accounts in memory."""
+"""engines/rabbitmq, against a management API that keeps its accounts in memory."""
 
 import asyncio
 import re

@@ -123,6 +123,7 @@ class RabbitMq(Engine):
     """Accounts of a RabbitMQ broker."""
 
     type = "rabbitmq"
+    importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
     calls_outside = True
 
     @operation("config/connection", update=WriteConnection)
@@ -133,7 +134,7 @@ class RabbitMq(Engine):
             if not getattr(body, name):
                 raise InvalidRequest(f"missing {name}")
         if body.username_template:
-            _check_template(ctx, body.username_template)
+            check_template(ctx, body.username_template)
         if body.password_policy:
             ctx.password(body.password_policy)
         connection = Connection(
@@ -284,7 +285,7 @@ def _account_name(ctx: Context, template: str, role: str) -> str:
     return name
 
 
-def _check_template(ctx: Context, template: str) -> None:
+def check_template(ctx: Context, template: str) -> None:
     try:
         _account_name(ctx, template, "role")
     except InvalidRequest as error:

@@ -1,0 +1,45 @@
+"""The connection, roles and leases of a rabbitmq mount of Vault or OpenBao."""
+
+import msgspec
+from typing_extensions import override
+
+from conclave.engines.rabbitmq import Account, Connection, LeaseTimes, Rights, Role, TopicRights, check_template
+from conclave.sdk.connectors.http_client import check_address
+from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease
+from conclave.sdk.importing.external import noting_rejection
+
+
+class RabbitMqImporter(Importer):
+    known_paths = ("config/connection", "config/lease", "role/")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        if connection := ctx.source.record("config/connection"):
+            with ctx.item("config/connection", "", connection):
+                _import_connection(ctx, connection)
+        if times := ctx.source.record("config/lease"):
+            with ctx.item("config/lease", "", times):
+                ctx.storage.put("config/lease", LeaseTimes(times.seconds("ttl"), times.seconds("max_ttl")))
+        for name, record in ctx.source.records("role/"):
+            with ctx.item(f"roles/{name}", "rabbitmq_roles", record):
+                vhosts = msgspec.convert(record.get("vhosts") or {}, dict[str, Rights])
+                topics = msgspec.convert(record.get("vhost_topics") or {}, dict[str, dict[str, TopicRights]])
+                ctx.storage.put(f"role/{name}", Role(record.text("tags"), vhosts, topics))
+
+    @override
+    def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
+        return ImportedLease(Account(Record(lease.internal_data).text("username")), target="broker")
+
+
+def _import_connection(ctx: ImportContext, record: Record) -> None:
+    connection = Connection(
+        address=check_address(record.text("connection_uri"), "connection_uri"),
+        username=record.text("username"),
+        password=record.text("password"),
+        password_policy=record.text("password_policy"),
+        username_template=record.text("username_template"),
+    )
+    ctx.storage.put("config/connection", connection)
+    if connection.username_template:
+        with noting_rejection(ctx, "config/connection"):
+            check_template(ctx, connection.username_template)

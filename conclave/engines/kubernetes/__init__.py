@@ -111,6 +111,7 @@ class Kubernetes(Engine):
     """Tokens of service accounts, and accounts with roles and bindings that are deleted with their lease."""
 
     type = "kubernetes"
+    importer = "conclave.engines.kubernetes.importing:KubernetesImporter"
     calls_outside = True
     swept = "created/"
 
@@ -138,7 +139,7 @@ class Kubernetes(Engine):
             before.ignores_pod if body.disable_local_ca_jwt is None else body.disable_local_ca_jwt,
             host,
         )
-        HttpClient(_settings(config, config.authorities_pem)).check()
+        check_config(config)
         ctx.storage.put("config", config)
         return Response()
 
@@ -171,11 +172,11 @@ class Kubernetes(Engine):
         if rules_text := body.generated_role_rules:
             rules = (await ctx.in_thread(lambda: parsed_rules(rules_text))).for_storage(ctx)
         if body.name_template:
-            _account_name(ctx, body.name_template, name)
+            account_name(ctx, body.name_template, name)
 
         def write(step: MountContext) -> Response:
-            before = step.storage.get(_role_path(name), Role) or Role()
-            step.storage.put(_role_path(name), changed(before, body, selector, rules))
+            before = step.storage.get(role_path(name), Role) or Role()
+            step.storage.put(role_path(name), changed(before, body, selector, rules))
             return Response()
 
         return write
@@ -183,7 +184,7 @@ class Kubernetes(Engine):
     @operation("roles/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = ctx.storage.get(_role_path(name), Role)
+        role = ctx.storage.get(role_path(name), Role)
         if role is None:
             raise NotFound
         return Response({"name": name.lower(), **described(role)})
@@ -191,7 +192,7 @@ class Kubernetes(Engine):
     @operation("roles/{name}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
         """Delete a role. The objects created for it stay until their leases expire or are revoked."""
-        ctx.storage.delete(_role_path(name))
+        ctx.storage.delete(role_path(name))
         return Response()
 
     @operation("roles", list=True)
@@ -206,7 +207,7 @@ class Kubernetes(Engine):
     @hints(title="Generate credentials")
     async def credentials(self, ctx: MountContext, name: str, body: CredentialsRequest) -> Step:
         """Return a token of a service account."""
-        role = ctx.storage.get(_role_path(name), Role)
+        role = ctx.storage.get(role_path(name), Role)
         if role is None:
             raise InvalidRequest(f"role '{name.lower()}' does not exist")
         namespace = body.kubernetes_namespace or role.only_namespace
@@ -216,7 +217,7 @@ class Kubernetes(Engine):
             raise InvalidRequest("a ClusterRoleBinding cannot ref a Role")
         cluster = await self._cluster(ctx)
         await _check_namespace(ctx, cluster, role, namespace)
-        account = role.service_account_name or _account_name(ctx, role.name_template or NAME_TEMPLATE, name)
+        account = role.service_account_name or account_name(ctx, role.name_template or NAME_TEMPLATE, name)
         kinds = role.generated_kinds(is_cluster_wide=body.cluster_role_binding)
         objects = LeasedObjects(namespace, account, kinds, ctx.random(16).hex())
         lease = await ctx.begin_lease(
@@ -269,8 +270,7 @@ class Kubernetes(Engine):
         if config is None:
             raise InvalidRequest("the engine is not configured: write config")
         authorities, token = config.authorities_pem, config.token
-        if ctx.request.namespace and not (token or config.ignores_pod):
-            raise InvalidRequest("in a namespace, the engine cannot use the node's token: set service_account_jwt")
+        check_own_token(ctx, config)
         if not config.ignores_pod and not (authorities and token):
             local = await ctx.call(pod_credentials)
             authorities, token = authorities or local.authorities_pem, token or local.token
@@ -333,8 +333,19 @@ def _created_path(objects: LeasedObjects) -> str:
     return f"created/{objects.mark}"
 
 
+def check_config(config: Config) -> None:
+    """Check the address and the authorities, without connecting."""
+    HttpClient(_settings(config, config.authorities_pem)).check()
+
+
 def _settings(config: Config, authorities_pem: str) -> HttpSettings:
     return HttpSettings(config.address or _own_address(), authorities_pem=authorities_pem)
+
+
+def check_own_token(ctx: Context, config: Config) -> None:
+    """Check that a mount in a namespace does not rely on the node's token."""
+    if ctx.request.namespace and not (config.token or config.ignores_pod):
+        raise InvalidRequest("in a namespace, the engine cannot use the node's token: set service_account_jwt")
 
 
 def _own_address() -> str:
@@ -344,7 +355,7 @@ def _own_address() -> str:
     return address
 
 
-def _role_path(name: str) -> str:
+def role_path(name: str) -> str:
     return f"role/{name.lower()}"
 
 
@@ -361,6 +372,6 @@ def _ttl(ctx: MountContext, role: Role, requested_seconds: int) -> int:
     return seconds
 
 
-def _account_name(ctx: Context, template: str, role: str) -> str:
+def account_name(ctx: Context, template: str, role: str) -> str:
     fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role.lower()}
     return object_name(account_text(template, fields, ctx.now_ns, ctx.random))

@@ -23,6 +23,8 @@ TOKEN_SECONDS_MIN: Final = 600
 NAME_CHARACTERS_MAX: Final = 253
 RBAC: Final = "rbac.authorization.k8s.io"
 MARK: Final = "conclave/lease"
+UNMARKED: Final = "imported"
+"""The mark of a lease from Vault or OpenBao, whose objects carry none."""
 LABELS: Final = {"app.kubernetes.io/managed-by": "conclave", "app.kubernetes.io/created-by": "conclave-kubernetes"}
 _NAME_PART: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 _DRY_RUN: Final = {"dryRun": ["All"], "propagationPolicy": "Foreground"}
@@ -120,7 +122,7 @@ class Cluster(ApiServer):
         if not reply.is_success:
             raise rejected(reply, f"deleting the {kind} failed")
         metadata = reply.read(Object).metadata
-        return metadata.uid if metadata.annotations.get(MARK) == mark else ""
+        return metadata.uid if metadata.annotations.get(MARK, UNMARKED) == mark else ""
 
     async def token(self, namespace: str, account: str, seconds: int, audiences: list[str]) -> tuple[str, int]:
         """Return a token of an account, and how many seconds it lives."""

@@ -15,6 +15,7 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
     """Certificates and one-time passwords for SSH."""
 
     type = "ssh"
+    importer = "conclave.engines.ssh.importing:SshImporter"
     unlisted = ("tidy/",)
 
 

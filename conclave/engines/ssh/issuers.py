@@ -34,7 +34,7 @@ ISSUERS_MAX: Final = 64
 """Limit of issuers per mount; a rotation needs two."""
 DEFAULT: Final = "default"
 _NAME: Final = re.compile(r"[\w.-]{1,128}", re.ASCII)
-_RECORD: Final = "issuers"
+ISSUERS_PATH: Final = "issuers"
 
 
 class Issuer(Struct, frozen=True, array_like=True, dict=True):
@@ -139,7 +139,7 @@ class Default(Struct):
 
 
 def issuers_of(ctx: Context) -> Issuers:
-    return ctx.storage.recall(_RECORD, Issuers) or Issuers()
+    return ctx.storage.recall(ISSUERS_PATH, Issuers) or Issuers()
 
 
 class IssuerOperations(Engine):
@@ -210,7 +210,7 @@ class IssuerOperations(Engine):
         if issuer.name not in ("", body.issuer_name):
             ctx.warn(f"Roles with issuer_ref={issuer.name} no longer refer to this issuer.")
         issuer = replace(issuer, name=body.issuer_name)
-        ctx.storage.put(_RECORD, issuers.including(issuer))
+        ctx.storage.put(ISSUERS_PATH, issuers.including(issuer))
         return _described(issuer)
 
     @operation("issuer/{issuer_ref}", delete=True)
@@ -224,7 +224,7 @@ class IssuerOperations(Engine):
             ctx.warn("This was the default issuer. Roles without an issuer_ref cannot sign until you set another one.")
             issuers = replace(issuers, default_id="")
         others = {each.id: each for each in issuers.by_id.values() if each is not issuer}
-        ctx.storage.put(_RECORD, replace(issuers, by_id=others))
+        ctx.storage.put(ISSUERS_PATH, replace(issuers, by_id=others))
         return Response()
 
     @operation("config/ca", delete=True)
@@ -234,7 +234,7 @@ class IssuerOperations(Engine):
         count = len(issuers_of(ctx).by_id)
         if count > 1:
             ctx.warn(f"Deleted {count} issuers, including default issuer if configured.")
-        ctx.storage.delete(_RECORD)
+        ctx.storage.delete(ISSUERS_PATH)
         return Response()
 
     @operation("config/issuers", read=True)
@@ -250,7 +250,7 @@ class IssuerOperations(Engine):
             raise InvalidRequest("invalid issuer specification; must be non-empty and can't be 'default'.")
         issuers = issuers_of(ctx)
         chosen = issuers.resolve(body.default)
-        ctx.storage.put(_RECORD, replace(issuers, default_id=chosen.id))
+        ctx.storage.put(ISSUERS_PATH, replace(issuers, default_id=chosen.id))
         return Response({"default": chosen.id})
 
 
@@ -277,18 +277,22 @@ def _private_key(body: NewAuthority) -> PrivateKey:
     return private
 
 
+def new_issuer(issuer_id: str, name: str, private: PrivateKey) -> Issuer:
+    stored = private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+    return Issuer(issuer_id, name, stored, keys.public_line(private))
+
+
 def _add(ctx: Context, private: PrivateKey, public_text: str, name: str, *, is_default: bool) -> Response:
     issuers, line = issuers_of(ctx), keys.public_line(private)
     issuer = next((each for each in issuers.by_id.values() if each.public_line == line), None)
     if issuer is None:
-        stored = private.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
-        issuer = Issuer(new_uuid(ctx.random), name, stored, line)
+        issuer = new_issuer(new_uuid(ctx.random), name, private)
     else:
         ctx.warn("An issuer with the provided public key already exists, returning the existing issuer")
     issuer = replace(issuer, imported_text=public_text)
     if is_default or not issuers.by_id:
         issuers = replace(issuers, default_id=issuer.id)
-    ctx.storage.put(_RECORD, issuers.including(issuer))
+    ctx.storage.put(ISSUERS_PATH, issuers.including(issuer))
     return _described(issuer)
 
 

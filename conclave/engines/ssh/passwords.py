@@ -78,8 +78,8 @@ class PasswordOperations(Engine):
         if name not in zero_address_roles(ctx) and not _serves(role, ip):
             raise InvalidRequest("Error validating IP: IP does not belong to role")
         password = new_uuid(ctx.random)
-        lease = ctx.lease(PasswordLease(_path(password)), is_renewable=False)
-        ctx.storage.put(_path(password), Password(username, ip, name, lease.expires_ns))
+        lease = ctx.lease(PasswordLease(password_path(password)), is_renewable=False)
+        ctx.storage.put(password_path(password), Password(username, ip, name, lease.expires_ns))
         data = {"ip": ip, "key": password, "key_type": "otp", "port": role.port, "username": username}
         return Response(data, lease=lease)
 
@@ -88,7 +88,7 @@ class PasswordOperations(Engine):
         """Use up a password, and return its user and address for the host to compare."""
         if body.otp == "verify-echo-request":  # the helper's test of its configuration
             return Response({"message": "verify-echo-response"})
-        path = _path(clean_value(body.otp))
+        path = password_path(clean_value(body.otp))
         password = ctx.storage.get(path, Password)
         if password is None or password.expires_ns <= ctx.now_ns:
             raise InvalidRequest("OTP not found")
@@ -122,7 +122,7 @@ async def _roles_for(ctx: Context, ip: str) -> Response:
     return Response({"roles": names or None})
 
 
-def _path(password: str) -> str:
+def password_path(password: str) -> str:
     return f"otp/{hash_text(password, 'ssh-otp')}"
 
 

@@ -30,7 +30,7 @@ from conclave.sdk.formats import Seconds, clean_value
 BODY_BYTES_MAX: Final = 32 << 10
 """The largest role or request; it bounds the time for all checks."""
 SSH_PORT: Final = 22
-_ZERO_ADDRESS: Final = "zeroaddress"
+ZERO_ADDRESS_PATH: Final = "zeroaddress"
 _COMMON_FIELDS: Final = frozenset({"key_type", "default_user", "allowed_users"})
 _OTP_FIELDS: Final = frozenset({"cidr_list", "exclude_cidr_list", "port"})
 
@@ -127,7 +127,7 @@ def find_role(ctx: Context, name: str) -> Role | None:
 
 def zero_address_roles(ctx: Context) -> list[str]:
     """Return the names of the roles for any address."""
-    return (ctx.storage.recall(_ZERO_ADDRESS, ZeroAddress) or ZeroAddress()).roles
+    return (ctx.storage.recall(ZERO_ADDRESS_PATH, ZeroAddress) or ZeroAddress()).roles
 
 
 async def each_role(ctx: Context, page: Page) -> AsyncIterator[tuple[str, Role]]:
@@ -148,7 +148,7 @@ class RoleOperations(Engine):
     @operation("roles/{name}", update=WriteRole, body_bytes_max=BODY_BYTES_MAX)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or replace a role."""
-        role, defaults = _checked(Role(**asdict(body))), asdict(Role())
+        role, defaults = checked_role(Role(**asdict(body))), asdict(Role())
         for field, value in asdict(role).items():
             if value and value != defaults[field] and not _applies(field, role):
                 ctx.warn(f"'{field}' has no effect: the role has key_type={role.key_type}")
@@ -169,7 +169,7 @@ class RoleOperations(Engine):
         ctx.storage.delete(f"roles/{name}")
         unlimited = zero_address_roles(ctx)
         if name in unlimited:
-            ctx.storage.put(_ZERO_ADDRESS, ZeroAddress([each for each in unlimited if each != name]))
+            ctx.storage.put(ZERO_ADDRESS_PATH, ZeroAddress([each for each in unlimited if each != name]))
         return Response()
 
     @operation("roles", list=Page)
@@ -186,21 +186,21 @@ class RoleOperations(Engine):
         for name in body.roles:
             if not name or "/" in name or not ctx.storage.exists(f"roles/{name}"):
                 raise InvalidRequest(f'Role "{name}" does not exist')
-        ctx.storage.put(_ZERO_ADDRESS, ZeroAddress(body.roles))
+        ctx.storage.put(ZERO_ADDRESS_PATH, ZeroAddress(body.roles))
         return Response()
 
     @operation("config/zeroaddress", read=True)
     @hints(title="Roles for any address")
     def read_zero_address(self, ctx: Context) -> Response:
         """Show the roles for any address."""
-        if not ctx.storage.exists(_ZERO_ADDRESS):
+        if not ctx.storage.exists(ZERO_ADDRESS_PATH):
             raise NotFound
         return Response({"roles": zero_address_roles(ctx)})
 
     @operation("config/zeroaddress", delete=True)
     def delete_zero_address(self, ctx: Context) -> Response:
         """Limit all roles to their address ranges."""
-        ctx.storage.delete(_ZERO_ADDRESS)
+        ctx.storage.delete(ZERO_ADDRESS_PATH)
         return Response()
 
 
@@ -218,7 +218,7 @@ def _applies(field: str, role: Role) -> bool:
     return field in _COMMON_FIELDS or (field in _OTP_FIELDS) == (role.key_type == "otp")
 
 
-def _checked(role: Role) -> Role:
+def checked_role(role: Role) -> Role:
     """Return a role in its stored form; some clients send empty values for the defaults."""
     role = replace(
         role,

@@ -1,0 +1,73 @@
+"""The configuration, roles and leases of a kubernetes mount of Vault or OpenBao."""
+
+from typing_extensions import override
+
+from conclave.engines.kubernetes import Config, account_name, check_config, check_own_token, role_path
+from conclave.engines.kubernetes.cluster import UNMARKED, LeasedObjects
+from conclave.engines.kubernetes.roles import Role, WriteRole, changed, parsed_rules, parsed_selector
+from conclave.sdk.connectors.kubernetes_client import bearer_token, server_address
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
+from conclave.sdk.importing.external import noting_rejection
+
+
+class KubernetesImporter(Importer):
+    known_paths = ("config", "roles/", "wal/")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        if config := ctx.source.record("config"):
+            with ctx.item("config", "", config):
+                _import_config(ctx, config)
+        for name, record in ctx.source.records("roles/"):
+            with ctx.item(f"roles/{name}", "kubernetes_roles", record):
+                _import_role(ctx, name, record)
+        for entry_id, entry in ctx.source.records("wal/"):
+            with ctx.item(f"wal/{entry_id}"):
+                left = entry.child("data")
+                where = f"named {left.text('Name')!r} for the namespace {left.text('Namespace')!r}"
+                raise Unsupported(f"an unfinished request may have left a role or binding {where}", "delete it")
+
+    @override
+    def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
+        held = Record(lease.internal_data)
+        created = {
+            held.text("created_role_type"): held.text("created_role"),
+            "ClusterRoleBinding" if held.flag("cluster_role_binding") else "RoleBinding": held.text(
+                "created_role_binding"
+            ),
+            "ServiceAccount": held.text("created_service_account"),
+        }
+        kinds = [kind for kind, name in created.items() if name]
+        name = created["ServiceAccount"]  # the others have the same
+        return ImportedLease(
+            LeasedObjects(held.text("service_account_namespace"), name, kinds, UNMARKED), target="cluster"
+        )
+
+
+def _import_config(ctx: ImportContext, record: Record) -> None:
+    host = record.text("kubernetes_host")
+    config = Config(
+        address=server_address(host) if host else "",
+        authorities_pem=record.text("kubernetes_ca_cert"),
+        token=bearer_token(record.text("service_account_jwt"), "service_account_jwt"),
+        ignores_pod=record.flag("disable_local_ca_jwt"),
+        written_host=host,
+    )
+    ctx.storage.put("config", config)
+    with noting_rejection(ctx, "config"):
+        check_config(config)
+        check_own_token(ctx, config)
+
+
+def _import_role(ctx: ImportContext, name: str, record: Record) -> None:
+    record.ignore("name")
+    lifetimes = {field: record.seconds(field) for field in ("token_default_ttl", "token_max_ttl")}
+    sent = convert_fields(WriteRole, record.take(*WriteRole.__struct_fields__) | lifetimes)
+    selector_text, rules_text = sent.allowed_kubernetes_namespace_selector, sent.generated_role_rules
+    selector = parsed_selector(selector_text).value if selector_text else None
+    rules = parsed_rules(rules_text).value if rules_text else None
+    ctx.storage.put(role_path(name), changed(Role(), sent, selector, rules))
+    if sent.name_template:
+        with noting_rejection(ctx, f"roles/{name}"):
+            account_name(ctx, sent.name_template, name)

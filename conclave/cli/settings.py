@@ -56,6 +56,17 @@ def client_settings(flags: Values, environment: Mapping[str, str]) -> Settings:
     )
 
 
+def bulk_settings(settings: Settings) -> Settings:
+    """Return the client's settings for a command that sends many requests.
+
+    Raises:
+        UsageError: a flag only makes sense for a single request.
+    """
+    if settings.show or settings.wrap_ttl:
+        raise UsageError("This command sends many requests; it has no -output-curl-string, -output-policy or -wrap-ttl")
+    return settings
+
+
 def _number(environment: Mapping[str, str], name: str) -> int:
     text = setting(environment, name)
     if text and not (text.isascii() and text.isdigit() and len(text) <= _DIGITS_MAX):

@@ -47,6 +47,11 @@ class Refused(ServerError):
     def is_denied(self) -> bool:
         return self.status == HTTPStatus.FORBIDDEN
 
+    @property
+    def is_unsupported(self) -> bool:
+        """Whether the server does not have this operation, as other products and editions do."""
+        return self.status == HTTPStatus.METHOD_NOT_ALLOWED
+
     def remedy(self, otherwise: str) -> str:
         """Return what the operator can do."""
         return "Run the command again with a token that may do this." if self.is_denied else otherwise
@@ -57,6 +62,7 @@ class Remote:
 
     def __init__(self, settings: Settings, *, is_read_only: bool = False) -> None:
         self._client = Client(settings._replace(retries_max=0), keeps_alive=True)
+        self.namespace = settings.namespace
         self._is_read_only = is_read_only
         self._has_responded = False
         self._is_stopping = threading.Event()
@@ -112,7 +118,7 @@ class Remote:
         self._send("DELETE", path, None, None)
 
     def _send(self, method: str, path: str, params: Mapping[str, str] | None, body: bytes | None) -> HttpReply:
-        assert method == "GET" or not self._is_read_only, "a source is only read"
+        assert method == "GET" or not self._is_read_only, "a source is only read, and so is the target of a dry run"
         for attempt in count():
             try:
                 reply = self._client.request(method, path, params=params, body=body)

@@ -1,11 +1,25 @@
 """`operator import`: moves the data of Vault or OpenBao into this cluster."""
 
+from typing import Final
+
 from conclave.cli.command import FORMAT, Call, command
 from conclave.cli.flags import Flag, Kind
+from conclave.client.errors import UsageError
+
+_SNAPSHOT_FLAG_NAMES: Final = ("unseal-keys-file", "seal-config", "namespace-keys-file", "skip-namespace")
+_SERVER_FLAGS: Final = (
+    Flag("from", "Address of a running server to copy from, instead of a snapshot."),
+    Flag("from-token-file", 'File with a token of that server, or "-"; else CONCLAVE_FROM_TOKEN, else a prompt.'),
+    Flag("from-namespace", "The namespace of that server to copy, with those below it."),
+    Flag("from-ca-cert", "File with CA certificates (PEM) for that server's certificate."),
+    Flag("from-tls-server-name", "Server name to expect in that certificate."),
+    Flag("from-client-cert", "File with a client certificate (PEM) for that server."),
+    Flag("from-client-key", "File with the private key of that certificate (PEM)."),
+)
 
 
 @command(
-    "operator import [options] SNAPSHOT",
+    "operator import [options] [SNAPSHOT]",
     FORMAT,
     Flag("dry-run", "Change nothing; list what would be imported, and what cannot be.", Kind.BOOLEAN),
     Flag("unseal-keys-file", "File with the old key shares, one on each line, or the saved output of `operator init`."),
@@ -14,19 +28,38 @@ from conclave.cli.flags import Flag, Kind
         "namespace-keys-file", "Key shares of a namespace with its own seal, as PATH=FILE. Can be repeated.", Kind.PAIRS
     ),
     Flag("skip-namespace", "Leave out this namespace, and those below it. Can be repeated.", Kind.STRINGS),
-    arguments=(1, 1),
+    *_SERVER_FLAGS,
+    arguments=(0, 1),
 )
 def import_snapshot(call: Call) -> int:
-    """Import a Raft snapshot of Vault or OpenBao.
+    """Import a Raft snapshot of Vault or OpenBao, or copy from a running server.
 
-    It needs a root token of this cluster, and the old server's key shares; without a file, it prompts for them. The snapshot
-    is decrypted on this machine, in memory. The shares are not sent. The import is all or nothing; if it is interrupted, run
-    it again.
+    A snapshot needs a root token of this cluster, and the old server's key shares; without a file, it prompts for them. The
+    snapshot is decrypted on this machine, in memory. The shares are not sent. The import is all or nothing; if it is
+    interrupted, run it again.
 
         $ conclave operator import -dry-run vault.snap
         $ conclave operator import -unseal-keys-file=shares.txt vault.snap
         $ conclave operator import -seal-config=/etc/vault.d/vault.hcl vault.snap
+
+    With -from, it copies what the server's API returns, and lists the rest: keys, passwords, secret ids, tokens and leases.
+    It only reads the source, and keeps what the target already has. The exit code is 2 if a path could not be read, or is
+    different on the target.
+
+        $ conclave operator import -from=https://vault.example.com:8200 -from-token-file=old-token
     """
+    given = [flag.name for flag in _SERVER_FLAGS if call.flags.is_given(flag.name)]
+    if "from" in given:
+        others = [f"-{name}" for name in _SNAPSHOT_FLAG_NAMES if call.flags.is_given(name)]
+        if others or call.arguments:
+            raise UsageError(f"-from cannot be combined with {others[0] if others else 'a snapshot'}")
+        from conclave.cli.server_import import import_from_server
+
+        return import_from_server(call)
+    if given:
+        raise UsageError(f"-{given[0]} needs -from")
+    if not call.arguments:
+        raise UsageError("Name a snapshot, or a running server with -from")
     from conclave.cli.snapshot_import import run_import
 
     return run_import(call)

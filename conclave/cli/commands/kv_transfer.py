@@ -13,8 +13,8 @@ from conclave.cli.flags import Flag, Kind
 from conclave.cli.import_report import show_report
 from conclave.cli.kv_paths import MOUNT, kv_path, nothing_at
 from conclave.cli.reading import STANDARD_INPUT
+from conclave.cli.settings import bulk_settings
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, UsageError
-from conclave.client.settings import Settings
 from conclave.formats.text import TextError, printable
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def export(call: Call) -> int:
     from conclave.migration.outcome import Report
     from conclave.migration.remote import Remote
 
-    settings, report = bulk_settings(call), Report()
+    settings, report = bulk_settings(call.client.settings), Report()
     with doing("Error exporting"), closing(Remote(settings, is_read_only=True)) as remote:
         folder = _folder(call)
         with_itself = bool(folder.key) and not call.argument(0).endswith("/")
@@ -132,7 +132,11 @@ def import_secrets(call: Call) -> int:
         raise UsageError("-overwrite and -replace exclude each other")
     if flags.text("type") not in ("", *_FILE_TYPES):
         raise UsageError(f"-type must be one of {', '.join(_FILE_TYPES)}")
-    with doing("Error importing"), closing(Remote(bulk_settings(call))) as remote, tempfile.TemporaryFile() as scratch:
+    with (
+        doing("Error importing"),
+        closing(Remote(bulk_settings(call.client.settings))) as remote,
+        tempfile.TemporaryFile() as scratch,
+    ):
         folder = _folder(call)
         with _input(call, call.argument(1)) as (file, source):
             spool = Spool(scratch, source)
@@ -143,8 +147,8 @@ def import_secrets(call: Call) -> int:
         writer = Writer(remote, folder, _CONFLICT_REMEDY, asked[0] if asked else Existing.KEEP, is_dry_run)
         writer.read_config()
         writer.write_all(spool, report)
-    done = "Dry run: nothing is written to" if is_dry_run else "Imported into"
-    show_report(call, report.describe(), f"{done} {folder.shown('')}")
+    done = "Dry run: nothing is changed." if is_dry_run else "Written versions have new creation times and authors."
+    show_report(call, report.describe(), f"Import into {printable(folder.shown(''))}. {done}")
     return EXIT_SERVER if report.skipped else EXIT_OK
 
 
@@ -162,18 +166,6 @@ def _input(call: Call, name: str) -> Iterator[tuple[IO[bytes], str]]:
         raise TextError(name, error.strerror or "it cannot be opened") from error
     with file:
         yield file, name
-
-
-def bulk_settings(call: Call) -> Settings:
-    """Return the client's settings for a command that sends many requests.
-
-    Raises:
-        UsageError: a flag only makes sense for a single request.
-    """
-    settings = call.client.settings
-    if settings.show or settings.wrap_ttl:
-        raise UsageError("This command sends many requests; it has no -output-curl-string, -output-policy or -wrap-ttl")
-    return settings
 
 
 def _folder(call: Call) -> "Folder":

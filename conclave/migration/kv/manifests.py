@@ -53,7 +53,7 @@ class Manifests:
         """
         has_secret = False
         for node, kind in self._objects(plain_lines(text)):
-            if kind == "Secret":
+            if kind.strip().lower() == "secret":
                 has_secret = True
                 yield node.line, self._secret(node)
             else:

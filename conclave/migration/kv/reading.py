@@ -1,7 +1,6 @@
 """Reads secrets with their versions from a server. Everything that the token may not read is reported."""
 
-from collections.abc import Iterator
-from itertools import chain
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec import Raw, Struct
@@ -44,6 +43,14 @@ class TooLarge(Exception):
 
 def read_tree(remote: Remote, folder: Folder, report: Report, *, with_itself: bool = False) -> Iterator[Secret]:
     """Yield the secrets below a folder, sorted; `with_itself` adds the one that has the folder's own path."""
+    # A token may have rights for only the secret or only the folder. Then it cannot know whether the other exists.
+    itself = list(read_paths(remote, folder, [""], report)) if with_itself else []
+    yield from itself
+    yield from read_paths(remote, folder, paths_below(remote, folder, report, is_optional=bool(itself)), report)
+
+
+def read_paths(remote: Remote, folder: Folder, paths: Iterable[str], report: Report) -> Iterator[Secret]:
+    """Yield the secrets at these paths, reading several at once."""
 
     def read(path: str) -> tuple[str, Secret | Refused | TooLarge | None]:
         try:
@@ -51,10 +58,7 @@ def read_tree(remote: Remote, folder: Folder, report: Report, *, with_itself: bo
         except (Refused, TooLarge) as error:
             return path, error
 
-    # A token may have rights for only the secret or only the folder. Then it cannot know whether the other exists.
-    itself = read("")[1] if with_itself else None
-    paths = _paths(remote, folder, report, is_optional=isinstance(itself, Secret))
-    for path, result in chain([("", itself)], concurrently(read, paths, remote)):
+    for path, result in concurrently(read, paths, remote):
         if isinstance(result, Secret):
             yield result
         elif isinstance(result, TooLarge):
@@ -66,7 +70,9 @@ def read_tree(remote: Remote, folder: Folder, report: Report, *, with_itself: bo
             report.skip(folder.shown(path), str(result), result.remedy(_TRY_AGAIN))
 
 
-def _paths(remote: Remote, folder: Folder, report: Report, *, is_optional: bool) -> Iterator[str]:
+def paths_below(remote: Remote, folder: Folder, report: Report, *, is_optional: bool = False) -> Iterator[str]:
+    """Yield the paths of all secrets below a folder; if it `is_optional`, the token need not be allowed to list it."""
+
     def listed(path: str) -> list[str]:
         try:
             names = remote.names(folder.api_path("metadata", path.removesuffix("/")) + "/")

@@ -116,6 +116,18 @@ def test_versions_and_metadata_are_preserved(kv, old, new, tmp_path):
     assert kv("import", new)[1]["counts"] == {"kv_secrets_unchanged": 3}
 
 
+def test_only_the_current_data_can_be_imported(kv, old, new):
+    fill_history(old)
+    old.put("gone", a=1)
+    old.write("delete/gone", versions=[1])
+    kv("export", old)
+
+    code, report = kv("import", new, "-current-only")
+
+    assert (code, [each["path"] for each in report["changed"]]) == (0, [f"{new.mount}/gone"])
+    assert new.history("app")[1] == {"1": {"n": 7}}
+
+
 def test_a_version_keeps_the_time_of_its_deletion(kv, old, new):
     old.put("app", n=1)
     old.write("metadata/app", delete_version_after="10h")

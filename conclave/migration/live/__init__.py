@@ -1,0 +1,5 @@
+"""`operator import -from`: copies from a running server what its API returns.
+
+Start with `run.py`. `objects.py` copies one object, `kinds.py` derives the kinds of objects from the engines' declarations.
+There is no state file: each run compares both servers, creates what is missing, and leaves everything else alone.
+"""

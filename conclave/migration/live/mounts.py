@@ -1,0 +1,158 @@
+"""Copies the mounts of a namespace with their tuning.
+
+A new mount has default settings, which the source's must replace, while later changes must stay. So its description has a
+mark until its settings are copied.
+"""
+
+from http import HTTPStatus
+from typing import Final, NamedTuple
+
+from conclave.core.routing.mounts import FIXED_PATHS, TOKEN_PATH, engine_key_of
+from conclave.engines import REGISTRY as ENGINES
+from conclave.methods import REGISTRY as METHODS
+from conclave.migration.live.kinds import Fields, Kind
+from conclave.migration.live.objects import (
+    BY_HAND,
+    CONFLICT_REMEDY,
+    Copied,
+    Copier,
+    differences,
+    settings_of,
+    unknown_settings,
+)
+from conclave.migration.live.values import is_empty
+from conclave.migration.remote import Refused, Remote
+from conclave.sdk.engine import Engine
+from conclave.sdk.fields.descriptions import fields_of
+from conclave.sdk.names import AUTH_PREFIX
+from conclave.system.routes.mounts import Tune
+
+MARK: Final = " (import in progress)"
+_BUILT_IN_TYPES: Final = frozenset({"agent_registry"})
+"""Vault mounts these itself."""
+
+
+class CopiedMount(NamedTuple):
+    """A mount that both servers have. `description` is the one to restore if it has the mark."""
+
+    namespace: str
+    path: str  # with the namespace and a trailing slash
+    engine: type[Engine]
+    is_auth: bool
+    tuning_path: str
+    description: str | None
+
+
+def _tuning(mount: Fields) -> Fields:
+    """Return the settings of an entry of the mount table, with the names of a write."""
+    config: Fields = dict(mount.get("config") or {})
+    if engine_key_of(mount.get("type", ""), None) == "token":
+        config.pop("token_type", None)  # It is shown, but cannot be set.
+    lockout = {
+        name.removeprefix("user_"): each for name, each in (config.get("user_lockout_config") or {}).items() if each
+    }
+    lifetimes = {
+        name: f"{config[name]}s" if config.get(name) else "" for name in ("default_lease_ttl", "max_lease_ttl")
+    }
+    description = str(mount.get("description") or "").removesuffix(MARK)
+    return (
+        config
+        | lifetimes
+        | {"user_lockout_config": lockout or None, "description": description, "plugin_version": None}
+    )
+
+
+def _read_tuning(remote: Remote, path: str) -> Fields | None:
+    mount = _entry(remote, path.removesuffix("/tune"))
+    return mount and _tuning(mount)
+
+
+def _entry(remote: Remote, path: str) -> Fields | None:
+    try:
+        return remote.fields(path)
+    except Refused as error:
+        if error.status == HTTPStatus.BAD_REQUEST:  # There is no such mount.
+            return None
+        raise
+
+
+_TUNING: Final = Kind(
+    "", "settings", fields_of(Tune), is_collection=False, read=_read_tuning, described=frozenset({"force_no_cache"})
+)
+
+
+def copy_mounts(copier: Copier, namespace: str) -> list[CopiedMount]:
+    """Create the mounts of a namespace, and note their new accessors."""
+    mounts = []
+    for table, prefix, registry in (("sys/auth", AUTH_PREFIX, METHODS), ("sys/mounts", "", ENGINES)):
+        for name, entry in sorted((copier.ask(namespace + table, copier.source.fields) or {}).items()):
+            path, key = prefix + name, engine_key_of(entry["type"], entry.get("options"))
+            if (path in FIXED_PATHS and path != TOKEN_PATH) or key in _BUILT_IN_TYPES:
+                continue
+            outcome, table_path = Copied(namespace + path), f"{namespace}{table}/{name.rstrip('/')}"
+            if key in registry:
+                _copy_mount(copier, table_path, entry, outcome)
+            else:
+                remedy = "Keep the source for it. Revoke its leases there before you stop the source."
+                outcome.skip(f"Conclave does not have the type {entry['type']}.", remedy)
+            copier.record(outcome, "mounts")
+            if outcome.result:
+                stored = outcome.stored or entry
+                copier.new_ids[entry["accessor"]] = stored["accessor"]
+                is_marked = str(stored.get("description")).endswith(MARK)
+                description = stored["description"].removesuffix(MARK) if is_marked else None
+                copier.is_repeated |= is_marked and outcome.result == "unchanged"
+                mounts.append(
+                    CopiedMount(namespace, outcome.path, registry[key], bool(prefix), f"{table_path}/tune", description)
+                )
+            if outcome.result == "unchanged":
+                tuning = Copied(f"{table_path}/tune")
+                copier.put(_TUNING, _tuning(entry), tuning)
+                copier.record(tuning, "settings")
+    return mounts
+
+
+def _copy_mount(copier: Copier, table_path: str, entry: Fields, outcome: Copied) -> None:
+    tuning = _tuning(entry)
+    if unknown := unknown_settings(_TUNING, tuning):
+        outcome.skip(f"Conclave does not have these settings, which may be restrictions: {unknown}.", BY_HAND)
+        return
+    try:
+        found = outcome.stored = _entry(copier.target, table_path)
+        if found is None:
+            if not copier.is_dry_run:
+                _create(copier.target, table_path, entry, outcome)
+            outcome.result = "" if outcome.is_failure else "created"
+        elif len({engine_key_of(each["type"], each.get("options")) for each in (entry, found)}) == 1:
+            outcome.result = "unchanged"
+        else:
+            outcome.fail("The target has a mount of another type or version here.", CONFLICT_REMEDY)
+    except Refused as error:
+        outcome.fail(
+            f"The target refuses {error}", error.remedy("Create the mount by hand, and run the command again.")
+        )
+
+
+def _create(target: Remote, table_path: str, entry: Fields, outcome: Copied) -> None:
+    wanted = settings_of(_TUNING, _tuning(entry))
+    config = {name: value for name, value in wanted.items() if name != "description" and not is_empty(value)}
+    body = {"type": entry["type"], "description": wanted["description"] + MARK, "config": config}
+    try:
+        target.write(table_path, body | {"options": entry.get("options") or {}})
+    except Refused:
+        if _entry(target, table_path) is None:  # Otherwise the request was repeated after a lost response.
+            raise
+    outcome.stored = _entry(target, table_path)
+    if different := differences(_TUNING, wanted, _tuning(outcome.stored or {})):
+        outcome.fail(f"The target stored other values for {different}, so its content is not copied.", BY_HAND)
+
+
+def finish(copier: Copier, mount: CopiedMount) -> None:
+    """Remove the mark."""
+    if mount.description is not None and not copier.is_dry_run:
+        try:
+            copier.target.write(mount.tuning_path, {"description": mount.description})
+        except Refused as error:
+            outcome = Copied(mount.path)
+            outcome.fail(f"The target refuses {error}", error.remedy(f'Remove "{MARK.strip()}" from its description.'))
+            copier.record(outcome, "")

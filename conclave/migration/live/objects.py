@@ -1,0 +1,260 @@
+"""Copies objects: compare with the target, write, and read back.
+
+An object never becomes wider than on the source. One with a setting that Conclave does not declare is left out, and one that
+reads back differently is removed again. An object that the target already has is not changed, unless it has only defaults.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, TypeVar
+
+from conclave.core.policy.policies import CEILING_POLICY, DEFAULT_POLICY
+from conclave.core.state.cluster_settings import ALWAYS_EXEMPT
+from conclave.migration.kv.model import is_addressable
+from conclave.migration.live.kinds import Fields, Kind
+from conclave.migration.live.values import is_empty, is_same, with_new_ids
+from conclave.migration.outcome import Outcome, Report
+from conclave.migration.remote import Refused, Remote, concurrently
+
+T = TypeVar("T")
+
+CONFLICT_REMEDY: Final = "Keep it, change it by hand, or delete it on the target and run the command again."
+BY_HAND: Final = "Write it by hand in a form that Conclave accepts."
+NAMED_MAX: Final = 10
+"""Names in one entry of the report."""
+_DESCRIBING: Final = frozenset({"name", "id", "namespace_id", "namespace_path", "creation_time", "last_update_time"})
+_BUILT_IN: Final[dict[str, Fields]] = {
+    "sys/policies/acl/default": {"policy": DEFAULT_POLICY},
+    "sys/policies/acl/default-ceiling": {"policy": CEILING_POLICY},
+    "sys/auth/token/tune": {"description": "token based credentials"},
+    "sys/quotas/config": {"rate_limit_exempt_paths": list(ALWAYS_EXEMPT)},
+    "identity/oidc/assignment/allow_all": {"entity_ids": ["*"], "group_ids": ["*"]},
+    "identity/oidc/provider/default": {"allowed_client_ids": ["*"]},
+    "identity/oidc/key/default": {
+        "algorithm": "RS256",
+        "allowed_client_ids": ["*"],
+        "rotation_period": "24h",
+        "verification_ttl": "24h",
+    },
+}
+"""The objects of a new namespace, with their settings that are not empty."""
+
+
+class Copied(Outcome):
+    """The outcome for an object.
+
+    Attributes:
+        stored: what the target has now; None if it has nothing, as in a dry run.
+        is_rejected: whether the target did not accept the write.
+    """
+
+    stored: Fields | None = None
+    is_rejected: bool = False
+
+
+class Copier:
+    """The state of one run. Paths start with the namespace, relative to the one of each server's client.
+
+    Attributes:
+        new_ids: the target's accessors and ids, by those of the source.
+        has_failed: whether something is left out that the API could have carried.
+        is_repeated: whether the target has objects of an earlier run.
+    """
+
+    def __init__(
+        self, source: Remote, target: Remote, show_progress: Callable[[str, int, int], None], *, is_dry_run: bool
+    ) -> None:
+        self.source = source
+        self.target = target
+        self.show_progress = show_progress
+        self.is_dry_run = is_dry_run
+        self.report = Report()
+        self.new_ids: dict[str, str] = {}
+        self.has_failed = False
+        self.is_repeated = False
+        self._written: dict[str, list[str]] = {}  # names by folder
+
+    # -- in the main thread --
+
+    def ask(self, path: str, question: Callable[[str], T]) -> T | None:
+        """Return the source's answer about a path; None after reporting a refusal."""
+        try:
+            return question(path)
+        except Refused as error:
+            if not error.is_unsupported:
+                outcome = Outcome(path)
+                outcome.fail(
+                    f"The source refuses {error}", error.remedy("Check the source, and run the command again.")
+                )
+                self.record(outcome, "")
+            return None
+
+    def names(self, folder: str) -> list[str]:
+        """Return the source's names in a folder and below."""
+        found = []
+        for name in self.ask(folder, self.source.names) or ():
+            found += [name + each for each in self.names(folder + name)] if name.endswith("/") else [name]
+        return found
+
+    def each(self, folder: str, work: Callable[[T], Copied], items: Sequence[T]) -> Iterator[Copied]:
+        """Work on the items of a folder concurrently, with a progress bar."""
+        for done, copied in enumerate(concurrently(work, items, self.source, self.target), 1):
+            self.show_progress(f"Copying {folder}", done, len(items))
+            yield copied
+
+    def record(self, outcome: Outcome, kind: str) -> None:
+        outcome.add_to(self.report, kind)
+        self.watch(outcome, is_evidence=kind not in ("settings", "mounts") and _built_in(outcome.path) is None)
+
+    def watch(self, outcome: Outcome, *, is_evidence: bool = True) -> None:
+        """Remember an outcome; `is_evidence` if only an earlier run can have left this object unchanged."""
+        self.has_failed |= outcome.is_failure
+        self.is_repeated |= is_evidence and outcome.result == "unchanged"
+        if outcome.result in ("created", "updated"):
+            folder, _, name = outcome.path.rstrip("/").rpartition("/")
+            names = self._written.setdefault(folder + "/", [])
+            if len(names) <= NAMED_MAX:
+                names.append(name)
+
+    def note_repeated_writes(self) -> None:
+        """Name what a repeated run has written: it cannot tell an interruption from a later deletion on the target."""
+        for folder, names in self._written.items() if self.is_repeated else ():
+            listed = ", ".join(names[:NAMED_MAX]) + (", and more" if len(names) > NAMED_MAX else "")
+            remedy = "If you removed one of them from the target on purpose, remove it again."
+            self.report.note(folder, f"The target has objects of an earlier run, but lacked: {listed}.", remedy)
+
+    # -- in any thread --
+
+    def copy(
+        self, path: str, kind: Kind, obstacle: Callable[[Fields], str] | None = None, *, is_ours: bool = False
+    ) -> Copied:
+        """Copy the object at a path, unless `obstacle` returns a reason against it; `is_ours` as for `put`."""
+        outcome = Copied(path)
+        if (fields := self.fetch(kind, outcome)) is not None:
+            if obstacle and (reason := obstacle(fields)):
+                outcome.skip(reason, "Resolve that first, and run the command again.")
+            else:
+                self.put(kind, fields, outcome, is_ours=is_ours)
+        return outcome
+
+    def fetch(self, kind: Kind, outcome: Outcome) -> Fields | None:
+        """Return the source's object at the outcome's path."""
+        try:
+            return kind.read(self.source, outcome.path)
+        except Refused as error:
+            if not error.is_unsupported:
+                outcome.fail(f"The source refuses {error}", error.remedy(BY_HAND))
+            return None
+
+    def may_exist(self, path: str) -> bool:
+        """Tell whether the source has an object, or does not say."""
+        try:
+            return self.source.fields(path) is not None
+        except Refused as error:
+            return error.is_denied or error.is_unsupported
+
+    def put(self, kind: Kind, fields: Fields, outcome: Copied, *, is_ours: bool = False) -> None:
+        """Write an object of the source to the outcome's path; `is_ours` if the target's has defaults of a new mount."""
+        fields, remarks = with_new_ids(fields, self.new_ids), Outcome(outcome.path)
+        if kind.prepare:
+            kind.prepare(fields, remarks)
+        if unknown := unknown_settings(kind, fields):
+            outcome.skip(f"Conclave does not have these settings, which may be restrictions: {unknown}.", BY_HAND)
+        elif not is_addressable(outcome.path):
+            outcome.skip("No request can name this path.", BY_HAND)
+        else:
+            try:
+                self._put(kind, settings_of(kind, fields), outcome, is_ours=is_ours)
+            except Refused as error:
+                outcome.is_rejected = not error.is_denied
+                report = outcome.fail if error.is_denied else outcome.skip
+                report(f"The target refuses {error}", error.remedy(BY_HAND))
+        if outcome.result:
+            _remark_on_losses(kind, fields, remarks)
+            outcome.skipped += remarks.skipped
+            outcome.notes += remarks.notes
+
+    def _put(self, kind: Kind, wanted: Fields, outcome: Copied, *, is_ours: bool) -> None:
+        path = outcome.path
+        found = outcome.stored = kind.read(self.target, path)
+        if found is not None:
+            if not (different := differences(kind, wanted, found)):
+                outcome.result = "unchanged"
+                return
+            if not (is_ours or _has_only_defaults(kind, path, found)):
+                outcome.fail(f"The target has it with other values for {different}.", CONFLICT_REMEDY)
+                return
+        if not self.is_dry_run:
+            self.target.write(path, wanted | (kind.options(found) if kind.options else {}))
+            outcome.stored = kind.read(self.target, path)
+            if different := differences(kind, wanted, outcome.stored or dict.fromkeys(wanted)):
+                is_removed = kind.is_collection and found is None
+                if is_removed:
+                    self.target.delete(path)
+                    outcome.stored = None
+                consequence = "so it is removed again" if is_removed else "check them"
+                outcome.fail(f"The target stored other values for {different}; {consequence}.", BY_HAND)
+                return
+        outcome.result = "created" if found is None else "updated"
+
+
+def settings_of(kind: Kind, fields: Fields) -> Fields:
+    """Return the body of a write for the result of a read."""
+    values = ((field, fields.get(field.read_name or field.name)) for field in kind.fields if not field.is_ignored)
+    return {
+        field.name: value
+        for field, value in values
+        if value is not None and field.name not in kind.described and not (field.is_hidden and is_empty(value))
+    }
+
+
+def differences(kind: Kind, wanted: Fields, found: Fields) -> str:
+    """Return the names of the settings for which a read has other values. Older names only repeat other settings."""
+    return ", ".join(
+        field.name
+        for field in kind.fields
+        if field.name in wanted
+        and not (field.is_hidden and wanted.get(f"token_{field.name}"))
+        and not is_same(wanted[field.name], found.get(field.read_name or field.name))
+    )
+
+
+def unknown_settings(kind: Kind, fields: Fields) -> str:
+    """Return the names in a read that have a value, but no field in Conclave's write."""
+    known = {name for field in kind.fields for name in (field.name, field.read_name, field.set_if)}
+    return ", ".join(
+        sorted(name for name in fields.keys() - known - kind.described - _DESCRIBING if not is_empty(fields[name]))
+    )
+
+
+def _remark_on_losses(kind: Kind, fields: Fields, outcome: Outcome) -> None:
+    def is_set(value: Any) -> bool:
+        return not is_empty(value) and type(value) is not int  # Vault fills in the numbers of unused features.
+
+    if ignored := [each.name for each in kind.fields if each.is_ignored and is_set(fields.get(each.name))]:
+        outcome.note(f"These settings have no effect in Conclave: {', '.join(ignored)}.")
+    hidden = [
+        each.name
+        for each in kind.fields
+        if each.is_confidential and each.name not in fields and fields.get(each.set_if, True)
+    ]
+    hidden += [
+        f"a password in {each.name}"
+        for each in kind.fields
+        if each.redaction and each.redaction in str(fields.get(each.name))
+    ]
+    if hidden:
+        outcome.skip(
+            f"It is copied without its write-only settings: {', '.join(hidden)}.",
+            "Write those that the source has to the target, or import a snapshot instead.",
+        )
+
+
+def _built_in(path: str) -> Fields | None:
+    return next((fields for end, fields in _BUILT_IN.items() if f"/{path}".endswith(f"/{end}")), None)
+
+
+def _has_only_defaults(kind: Kind, path: str, found: Fields) -> bool:
+    defaults = _built_in(path)
+    if defaults is None and kind.is_collection:
+        return False
+    return all(is_same(value, (defaults or {}).get(name)) for name, value in settings_of(kind, found).items())

@@ -1,0 +1,60 @@
+"""Copies the policies of a namespace. As in the import of a snapshot, a rule that Conclave cannot enforce denies its path."""
+
+import re
+from functools import partial
+from typing import Final
+
+from msgspec import structs
+
+from conclave.core.policy.policies import RESERVED
+from conclave.migration.live.kinds import Fields, declared_kinds
+from conclave.migration.live.objects import Copier
+from conclave.migration.live.values import ACCESSOR
+from conclave.migration.outcome import Outcome
+from conclave.system.importing.policies import enforceable
+from conclave.system.routes import System
+
+_POLICY: Final = declared_kinds(System)["policies/acl"]
+_VAULTS_OWN: Final = RESERVED | {"control-group"}
+_RELAXATIONS: Final = ("allow_slashes_in_identity_templates", "allow_wildcards_in_identity_templates")
+_ID_TEMPLATE: Final = re.compile(r"\{\{\s*identity\.[^{}]*\.id\s*\}\}")
+_OWN_ENTITY: Final = re.compile(r"entity[_/]id/")
+"""In the built-in policies, where a new id does no harm."""
+
+
+def copy_policies(copier: Copier, namespace: str) -> set[str] | None:
+    """Return the names of the source's policies that the target lacks; None if the token may not list them."""
+    kind = structs.replace(
+        _POLICY,
+        name="policies",
+        described=frozenset({"version", "modified", *_RELAXATIONS}),
+        prepare=partial(_prepare, set(copier.new_ids.values())),
+        options=lambda found: {"cas": found["version"] if found else -1},
+    )
+    folder = f"{namespace}sys/policies/acl/"
+    listed = copier.names(folder)
+    names = [name for name in listed if name not in _VAULTS_OWN]
+    missing = set()
+    for name, outcome in zip(
+        names, copier.each(folder, lambda name: copier.copy(folder + name, kind), names), strict=True
+    ):
+        if outcome.skipped and not (outcome.result or outcome.stored):
+            missing.add(name)
+            outcome.note("Entities and groups that name it lack its denials, too.", "Write it before clients log in.")
+        copier.record(outcome, kind.name)
+    return missing if listed else None
+
+
+def _prepare(new_ids: set[str], policy: Fields, outcome: Outcome) -> None:
+    text, problems = enforceable(policy["policy"])
+    policy["policy"] = text
+    for problem in problems:
+        outcome.skip(f"{problem[0].upper()}{problem[1:]}.", "Write the policy again in a form that Conclave accepts.")
+    if unknown := sorted(set(ACCESSOR.findall(text)) - new_ids):
+        reason = f"It names auth methods that are not copied, so these rules never apply: {', '.join(unknown)}."
+        outcome.note(reason, "Use the accessor of a method on the target.")
+    if any(not _OWN_ENTITY.search(line) and _ID_TEMPLATE.search(line) for line in text.splitlines()):
+        outcome.note("Its templates have ids, which are new on the target.", "Move the data at paths with the old ids.")
+    if any(policy.get(name) for name in _RELAXATIONS):
+        reason = "Conclave denies the requests of an entity whose value in a template has a slash or a wildcard."
+        outcome.note(reason, "Give such entities policies without templates.")

@@ -1,0 +1,227 @@
+"""The order of a copy.
+
+Mounts and identities come first, because the rest refers to their new accessors and ids. Policies and MFA precede the roles,
+so that no login is possible without its restrictions. Quotas come last, because they would slow the copy down.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+from msgspec import structs
+
+from conclave.engines.identity import Identity
+from conclave.engines.kv.v1 import KvV1
+from conclave.engines.kv.v2 import Kv
+from conclave.migration.kv.model import Folder
+from conclave.migration.kv.reading import paths_below, read_paths
+from conclave.migration.kv.writing import Writer
+from conclave.migration.live import identities
+from conclave.migration.live.kinds import Fields, Kind, declared_kinds
+from conclave.migration.live.mounts import CopiedMount, copy_mounts, finish
+from conclave.migration.live.objects import CONFLICT_REMEDY, Copied, Copier
+from conclave.migration.live.policies import copy_policies
+from conclave.migration.live.special import LEFTOVERS, OR_SNAPSHOT, Leftover, kinds_of
+from conclave.migration.outcome import Outcome
+from conclave.migration.remote import Refused, Remote
+from conclave.sdk.names import DEFAULT
+from conclave.system.routes import System
+
+_SYSTEM: Final = declared_kinds(System)
+_NAMESPACE: Final = structs.replace(
+    _SYSTEM["namespaces"], name="namespaces", described=frozenset({"path", "uuid", "locked", "tainted"})
+)
+_POLICY_FIELDS: Final = ("policies", "token_policies", "allowed_policies")
+_SENTINEL: Final = ("Conclave has no Sentinel, so its restrictions do not apply.", "Express them in ACL policies.")
+_SYSTEM_LEFTOVERS: Final = (Leftover("policies/egp/", *_SENTINEL), Leftover("policies/rgp/", *_SENTINEL))
+_UI_HEADERS: Final = Leftover("config/ui/headers/", "Conclave has another web interface.", "Write it if you need it.")
+_AUDITED_HEADERS: Final = "sys/config/auditing/request-headers"
+_ALWAYS_AUDITED: Final = frozenset({"correlation-id", "user-agent", "x-correlation-id"})
+_ALWAYS_LEFT: Final = (
+    Leftover(
+        "auth/token/",
+        "The API does not return tokens, nor their cubbyholes.",
+        f"Let clients log in again, {OR_SNAPSHOT}",
+    ),
+    Leftover("sys/leases/", "Leases stay with the source.", f"Revoke them there before you stop it, {OR_SNAPSHOT}"),
+    Leftover("identity/oidc/key/", "The target signs identity tokens with new keys.", "Let clients get new tokens."),
+)
+
+
+def copy_server(copier: Copier) -> None:
+    """Copy the client's namespace of the source, and all below it.
+
+    Raises:
+        ServerError: a server is unavailable, or rejects its token.
+    """
+    namespaces = ["", *_copy_namespaces(copier, "")]
+    mounts = [mount for namespace in namespaces for mount in copy_mounts(copier, namespace)]
+    for namespace in namespaces:
+        identities.copy_entities(copier, namespace)
+    identities.copy_groups(copier, namespaces)
+    without_mfa: list[str] = []
+    for namespace in namespaces:
+        missing_policies = copy_policies(copier, namespace)
+        _copy_kinds(
+            copier, f"{namespace}sys/", [structs.replace(_SYSTEM["policies/password"], name="password_policies")]
+        )
+        _report_leftovers(copier, f"{namespace}sys/", _SYSTEM_LEFTOVERS)
+        if not identities.copy_mfa(copier, namespace):
+            without_mfa.append(namespace)
+        obstacle = partial(_login_obstacle, missing_policies, lacks_mfa=namespace.startswith(tuple(without_mfa)))
+        oidc = [kind for path, kind in kinds_of(Identity).items() if path.startswith("oidc/")]
+        _copy_kinds(copier, f"{namespace}identity/", oidc)
+        for mount in mounts:
+            if mount.namespace == namespace:
+                _copy_content(copier, mount, obstacle)
+    _copy_cluster_settings(copier)
+    for each in _ALWAYS_LEFT:
+        copier.report.skip(*each)
+    copier.note_repeated_writes()
+
+
+def _copy_namespaces(copier: Copier, parent: str) -> list[str]:
+    """Create the namespaces below one, and return their paths, each before its children."""
+    found = []
+    for name in copier.ask(f"{parent}sys/namespaces/", copier.source.names) or ():
+        outcome = Copied(f"{parent}sys/namespaces/{name.rstrip('/')}")
+        fields = copier.fetch(_NAMESPACE, outcome)
+        seal = _seal_status(copier.source, outcome)
+        if fields and (fields.get("locked") or seal.get("sealed")):
+            outcome.fail("It is locked or sealed.", "Unlock or unseal it on the source, and run the command again.")
+        elif fields and seal and copier.target.fields(outcome.path) is None:
+            outcome.skip("It has its own seal.", "Create it with a seal on the target, and run the command again.")
+        elif fields:
+            copier.put(_NAMESPACE, fields, outcome)
+        copier.record(outcome, _NAMESPACE.name)
+        if outcome.result or outcome.stored:
+            found += [parent + name, *_copy_namespaces(copier, parent + name)]
+    return found
+
+
+def _seal_status(source: Remote, outcome: Outcome) -> Fields:
+    try:
+        return source.fields(f"{outcome.path}/seal-status") or {}
+    except Refused as error:  # usually because it has no seal
+        if error.is_denied:
+            outcome.note("The token may not read whether it has its own seal; the target's has none.")
+        return {}
+
+
+def _login_obstacle(missing_policies: set[str] | None, role: Fields, *, lacks_mfa: bool) -> str:
+    """Return why the tokens of a role could do more than on the source; "" if they cannot."""
+    if lacks_mfa:
+        return "An MFA enforcement that may apply to its logins is not copied."
+    named = {each for name in _POLICY_FIELDS if isinstance(role.get(name), list) for each in role[name]}
+    if missing := named - {DEFAULT} if missing_policies is None else named & missing_policies:
+        return f"These policies, which may deny something, are not copied: {', '.join(sorted(missing))}."
+    return ""
+
+
+def _copy_content(copier: Copier, mount: CopiedMount, login_obstacle: Callable[[Fields], str]) -> None:
+    if mount.engine in (Kv, KvV1):
+        _copy_secrets(copier, mount)
+    kinds = kinds_of(mount.engine)
+    left = _report_leftovers(copier, mount.path, LEFTOVERS.get(mount.engine.type, ()))
+
+    def obstacle(role: Fields) -> str:
+        if mount.engine.type == "cert" and left and "certificate" in role:
+            return "Without the mount's CRLs, it would accept revoked certificates."
+        return login_obstacle(role)
+
+    copied = [kind for path, kind in kinds.items() if mount.engine is not Kv or path == "config"]
+    _copy_kinds(copier, mount.path, copied, obstacle if mount.is_auth else None, is_ours=mount.description is not None)
+    finish(copier, mount)
+
+
+def _copy_secrets(copier: Copier, mount: CopiedMount) -> None:
+    """Copy the secrets before the mount's settings, which would prune and delete versions while they are written."""
+    folder, skipped_count = Folder(mount.path.rstrip("/"), "", mount.engine is Kv), len(copier.report.skipped)
+    paths = list(paths_below(copier.source, folder, copier.report))
+    numbers = iter(range(1, len(paths) + 1))
+
+    def on_each(outcome: Outcome) -> None:
+        copier.watch(outcome)
+        copier.show_progress(f"Copying {mount.path}", next(numbers), len(paths))
+
+    writer = Writer(copier.target, folder, CONFLICT_REMEDY, is_dry_run=copier.is_dry_run)
+    writer.write_all(read_paths(copier.source, folder, paths, copier.report), copier.report, on_each)
+    copier.has_failed |= len(copier.report.skipped) > skipped_count
+
+
+def _copy_kinds(
+    copier: Copier,
+    mount: str,
+    kinds: Iterable[Kind],
+    obstacle: Callable[[Fields], str] | None = None,
+    *,
+    is_ours: bool = False,
+) -> None:
+    """Copy settings and collections. Objects may refer to later ones, so rejected ones get another round."""
+
+    def copy(item: tuple[str, Kind]) -> Copied:
+        return copier.copy(*item, obstacle, is_ours=is_ours and not item[1].is_collection)
+
+    pending = [
+        (mount + kind.path + name, kind)
+        for kind in kinds
+        for name in (["/" + each for each in copier.names(f"{mount}{kind.path}/")] if kind.is_collection else [""])
+    ]
+    while pending:
+        rejected = []
+        for item, outcome in zip(pending, copier.each(mount, copy, pending), strict=True):
+            if outcome.is_rejected:
+                rejected.append((item, outcome))
+            else:
+                copier.record(outcome, item[1].name)
+        if len(rejected) == len(pending):
+            for item, outcome in rejected:
+                copier.record(outcome, item[1].name)
+            return
+        pending = [item for item, _ in rejected]
+
+
+def _report_leftovers(copier: Copier, mount: str, leftovers: Iterable[Leftover]) -> bool:
+    """Report what the source has and the target lacks; return whether there may be any."""
+    count = len(copier.report.skipped)
+    for path, reason, remedy in leftovers:
+        names = copier.names(mount + path) if path.endswith("/") else [""] * copier.may_exist(mount + path)
+        for each in (mount + path + name for name in names):
+            if not _exists(copier.target, each):
+                copier.report.skip(each, reason, remedy)
+    return len(copier.report.skipped) > count
+
+
+def _exists(remote: Remote, path: str) -> bool:
+    try:
+        return remote.fields(path) is not None
+    except Refused:
+        return False
+
+
+def _copy_cluster_settings(copier: Copier) -> None:
+    if copier.source.namespace or copier.target.namespace:
+        remedy = "Write those that you need on the target."
+        copier.report.skip(
+            "sys/quotas/", "Quotas and audit devices are only read from root namespace to root namespace.", remedy
+        )
+        return
+    for name in copier.ask("sys/audit", copier.source.fields) or ():
+        remedy = "Enable one on the target before clients use it."
+        copier.report.skip(f"sys/audit/{name}", "An audit device writes to a place on the source's machines.", remedy)
+    if (copier.ask("sys/config/cors", copier.source.fields) or {}).get("enabled"):
+        copier.report.skip(
+            "sys/config/cors", "It names the web pages that may use the source.", "Write it to the target."
+        )
+    audited = (copier.ask(_AUDITED_HEADERS, copier.source.fields) or {}).get("headers") or {}
+    for name in sorted(audited.keys() - _ALWAYS_AUDITED):
+        copier.report.skip(f"{_AUDITED_HEADERS}/{name}", "It belongs to the audit devices.", "Write it to the target.")
+    _report_leftovers(copier, "sys/", [_UI_HEADERS])
+    quotas = [structs.replace(_SYSTEM[path], name="quotas") for path in ("quotas/lease-count", "quotas/rate-limit")]
+    _copy_kinds(copier, "sys/", [structs.replace(_SYSTEM["quotas/config"], prepare=_prepare_quota_config), *quotas])
+
+
+def _prepare_quota_config(config: Fields, _outcome: Outcome) -> None:
+    """Remove the defaults of Vault that are paths which Conclave does not have."""
+    exempt = config.get("rate_limit_exempt_paths") or ()
+    config["rate_limit_exempt_paths"] = [path for path in exempt if not path.startswith("sys/generate-recovery-token/")]

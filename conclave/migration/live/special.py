@@ -1,0 +1,144 @@
+"""What the declarations of engines cannot tell: what stays behind, and reads that differ from their writes."""
+
+import json
+import secrets
+from typing import Any, Final, NamedTuple
+
+from msgspec import structs
+
+from conclave.migration.live.kinds import Fields, Kind, declared_kinds
+from conclave.migration.outcome import Outcome
+from conclave.migration.remote import Remote
+from conclave.sdk.engine import Engine
+
+
+class Leftover(NamedTuple):
+    """Objects that are only reported. Their `path` is a folder if it ends in a slash."""
+
+    path: str
+    reason: str
+    remedy: str
+
+
+OR_SNAPSHOT: Final = "or import a snapshot instead."
+_NO_KEY: Final = "The API does not return private keys."
+_ROTATES: Final = "Creating it would change the account's password while the source still manages it."
+_AFTER_SWITCH: Final = f"Create it after the source has stopped, {OR_SNAPSHOT}"
+_NO_CEL: Final = ("Conclave has no CEL roles.", "Write an ordinary role with the same restrictions.")
+LEFTOVERS: Final = {
+    "cert": [Leftover("crls/", "The API does not return a CRL itself.", "Write it, and run the command again.")],
+    "database": [Leftover("static-roles/", _ROTATES, _AFTER_SWITCH)],
+    "jwt": [Leftover("cel/role/", *_NO_CEL)],
+    "oidc": [Leftover("cel/role/", *_NO_CEL)],
+    "ldap": [Leftover("static-role/", _ROTATES, _AFTER_SWITCH), Leftover("library/", _ROTATES, _AFTER_SWITCH)],
+    "pki": [
+        Leftover(
+            "issuers/",
+            f"{_NO_KEY} The issuer's certificates, revocations and ACME accounts stay behind with it.",
+            f"Import the CA from your own copy or create a new one, {OR_SNAPSHOT}",
+        ),
+        Leftover("cel/roles/", *_NO_CEL),
+    ],
+    "rabbitmq": [Leftover("config/connection", "The API does not return the connection.", "Write it again.")],
+    "ssh": [Leftover("config/ca", _NO_KEY, f"Write the CA from your own copy or trust a new one, {OR_SNAPSHOT}")],
+    "totp": [Leftover("keys/", "The API does not return the key.", f"Enrol it again, {OR_SNAPSHOT}")],
+    "transit": [
+        Leftover(
+            "keys/",
+            "Keys are not copied, so the target cannot decrypt the source's ciphertexts.",
+            f"Use backup/ and restore/ if the key allows it, or encrypt the data again, {OR_SNAPSHOT}",
+        )
+    ],
+}
+"""By the type of the engine or method."""
+
+_NOT_COPIED: Final = {
+    "pki": ("config/issuers", "config/keys", "acme/mgmt/account/keyid"),
+    "ssh": ("config/issuers",),
+    "transit": ("cache-config",),
+}
+"""These name objects that stay behind, or have no effect."""
+
+
+def kinds_of(engine: type[Engine]) -> dict[str, Kind]:
+    """Return what is copied of a mount."""
+    left = {*_NOT_COPIED.get(engine.type, ()), *(each.path.rstrip("/") for each in LEFTOVERS.get(engine.type, ()))}
+    return {
+        path: structs.replace(kind, **_ADJUSTMENTS.get((engine.type, path), {}))
+        for path, kind in declared_kinds(engine).items()
+        if path not in left
+    }
+
+
+def _read_approle(remote: Remote, path: str) -> Fields | None:
+    role = remote.fields(path)
+    return role and role | (remote.fields(f"{path}/role-id") or {})
+
+
+def _prepare_approle(role: Fields, outcome: Outcome) -> None:
+    if role.get("bind_secret_id"):
+        outcome.skip("The API does not return its secret ids.", f"Give its clients new ones, {OR_SNAPSHOT}")
+
+
+def _read_connection(remote: Remote, path: str) -> Fields | None:
+    connection = remote.fields(path)
+    if connection is None:
+        return None
+    details: Fields = connection.pop("connection_details", None) or {}
+    return details | connection | {"verify_connection": None}  # It concerns only a write.
+
+
+def _read_rabbitmq_role(remote: Remote, path: str) -> Fields | None:
+    role = remote.fields(path)
+    return role and {
+        name: (json.dumps(each, sort_keys=True) if each else "") if isinstance(each, dict) else each
+        for name, each in role.items()
+    }
+
+
+def _read_provider(remote: Remote, path: str) -> Fields | None:
+    provider = remote.fields(path)
+    return provider and provider | {"issuer": None}  # A read does not show whether it is the default.
+
+
+def _prepare_provider(_provider: Fields, outcome: Outcome) -> None:
+    if not outcome.path.endswith("/default"):
+        outcome.note("Its issuer has the target's address.", "Set `issuer` if its clients expect another.")
+
+
+def _prepare_client(_client: Fields, outcome: Outcome) -> None:
+    remedy = "Give both to the application, and update allowed_client_ids of its key and provider."
+    outcome.note("It gets a new client_id and client_secret.", remedy)
+
+
+def _prepare_jwt_role(role: Fields, _outcome: Outcome) -> None:
+    if role.get("callback_mode") == "client":  # OpenBao's default, and what Conclave does
+        del role["callback_mode"]
+
+
+def _prepare_certificate_role(role: Fields, outcome: Outcome) -> None:
+    if role.get("signature_bits") == 0:  # the default, which Conclave shows as a number
+        del role["signature_bits"]
+    if (issuer := role.get("issuer_ref")) not in (None, "", "default"):
+        outcome.note(f"It needs the issuer {issuer}, which stays behind.", "Create it, or change issuer_ref.")
+
+
+_JWT: Final[dict[str, dict[str, Any]]] = {
+    "config": {"described": frozenset({"status"})},
+    "role": {"prepare": _prepare_jwt_role},
+}
+_ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
+    ("approle", "role"): {"read": _read_approle, "prepare": _prepare_approle},
+    # Without its password, the connection cannot work yet.
+    ("database", "config"): {"read": _read_connection, "options": lambda _: {"verify_connection": False}},
+    ("identity", "oidc/client"): {"prepare": _prepare_client, "described": frozenset({"client_id", "client_secret"})},
+    ("identity", "oidc/provider"): {"read": _read_provider, "prepare": _prepare_provider},
+    **{(method, path): changes for method in ("jwt", "oidc") for path, changes in _JWT.items()},
+    ("ldap", "config"): {"described": frozenset({"last_bind_password_rotation"})},
+    ("pki", "roles"): {"prepare": _prepare_certificate_role},
+    ("rabbitmq", "roles"): {"read": _read_rabbitmq_role},
+    ("ssh", "roles"): {"prepare": _prepare_certificate_role},
+    # Nobody knows these secrets, so the other settings are kept, but no login succeeds yet.
+    ("radius", "config"): {"options": lambda _: {"secret": secrets.token_urlsafe(32)}},
+    ("userpass", "users"): {"options": lambda _: {"password": secrets.token_urlsafe(32)}},
+}

@@ -1,0 +1,47 @@
+"""Compares settings as different servers show them, and replaces the ids in them. Pure."""
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final
+
+from conclave.formats.durations import parse_seconds
+
+ACCESSOR: Final = re.compile(r"auth_[\w-]+?_[0-9a-f]{8}")
+_ID: Final = re.compile(rf"{ACCESSOR.pattern}|[0-9a-f]{{8}}(?:-[0-9a-f]{{4}}){{3}}-[0-9a-f]{{12}}")
+_DURATION: Final = re.compile(r"(?:\d{1,12}[hms]){1,3}")
+_TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT")
+
+
+def is_same(one: Any, other: Any) -> bool:
+    """Tell whether two values mean the same: all empty ones do, and "1h" and 3600, and lists in any order."""
+    return bool(_normalized(one) == _normalized(other))
+
+
+def is_empty(value: Any) -> bool:
+    return _normalized(value) is None
+
+
+def _normalized(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _normalized(each) for name, each in value.items()} or None
+    if isinstance(value, list):
+        return sorted({repr(_normalized(each)) for each in value}) or None
+    if isinstance(value, str):
+        with suppress(ValueError):
+            if _DURATION.fullmatch(value):
+                return parse_seconds(value) or None
+            if _TIME.match(value):
+                return datetime.fromisoformat(value).timestamp()
+        return value.strip() or None
+    return value or None
+
+
+def with_new_ids(value: Any, new_ids: Mapping[str, str]) -> Any:
+    """Return a value in whose strings the source's accessors and ids are replaced by the target's."""
+    if isinstance(value, dict):
+        return {name: with_new_ids(each, new_ids) for name, each in value.items()}
+    if isinstance(value, list):
+        return [with_new_ids(each, new_ids) for each in value]
+    return _ID.sub(lambda found: new_ids.get(found[0], found[0]), value) if isinstance(value, str) else value

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from conclave.cli.command import Call, doing
 from conclave.cli.import_report import show_report
-from conclave.client.errors import EXIT_INTERRUPTED, EXIT_OK, CommandError, UsageError
+from conclave.client.errors import EXIT_INTERRUPTED, EXIT_OK, CommandError, ServerError, UsageError
 from conclave.formats.text import TextError, clean_value, printable
 from conclave.migration.archive import Archive, open_archive
 from conclave.migration.errors import Unreadable
@@ -18,7 +18,7 @@ from conclave.migration.keys import Seal, SealConfig
 from conclave.migration.progress import Progress
 from conclave.migration.shares import ShareSeal, read_shares, share_of
 from conclave.migration.snapshot import Snapshot
-from conclave.migration.transfer import UNCHANGED, UNKNOWN_OUTCOME, Transfer
+from conclave.migration.transfer import UNCHANGED, UNKNOWN_OUTCOME, Imported, Transfer
 
 FAILURE: Final = "Error importing"
 TYPOS_MAX: Final = 3
@@ -48,11 +48,15 @@ def run_import(call: Call) -> int:
 def _import(call: Call, keys: "_OldKeys", transfer: Transfer) -> tuple[str, dict[str, Any]]:
     """Return the heading of the report, and the report."""
     with open_archive(Path(call.argument(0)).expanduser()) as archive:
-        status = transfer.check_server()
+        imported = transfer.check_server().imported
         keys.read_files()
         snapshot = _checked(call, archive)
+        if imported and imported.index != archive.index:
+            raise _second_import(imported)
         snapshot.unseal(keys.seal(snapshot.seal_config))
-        if imported := status.import_of(snapshot.header):
+        if imported:
+            if not imported.is_of(snapshot.header):
+                raise _second_import(imported)
             repeated = f"This snapshot was already imported at {printable(imported.time)}. {UNCHANGED}"
             if call.format != "table":
                 call.warn(repeated)
@@ -62,6 +66,14 @@ def _import(call: Call, keys: "_OldKeys", transfer: Transfer) -> tuple[str, dict
     if call.flags.boolean("dry-run"):
         return f"Dry run. {UNCHANGED} The report of an import would be:", report
     return "Success! Imported the snapshot.", report
+
+
+def _second_import(imported: Imported) -> ServerError:
+    """The server would reject it, too, but only after the shares were entered and the records sent."""
+    return ServerError(
+        f"this cluster has already imported another snapshot, at {printable(imported.time)}; "
+        "use a new cluster, or restore a snapshot of this one from before that import"
+    )
 
 
 def _checked(call: Call, archive: Archive) -> Snapshot:

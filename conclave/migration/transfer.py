@@ -41,17 +41,15 @@ class Imported(Struct, frozen=True):
     time: str
     report: dict[str, Any]
 
+    def is_of(self, header: import_stream.Header) -> bool:
+        return (self.cluster_id, self.index) == (header.cluster_id, header.index)
+
 
 class Status(Struct, frozen=True):
     phase: str  # empty if no import is running
     done: int = 0
     total: int = 0
     imported: Imported | None = None
-
-    def import_of(self, header: import_stream.Header) -> Imported | None:
-        """Return the completed import if it had this snapshot."""
-        is_same = self.imported and (self.imported.cluster_id, self.imported.index) == (header.cluster_id, header.index)
-        return self.imported if is_same else None
 
 
 class Transfer:
@@ -139,10 +137,10 @@ class Transfer:
         """Return the report if the import has completed in spite of a lost connection or a lost leader."""
         if self.may_have_changed:
             try:
-                imported = self._settled().import_of(header)
+                imported = self._settled().imported
             except ServerError:
                 raise ServerError(f"{error}\n\n{UNKNOWN_OUTCOME}") from error
-            if imported is not None:
+            if imported is not None and imported.is_of(header):
                 return imported.report
         raise ServerError(f"{error}\n\n{UNCHANGED} Run the same command again.") from error
 

@@ -83,8 +83,10 @@ def run(shell, target, tree, tmp_path):
     return run_import
 
 
-def imported(tree, index=100):
-    return IDLE | {"imported": {"cluster_id": tree.keys.cluster_id, "index": index, "time": "noon", "report": REPORT}}
+def imported(tree, **other):
+    return IDLE | {
+        "imported": {"cluster_id": tree.keys.cluster_id, "index": 100, "time": "noon", "report": REPORT} | other
+    }
 
 
 def lose_connection_then(*statuses):
@@ -161,12 +163,13 @@ def test_a_repeated_import_prints_the_old_report_and_sends_nothing(run, target, 
     assert ("already running" in done.err, "already imported at noon" in done.err) == (True, True)
 
 
-def test_a_later_snapshot_of_the_same_cluster_is_no_repetition(run, target, tree):
-    target.statuses = [imported(tree, index=99)]
+@pytest.mark.parametrize(("other", "shares"), [({"index": 99}, []), ({"cluster_id": "other"}, None)])
+def test_a_second_snapshot_is_refused_as_soon_as_that_is_known(run, target, tree, other, shares):
+    target.statuses = [imported(tree, **other)]
 
-    run()
+    done = run(shares=shares)
 
-    assert target.posts == ["/v1/sys/import"]
+    assert (done.code, "already imported another snapshot" in done.err, target.posts) == (2, True, [])
 
 
 def test_after_a_lost_connection_a_completed_import_is_a_success(run, target, tree):

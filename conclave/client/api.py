@@ -157,15 +157,14 @@ class Client:
                 raise rejection(HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url), "")
         return Feed(exchange.response, exchange.sock)
 
-    def upload(self, path: str, source: IO[bytes], length_bytes: int, params: Mapping[str, Any] | None = None) -> bytes:
-        """Send a file as the body of a POST, piece by piece; return the body of the response."""
-        sent = self._build("POST", path, params, source)
+    def upload(self, path: str, source: IO[bytes], length_bytes: int) -> None:
+        """Send a file as the body of a POST, piece by piece."""
+        sent = self._build("POST", path, None, source)
         sent.headers["Content-Length"] = str(length_bytes)
         self._reject_dry_run()
         response = self._send(sent)
         if response.status >= http.client.BAD_REQUEST:
             raise rejection(response, self.settings.namespace)
-        return response.body
 
     def stream(self, path: str, pieces: Iterable[bytes], params: Mapping[str, Any] | None = None) -> HttpReply:
         """Send pieces as the body of a POST, and wait as long as the server works. Nothing is sent twice.

@@ -58,6 +58,9 @@ from conclave.methods.jwt import browser
 from conclave.methods.jwt import roles as jwt_roles
 from conclave.methods.jwt import settings as jwt_settings
 from conclave.migration.archive import RECORD_BYTES_MAX
+from conclave.migration.kv import inputs, manifests
+from conclave.migration.kv.reading import DATA_BYTES_MAX
+from conclave.migration.kv.writing import VERSION_NUMBER_MAX
 from conclave.migration.snapshot import KEPT_BYTES_MAX
 from conclave.sdk import body_check, jwt
 from conclave.sdk.auth import token_fields
@@ -120,6 +123,7 @@ FIGURES: dict[str, list[float]] = {
     "response of a login provider": [http_client.REPLY_BYTES_MAX, http_client.JSON_VALUES_MAX],
     "kv secret": [bodies.VALUE_BYTES_MAX, kv_records.VERSIONS_MAX, v2.CUSTOM_KEYS_MAX, v2.SEGMENT_BYTES_MAX],
     "`.env` file": [FILE_BYTES_MAX, dotenv.LINES_MAX, dotenv.SPACES_MAX],
+    "`kv export`, `kv import`": [DATA_BYTES_MAX, VERSION_NUMBER_MAX, inputs.TEXT_CHARACTERS_MAX, manifests.DEPTH_MAX],
     "search": [search.QUERY_CHARACTERS_MAX, search.WORDS_MAX, search.RESULTS_MAX, PAGE_BYTES_MAX],
     "search indexes": [INDEX_BYTES_MAX],
     "imported kv secret": [kv_importing.VERSIONS_MAX],

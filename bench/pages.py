@@ -275,6 +275,13 @@ SECTIONS: Final = (
         {"search": (_tables,)},
     ),
     Section(
+        "Import",
+        "`operator import`, beside the same writes through the API on 64 connections. A real OpenBao wrote one secret and "
+        "one token; the snapshot has copies of their records, with new names and ids. Memory is the peak; the leader's is "
+        "without mapped files.",
+        {"importing": (_tables,)},
+    ),
+    Section(
         "Agent",
         "Peak resident memory, with a server that uses TLS. Each row adds to the one before. An encrypted "
         "sink loads the same "

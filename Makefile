@@ -102,10 +102,13 @@ fuzz-import: tools ## damage snapshots of Vault at each layer, and read them (MI
 	$(BIN)/python -m tests.migration.fuzz --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 ##@ Test with other programs
-.PHONY: test-vault test-terraform test-acme test-kubernetes replay pki-roles
+.PHONY: test-vault test-import test-terraform test-acme test-kubernetes replay pki-roles
 
 test-vault: tools ## test with Vault's client, agent and proxy
 	tests/e2e/vault/run
+
+test-import: tools ## import from Vault and OpenBao, also with kills (SEED)
+	IMPORT_SEED="$(SEED)" tests/e2e/importing/run
 
 test-terraform: tools ## test with Terraform
 	tests/e2e/terraform/run
@@ -138,7 +141,7 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-agent stress
+.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent stress
 
 bench: tools ## measure each layer and each operation
 	scripts/bench
@@ -184,6 +187,11 @@ bench-namespaces: tools ## compare one namespace with many
 
 bench-search: tools ## measure search and paged listings with 100,000 secrets
 	$(BIN)/python -m bench.search --record
+	$(BIN)/python -m bench.pages
+
+bench-import: tools ## measure the import of 100,000 secrets and 100,000 tokens
+	scripts/servers wrk
+	$(BIN)/python -m bench.importing --record
 	$(BIN)/python -m bench.pages
 
 bench-agent: tools ## compare the agent's memory with OpenBao's

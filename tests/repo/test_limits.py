@@ -68,6 +68,8 @@ from conclave.sdk.connectors import http_client
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
 from conclave.system import access
+from conclave.system.importing import imports as snapshot_imports
+from conclave.system.importing import marker
 from conclave.system.routes import namespace_seals, search
 from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
@@ -90,6 +92,11 @@ FIGURES: dict[str, list[float]] = {
     "connections": [connection.CONNECTIONS_MAX],
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
+    "`sys/import`": [
+        snapshot_imports.SILENCE_SECONDS_MAX,
+        snapshot_imports.REPORT_BYTES_MAX,
+        marker.KEPT_REPORT_BYTES_MAX,
+    ],
     "snapshot of Vault or OpenBao": [RECORD_BYTES_MAX, KEPT_BYTES_MAX],
     "storage path": [tree.DEPTH_MAX],
     "path of a mount": [mounts.PATH_CHARACTERS_MAX],

@@ -9,6 +9,7 @@ from typing import Final
 
 _WITHHELD: Final = (
     *("core/", "raftchunking/", "sys/counters/", "sys/billing/"),
+    "sys/uiconfig_plaintext",  # an unencrypted copy of sys/uiconfig
     *("sys/expire/token/", "sys/token/accessor/", "sys/token/parent/"),  # indexes, which the server builds again
 )
 _SENT_OF_CORE: Final = re.compile(

@@ -122,6 +122,7 @@ nav:
       - Metrics: reference/metrics.md
       - Limits: reference/limits.md
       - Compatibility: reference/compatibility.md
+      - Import: reference/import.md
       - Security: reference/security.md
       - Glossary: reference/glossary.md
       - Performance: reference/performance.md

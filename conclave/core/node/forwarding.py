@@ -72,7 +72,7 @@ class RpcRequest(Struct, array_like=True, frozen=True):
     Attributes:
         after_index: the forwarding node's applied index before the first attempt; the request's entry can only be after it.
         piece: of an upload, where an empty one is the end; or the encoded response to wrap.
-        is_aborted: the upload's client has failed. An older leader takes this for the end, and rejects the incomplete file.
+        is_aborted: the upload's client has failed. An older leader ignores this, and gives up after a silence.
     """
 
     version: int

@@ -44,6 +44,9 @@ TOO_MANY: Final = "too many uploads are in progress; try again"
 
 Handle = Callable[[Request, Callable[[Outcome], None]], None]
 
+_NOT_THE_END: Final = b"\0"
+"""The piece of an abort. An older leader ignores `is_aborted`, and would take an empty piece for the end."""
+
 _encode = msgspec.msgpack.Encoder().encode
 _decode_response = msgspec.msgpack.Decoder(LeaderReply).decode
 
@@ -81,8 +84,9 @@ class Uploads:
                     return outcome
                 first = None
         except InvalidRequest:
+            abort = RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, piece=_NOT_THE_END, is_aborted=True)
             with contextlib.suppress(Unavailable):
-                await self._call(RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, is_aborted=True), PIECE_SECONDS_MAX)
+                await self._call(abort, PIECE_SECONDS_MAX)
             raise
         outcome = await self._call(RpcRequest(VERSION, RpcKind.UPLOAD, upload_id, first), END_SECONDS_MAX)
         return outcome if outcome is not None else Unavailable(UNKNOWN_OUTCOME)
@@ -110,7 +114,7 @@ class Uploads:
                 return _respond(Unavailable(TOO_MANY))
             arriving = self._begin(upload_id, request, sender)
         arriving.is_aborted = rpc.is_aborted
-        outcome = await arriving.take(rpc.piece)
+        outcome = await arriving.take(b"" if rpc.is_aborted else rpc.piece)
         if outcome is None:
             return LeaderReply(VERSION, Reply.RESPONSE)
         self._arriving.pop(upload_id, None)

@@ -72,6 +72,11 @@ def long_form(token):
     return "hvs." + text_of(message({1: 1, 2: bytes(32), 3: message({1: token.encode(), 2: 7})}))
 
 
+def jwt_form(token):
+    claims = json.dumps({"type": "wrapping", "jti": token}).encode()
+    return f"eyJhbGciOiJFUzUxMiJ9.{text_of(claims)}.{text_of(bytes(132))}"
+
+
 def mount(path, kind, **more):
     return {"path": path, "type": kind, "uuid": f"uuid-of-{kind}", "accessor": f"{kind}_1234", **more}
 
@@ -256,6 +261,43 @@ def test_a_long_token_is_accepted_wherever_its_id_is(old):
     ]
     old.vault.write("auth/token/revoke", {"token": token})
     assert old.valid(token) == [False]
+
+
+@pytest.mark.parametrize("form", [long_form, jwt_form])
+def test_only_an_imported_token_has_other_forms(old, form):
+    own = [old.vault.fake.root, old.vault.new_token().client_token, old.vault.new_token(id="chosen").client_token]
+    imported = [old.token("leased"), old.token("root", left=None, policies=["root"], ttl=0)]
+    assert old.valid(*map(form, own)) == [False] * 3
+
+    old.run()
+
+    assert old.valid(*map(form, own + imported)) == [False] * 3 + [True] * 2
+
+
+def test_a_batch_token_in_use_ends_at_once_with_its_parent_or_the_old_keys(old):
+    parent = old.token("parent")
+    tokens = old.batch({3: long_form(parent).encode()}), old.batch()
+    old.run()
+    assert old.valid(*tokens, *tokens) == [True] * 4
+
+    old.vault.write("auth/token/revoke", {"token": parent})
+    assert old.valid(*tokens) == [False, True]
+    old.vault.delete("auth/token/imported-keys")
+    assert old.valid(*tokens) == [False, False]
+
+
+def test_the_audit_log_has_no_form_of_a_token_in_clear(old, tmp_path):
+    token, file = old.token("audited"), tmp_path / "audit.log"
+    forms = [token, long_form(token), jwt_form(token), old.batch({3: token.encode()})]
+    old.run()
+    data_of(old.vault.write("sys/audit/file", {"type": "file", "options": {"file_path": str(file)}}))
+
+    for text in forms:
+        assert old.valid(text, text[:30] + "!" + text[30:]) == [True, False]
+        data_of(old.vault.write("auth/token/lookup", {"token": text}))
+
+    assert "lookup-self" in file.read_text()
+    assert [text for text in forms if text[:30] in file.read_text()] == []
 
 
 def test_malformed_tokens_get_the_ordinary_denial(old):

@@ -105,6 +105,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     namespace_id: str = ""
     groups: list[str] | None = None  # the names of its login's external groups, for renewals; None: unknown
     imported_lease_id: str = ""  # the id that its lease had in Vault or OpenBao
+    is_imported: bool = False
 
     @property
     def is_root(self) -> bool:
@@ -204,7 +205,9 @@ class Tokens:
                 return None
             if text.startswith(BATCH_PREFIXES):
                 return self._find_batch(storage, text)
-            text = token_id_in(text)
+            if (token_id := token_id_in(text)) != text:  # only an imported token has other forms
+                record = storage.recall(name_of(token_id), TokenRecord)
+                return record if record is not None and record.is_imported else None
         if not text:
             return None
         direct = storage.recall(direct_name_of(text), TokenRecord) if text.startswith(DIRECT_PREFIX) else None

@@ -169,6 +169,7 @@ class _ServiceTokens:
             namespace_id=self._namespace_id,
             groups=None if aliases is None else kept_names([each.name for each in aliases if each]),
             imported_lease_id=lease.lease_id if lease else "",
+            is_imported=True,
         )
 
     def _expires_ns(self, token: StoredToken, lease: StoredLease | None) -> int:

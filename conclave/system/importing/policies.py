@@ -10,6 +10,8 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+import msgspec
+
 from conclave.core.importing.context import NamespaceImport
 from conclave.core.policy import passwords
 from conclave.core.policy.policies import (
@@ -34,9 +36,11 @@ POLICIES: Final = "sys/policy/"
 PASSWORD_POLICIES: Final = "sys/password_policy/"  # noqa: S105  (no password: a path)
 
 _VAULTS_OWN: Final = RESERVED | {"control-group"}
+_LATEST_NS: Final = (1 << 63) - 1
+"""The year 2262; a record cannot hold the year 9999."""
 _REWRITE: Final = "write the policy again in a form that Conclave accepts"
 _HEADING: Final = "# Changed by the import: rules that Conclave cannot enforce deny their paths.\n"
-_LABEL: Final = re.compile(r'"([^"\n]*)"\s*[:=]?\s*\[?\s*\{')
+_LABEL: Final = re.compile(r'(?:"([^"\n]*)"|\bpath[ \t]+([\w.-]+))\s*(?:[:=]\s*)?(?:\[\s*)?\{')
 """Finds the paths in a document that cannot be parsed."""
 _WILDCARD: Final = re.compile(r"\+|\{\{|\}\}")
 
@@ -83,7 +87,9 @@ def _policy_of(namespace: NamespaceImport, name: str, record: Record) -> StoredP
         report.note(path, denied, "give such entities policies without templates")
     version = 1 if record.get("DataVersion") is None else record.integer("DataVersion")
     modified_ns = record.time_ns("Modified") or namespace.view.now_ns
-    return StoredPolicy(name, text, version, modified_ns, record.flag("CASRequired"), record.time_ns("Expiration"))
+    expires_ns = record.time_ns("Expiration")
+    expires_ns = expires_ns and min(max(expires_ns, 1), _LATEST_NS)
+    return StoredPolicy(name, text, version, modified_ns, record.flag("CASRequired"), expires_ns)
 
 
 def enforceable(text: str) -> tuple[str, list[str]]:
@@ -98,10 +104,19 @@ def enforceable(text: str) -> tuple[str, list[str]]:
         changed, problems = _with_denials(text)
         _check(changed)
     except (hcl.HclError, InvalidPolicy) as error:
-        paths = dict.fromkeys(path for path in _LABEL.findall(text) if path != "path")
+        labels = (_unescaped(quoted) or bare for quoted, bare in _LABEL.findall(text))
+        paths = dict.fromkeys(path for path in labels if path != "path")
         problem = f"Conclave cannot read it ({error.problem}), so it denies all its paths"
         return _HEADING + "".join(map(_denial, paths or ["*"])), [problem]
     return changed, problems
+
+
+def _unescaped(label: str) -> str:
+    """Return the path in a quoted label; for an unknown escape, a pattern for everything with the same start."""
+    try:
+        return msgspec.json.decode(f'"{label}"', type=str)
+    except ValueError:
+        return label.partition("\\")[0] + "*"
 
 
 def _check(text: str) -> None:

@@ -1,5 +1,7 @@
 """Records that real servers rarely write, and clusters that are not empty."""
 
+import asyncio
+import base64
 import hashlib
 import hmac
 import json
@@ -77,6 +79,9 @@ def test_only_the_rule_with_an_unknown_restriction_becomes_a_denial():
         ('path "a/+*" { capabilities = ["deny"] }', ["a/*"]),
         (f'{READ}\npath "b" {{ capabilities = ["deny"] }}\nonly_on = "mondays"', ["a", "b"]),
         (f'{READ}\npath "b" {{ capabilities = ["deny"', ["a", "b"]),
+        (f'{READ}\npath b {{ capabilities = ["deny"] }}\nonly_on = "mondays"', ["a", "b"]),
+        (r'{"path": {"a\/\u002a": {"capabilities": ["deny"]}}, "only_on": "mondays"}', ["a/*"]),
+        (r'path "a/\q" { capabilities = ["deny"', ["a/*"]),
         ("?", ["*"]),
     ],
 )
@@ -94,6 +99,13 @@ async def test_a_policy_beyond_the_limit_of_a_write_applies():
 
         assert list(await findings_of(fake, {"sys/policy/long": {"Raw": text}})) == ["sys/policies/acl/long"]
         assert (await read(fake, "sys/policies/acl/long"))["policy"] == text
+
+
+@on_loop
+async def test_a_policy_that_expires_in_the_far_future_applies():
+    async with started_vault() as fake:
+        assert await findings_of(fake, {"sys/policy/far": {"Raw": READ, "Expiration": "9999-12-31T00:00:00Z"}}) == {}
+        assert (await read(fake, "sys/policies/acl/far"))["policy"] == READ
 
 
 # -- the cluster's own data --
@@ -215,6 +227,46 @@ async def test_the_rotation_of_the_encryption_key_keeps_its_settings():
             "interval": 90_000,
             "max_operations": 2_000_000,
         }
+
+
+async def let_due_tasks_run():
+    for _ in range(200):
+        await asyncio.sleep(0)
+
+
+async def version_counts(fake):
+    transit, oidc = await read(fake, "transit/keys/due"), await read(fake, "identity/oidc/.well-known/keys")
+    return len(transit["keys"]), len(oidc["keys"])
+
+
+@on_loop
+async def test_overdue_keys_rotate_only_after_the_commit():
+    hour_ns, long_ago = 3600 * 10**9, "2020-01-01T00:00:00Z"
+    material = base64.b64encode(bytes(32)).decode()
+    versions = {"1": {"key": material, "hmac_key": material, "time": long_ago, "creation_time": 1577836800}}
+    transit = {"name": "due", "keys": versions, "type": 0, "latest_version": 1, "min_decryption_version": 1}
+    oidc = {"signing_algorithm": "ES256", "rotation_period": hour_ns, "verification_ttl": hour_ns}
+    records = mount("transit/", "transit") | mount("identity/", "identity")
+    records["logical/transit/policy/due"] = transit | {"auto_rotate_period": hour_ns}
+    records["logical/identity/oidc_tokens/named_keys/due"] = oidc | {"next_rotation": long_ago}
+    records["logical/identity/oidc_tokens/roles/app"] = {"key": "due", "client_id": "app", "token_ttl": hour_ns}
+    async with started_vault() as fake:
+        await fake.write("sys/policies/acl/app", {"policy": READ})
+        index = fake.replica.index
+
+        counts = data_of(await outcome_of(fake, records | {"sys/policy/app": {"Raw": READ}}, {"dry_run": "true"}))[
+            "counts"
+        ]
+        assert (counts["transit_keys"], counts["oidc_keys"]) == (1, 1)
+        assert isinstance(await outcome_of(fake, records | {"sys/policy/app": {"Raw": "# Other."}}), InvalidRequest)
+        await let_due_tasks_run()
+        assert fake.replica.index == index
+
+        await findings_of(fake, records)
+
+        async with asyncio.timeout(30):
+            while await version_counts(fake) != (2, 3):  # an OIDC key has a next and now a retired version
+                await let_due_tasks_run()
 
 
 # -- audit devices --

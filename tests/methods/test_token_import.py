@@ -286,6 +286,17 @@ def test_a_batch_token_in_use_ends_at_once_with_its_parent_or_the_old_keys(old):
     assert old.valid(*tokens) == [False, False]
 
 
+def test_a_batch_token_in_use_ends_at_once_when_its_entity_is_disabled(old):
+    old.run()
+    entity_id = data_of(old.vault.write("identity/entity", {"name": "ada"}))["id"]
+    token = old.batch({14: entity_id.encode()})
+    assert old.valid(token, token) == [True, True]
+
+    old.vault.write(f"identity/entity/id/{entity_id}", {"disabled": True})
+
+    assert old.valid(token) == [False]
+
+
 def test_the_audit_log_has_no_form_of_a_token_in_clear(old, tmp_path):
     token, file = old.token("audited"), tmp_path / "audit.log"
     forms = [token, long_form(token), jwt_form(token), old.batch({3: token.encode()})]

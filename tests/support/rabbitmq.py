@@ -59,4 +59,5 @@ def rabbitmq_server():
         yield broker
     finally:
         broker.remove()
+        mapper.stop(signal.SIGKILL)  # it ignores SIGINT if the tests run in the background
         mapper.remove()

@@ -40,7 +40,7 @@ _LATEST_NS: Final = (1 << 63) - 1
 """The year 2262; a record cannot hold the year 9999."""
 _REWRITE: Final = "write the policy again in a form that Conclave accepts"
 _HEADING: Final = "# Changed by the import: rules that Conclave cannot enforce deny their paths.\n"
-_LABEL: Final = re.compile(r'(?:"([^"\n]*)"|\bpath[ \t]+([\w.-]+))\s*(?:[:=]\s*)?(?:\[\s*)?\{')
+_LABEL: Final = re.compile(r'(?:"([^"\n]*)"|\bpath[ \t]+([\w.-]+))(?:[\s:=\[]|(?:#|//).*+|/\*[^*]*+\*/)*+\{')
 """Finds the paths in a document that cannot be parsed."""
 _WILDCARD: Final = re.compile(r"\+|\{\{|\}\}")
 
@@ -67,6 +67,8 @@ def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
                     text = "it replaces this cluster's changed policy, also for this cluster's tokens"
                     report.note(_path_of(namespace, name), text, "repeat the changes that you still need")
             store.put(policy)
+        if store.read(name) is None:  # the report names it; without its denials, tokens could do more than before
+            store.put(StoredPolicy(name, _HEADING + _denial("*"), 1, namespace.view.now_ns))
 
 
 def _path_of(namespace: NamespaceImport, name: str) -> str:

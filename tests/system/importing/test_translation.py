@@ -108,6 +108,21 @@ async def test_a_policy_that_expires_in_the_far_future_applies():
         assert (await read(fake, "sys/policies/acl/far"))["policy"] == READ
 
 
+def test_an_unreadable_policy_also_denies_a_path_before_a_comment():
+    changed, _ = enforceable('path "a" # why\n{ capabilities = ["deny"] }\npath "b" /* why */ { capabilities = [ }')
+
+    assert changed.splitlines()[1:] == [f'path "{each}" {{ capabilities = ["deny"] }}' for each in "ab"]
+
+
+@on_loop
+async def test_a_policy_with_a_malformed_record_denies_everything():
+    async with started_vault() as fake:
+        findings = await findings_of(fake, {"sys/policy/odd": {"Raw": READ, "Expiration": "soon"}})
+
+        assert list(findings) == ["sys/policies/acl/odd"]
+        assert 'path "*" { capabilities = ["deny"] }' in (await read(fake, "sys/policies/acl/odd"))["policy"]
+
+
 # -- the cluster's own data --
 
 

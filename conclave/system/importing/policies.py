@@ -40,7 +40,7 @@ _LATEST_NS: Final = (1 << 63) - 1
 """The year 2262; a record cannot hold the year 9999."""
 _REWRITE: Final = "write the policy again in a form that Conclave accepts"
 _HEADING: Final = "# Changed by the import: rules that Conclave cannot enforce deny their paths.\n"
-_LABEL: Final = re.compile(r'(?:"([^"\n]*)"|\bpath[ \t]+([\w.-]+))(?:[\s:=\[]|(?:#|//).*+|/\*[^*]*+\*/)*+\{')
+_LABEL: Final = re.compile(r'(?:"([^"\n]*)"|\bpath[ \t]+([\w.-]+))(?:[\s:=\[]|(?:#|//).{0,500}\n|/\*[^*]{0,500}\*/)*\{')
 """Finds the paths in a document that cannot be parsed."""
 _WILDCARD: Final = re.compile(r"\+|\{\{|\}\}")
 

@@ -45,7 +45,7 @@ def _import(cluster: Cluster, snapshot: Path, shares: Path) -> Imported:
         while command.poll() is None:
             command_bytes = max(command_bytes, _memory_bytes(command.pid, "VmHWM"))
             leader_bytes = max(leader_bytes, _memory_bytes(leader.process.pid, "RssAnon"))
-            time.sleep(SAMPLE_SECONDS)
+            time.sleep(SAMPLE_SECONDS)  # Memory can only be sampled.
     if command.returncode:
         raise NotReady(f"the import failed with exit code {command.returncode}")
     return Imported(time.perf_counter() - began, command_bytes, leader_bytes)

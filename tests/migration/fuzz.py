@@ -177,7 +177,7 @@ def main():
             if time.monotonic() > end:
                 break
     lines = [f"{count:8}  {outcome}" for outcome, count in outcomes.most_common()]
-    print(*lines, f"{outcomes.total()} cases from seed {arguments.seed} passed", sep="\n")  # noqa: T201
+    print(*lines, f"{outcomes.total()} cases from seed {arguments.seed} passed", sep="\n")  # noqa: T201  (a program)
 
 
 if __name__ == "__main__":

@@ -196,7 +196,7 @@ class ImportJob:
             raise
         except Exception as error:  # noqa: BLE001  # its message may quote a secret, so the log gets only its place
             place = "".join(traceback.format_tb(error.__traceback__))
-            log.error("an importer failed", extra={"error": type(error).__name__, "place": place})  # noqa: TRY400
+            log.error("an importer failed", extra={"error": type(error).__name__, "place": place})  # noqa: TRY400  (see above)
             raise InternalError(FAILED) from None
         finally:
             run.must_stop.set()

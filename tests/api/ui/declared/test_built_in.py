@@ -81,7 +81,7 @@ def faults_of(pages, *secrets):
 
 
 @pytest.mark.parametrize("mount", sorted({name.partition(":")[0] for name in RECORDS} - {"kv-v2"}))
-def test_every_linked_page_opens_changes_nothing_and_has_no_secret(mount, outside):  # noqa: F811
+def test_every_linked_page_opens_changes_nothing_and_has_no_secret(mount, outside):  # noqa: F811  (fixture)
     names = [name for name in RECORDS if name.startswith(f"{mount}:") and (is_editable(name) or "keys/{name}" in name)]
     seen = set()
     for name in names:
@@ -110,7 +110,7 @@ def test_every_page_of_an_empty_mount_in_a_namespace_opens(mount):
 
 
 @pytest.mark.parametrize("name", sorted(filter(is_editable, RECORDS)))
-def test_an_edit_leaves_the_untouched_fields_as_they_are(name, outside):  # noqa: F811
+def test_an_edit_leaves_the_untouched_fields_as_they_are(name, outside):  # noqa: F811  (fixture)
     with client() as vault, signed_in(vault) as person:
         record = Filled(vault, name, outside)
         before = record.values()
@@ -157,7 +157,7 @@ def test_the_role_id_in_the_name_of_an_alias_is_only_sent_on_request():
         assert SECRET in text_of(submit(person, pages[paths[2]]))
 
 
-def test_a_redacted_address_is_never_written_back(outside):  # noqa: F811
+def test_a_redacted_address_is_never_written_back(outside):  # noqa: F811  (fixture)
     address = f"postgresql://ada:{SECRET}@{outside.partition('//')[2]}/shop"
     with client() as vault, signed_in(vault) as person:
         vault.write("sys/mounts/db", {"type": "database"})

@@ -19,6 +19,7 @@ from conclave.migration.progress import Progress
 from conclave.migration.shares import ShareSeal, read_shares, share_of
 from conclave.migration.snapshot import Snapshot
 from conclave.migration.transfer import UNCHANGED, UNKNOWN_OUTCOME, Imported, Transfer
+from conclave.telemetry.runtime import share_interpreter
 
 FAILURE: Final = "Error importing"
 TYPOS_MAX: Final = 3
@@ -32,6 +33,7 @@ def run_import(call: Call) -> int:
         raise UsageError(f"This command does not support the -format={call.format} option.")
     if call.client.settings.namespace.strip("/") not in ("", "root"):
         raise UsageError("A snapshot is imported into the root namespace; remove -namespace, or its variable.")
+    share_interpreter()  # with the thread that unpacks the file
     transfer = Transfer(call.client, call.stderr, is_dry=call.flags.boolean("dry-run"))
     try:
         with doing(FAILURE):

@@ -2,7 +2,7 @@
 
 Rules it enforces:
 
-* Memory holds one record at a time, whatever lengths the file claims. Each length is checked before it is used.
+* Memory holds a few pieces of the file at a time, whatever lengths the file claims. Each length is checked before it is used.
 * A pass over the records ends without an error only if their paths ascend, and the whole file matches its checksums.
 * Every later pass must see the checksums of the first. So a file that changes meanwhile is noticed.
 
@@ -16,14 +16,15 @@ import os
 import re
 import stat
 import tarfile
-import zlib
 from collections.abc import Generator, Iterator
+from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import contextmanager
 from io import BufferedIOBase, BufferedReader
 from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
+from isal import igzip, igzip_lib
 from msgspec import Struct
 
 from conclave.formats.protobuf import DecodeError, message
@@ -35,7 +36,7 @@ PATH_CHARACTERS_MAX: Final = 32 << 10
 """The longest key of Vault's database."""
 SMALL_BYTES_MAX: Final = 1 << 20
 """Of everything in the tar but `state.bin`."""
-PIECE_BYTES: Final = 1 << 20
+PIECE_BYTES: Final = 2 << 20
 
 _META, _STATE, _SUMS, _SEALED_SUMS = _MEMBERS = "meta.json", "state.bin", "SHA256SUMS", "SHA256SUMS.sealed"
 _LENGTH_BYTES_MAX: Final = 5
@@ -96,7 +97,7 @@ class Archive:
     @property
     def position_bytes(self) -> int:
         """How far the current pass has come in the file."""
-        return self._file.tell()
+        return os.lseek(self._file.fileno(), 0, os.SEEK_CUR)  # `tell` would wait for the thread
 
     def entries(self) -> Iterator[tuple[str, bytes]]:
         """Yield the path and the stored value of each record, and then check the file.
@@ -120,7 +121,9 @@ class Archive:
             raise Unreadable(f"the file is empty; {_SAVE}")
         if start.startswith(b"PK\3\4"):
             raise Unreadable("the file is a zip archive, not a snapshot; if it contains one, unpack it first")
-        return gzip.GzipFile(fileobj=self._file) if start.startswith(b"\x1f\x8b") else self._file
+        if not start.startswith(b"\x1f\x8b"):
+            return self._file
+        return igzip.GzipFile(fileobj=self._file)  # type: ignore[no-untyped-call]  # it lacks annotations
 
     def _read(self, tar: BufferedIOBase) -> Iterator[tuple[str, bytes]]:
         small: dict[str, bytes] = {}
@@ -143,11 +146,12 @@ class Archive:
 
     def _read_state(self, tar: BufferedIOBase, size_bytes: int) -> Generator[tuple[str, bytes], None, str]:
         """Yield the records, and return the member's checksum."""
-        state = _State(tar, size_bytes)
-        try:
-            yield from state.records()
-        except ValueError as error:
-            raise self._of_consul() or damaged(str(error)) from None
+        with ThreadPoolExecutor(1, "unpack") as thread:
+            state = _State(tar, size_bytes, thread)
+            try:
+                yield from state.records()
+            except ValueError as error:
+                raise self._of_consul() or damaged(str(error)) from None
         return state.hash.hexdigest()
 
     def _of_consul(self) -> Unreadable | None:
@@ -219,12 +223,17 @@ def _header(tar: BufferedIOBase, *, is_first: bool) -> tarfile.TarInfo | None:
 
 
 class _State:
-    """`state.bin`: each record is a varint with its length, and a message with its path and value."""
+    """`state.bin`: each record is a varint with its length, and a message with its path and value.
 
-    def __init__(self, tar: BufferedIOBase, size_bytes: int) -> None:
+    A thread unpacks and hashes the next piece while the records of the current one are used.
+    """
+
+    def __init__(self, tar: BufferedIOBase, size_bytes: int, thread: Executor) -> None:
         self._tar = tar
+        self._thread = thread
         self._unread_bytes = size_bytes
         self.hash = hashlib.sha256()
+        self._next_piece = thread.submit(self._read, min(PIECE_BYTES, size_bytes))
 
     def records(self) -> Iterator[tuple[str, bytes]]:
         """Yield the records.
@@ -235,10 +244,10 @@ class _State:
         buffer, start, previous, parse = b"", 0, "", _Entry.FromString
         while start < len(buffer) or self._unread_bytes:
             if len(buffer) - start < _LENGTH_BYTES_MAX:
-                buffer, start = buffer[start:] + self._more(0), 0
+                buffer, start = buffer[start:] + self._piece(), 0
             length, start = _varint(buffer, start)
             if start + length > len(buffer):
-                buffer, start = buffer[start:] + self._rest_of_record(length, len(buffer) - start), 0
+                buffer, start = self._completed(buffer[start:], length), 0
             try:
                 entry = parse(buffer[start : start + length])
                 path = entry.path
@@ -249,16 +258,23 @@ class _State:
             start, previous = start + length, path
             yield path, entry.value
 
-    def _rest_of_record(self, length: int, present_bytes: int) -> bytes:
-        if length - present_bytes > self._unread_bytes:
+    def _completed(self, beginning: bytes, length: int) -> bytes:
+        """Return the beginning of a record with as many further pieces as it needs."""
+        missing_bytes = length - len(beginning)
+        if missing_bytes > self._unread_bytes:
             raise ValueError("a record is longer than the file")
         if length > RECORD_BYTES_MAX:
             raise Unreadable(f"the snapshot is damaged, or has a record of more than {RECORD_BYTES_MAX >> 20} MiB")
-        return self._more(length - present_bytes)
+        return b"".join([beginning, *(self._piece() for _ in range(0, missing_bytes, PIECE_BYTES))])
 
-    def _more(self, bytes_min: int) -> bytes:
-        piece = _read_exactly(self._tar, min(max(bytes_min, PIECE_BYTES), self._unread_bytes))
+    def _piece(self) -> bytes:
+        piece = self._next_piece.result()
         self._unread_bytes -= len(piece)
+        self._next_piece = self._thread.submit(self._read, min(PIECE_BYTES, self._unread_bytes))
+        return piece
+
+    def _read(self, size_bytes: int) -> bytes:
+        piece = _read_exactly(self._tar, size_bytes)
         self.hash.update(piece)
         return piece
 
@@ -291,7 +307,7 @@ def _read_up_to(source: BufferedIOBase, size_bytes: int) -> bytes:
         return source.read(size_bytes)
     except EOFError:
         raise Unreadable(_CUT) from None
-    except (gzip.BadGzipFile, zlib.error):
+    except (gzip.BadGzipFile, igzip_lib.IsalError):  # type: ignore[misc]  # its stub does not declare a class
         raise damaged("its compression is invalid") from None
     except OSError as error:
         raise Unreadable(f"the file cannot be read: {(error.strerror or 'failed').lower()}") from None

@@ -22,6 +22,7 @@ from conclave.migration.progress import Progress
 from conclave.migration.snapshot import Snapshot
 
 PATH: Final = "sys/import"
+PROGRESS_FRAMES: Final = 64
 POLL_SECONDS: Final = 0.5
 POLL_TIMEOUT_SECONDS: Final = 5.0
 OUTAGE_SECONDS_MAX: Final = 20.0
@@ -101,15 +102,12 @@ class Transfer:
     def _frames(
         self, snapshot: Snapshot, archive: Archive, progress: Progress, is_sent: threading.Event
     ) -> Iterator[bytes]:
-        position_bytes = archive.position_bytes  # of the first pass, until the second one starts
-        progress.show(_SENDING, 0, archive.size_bytes)
-        for frame in import_stream.encode(snapshot.header, snapshot.records()):
+        for number, frame in enumerate(import_stream.encode(snapshot.header, snapshot.records())):
             if frame == import_stream.END:
                 self.may_have_changed = not self._is_dry
                 is_sent.set()
-            elif archive.position_bytes != position_bytes:
-                position_bytes = archive.position_bytes
-                progress.show(_SENDING, position_bytes, archive.size_bytes)
+            elif not number % PROGRESS_FRAMES:  # the second pass starts after the header
+                progress.show(_SENDING, archive.position_bytes if number else 0, archive.size_bytes)
             yield frame
 
     @contextmanager

@@ -23,6 +23,11 @@ RECORD_BYTES_MAX: Final = ENTRY_BYTES_MAX - 64
 """Of a key with its value: each record must fit into a log entry, together with the entry's own fields."""
 UNWRITTEN_BYTES_MAX: Final = 64 << 20
 """Changed pages stay in memory until this much has been put."""
+BUFFERED_BYTES_MAX: Final = 8 << 20
+"""Changes are collected, and written in the order of their keys: neighbours share a page."""
+_RECORD_OVERHEAD_BYTES: Final = 150
+_UNBUFFERED: Final = b""
+"""In the undo list: the buffer did not have the key. No encrypted record is empty."""
 
 
 class Scratch(Transaction):
@@ -32,10 +37,12 @@ class Scratch(Transaction):
         directory: on the disk that holds the copy.
     """
 
-    __slots__ = ("_environment", "_lmdb", "_undo", "_unwritten_bytes")
+    __slots__ = ("_buffer", "_buffered_bytes", "_environment", "_lmdb", "_undo", "_unwritten_bytes")
 
     def __init__(self, directory: Path) -> None:
         self.is_writable = True
+        self._buffer: dict[bytes, bytes | None] = {}  # None: deleted
+        self._buffered_bytes = 0
         self._undo: list[tuple[bytes, bytes | None]] = []
         self._unwritten_bytes = 0
         with tempfile.NamedTemporaryFile(dir=directory) as file:
@@ -51,21 +58,24 @@ class Scratch(Transaction):
     @property
     def count(self) -> int:
         """The number of records."""
+        self._write_buffer()
         return int(self._lmdb.stat(self._environment.open_db())["entries"])
 
     @property
     def size_bytes(self) -> int:
         """The size of the pages with the records."""
+        self._write_buffer()
         pages = self._lmdb.stat(self._environment.open_db())
         return int(pages["psize"] * (pages["leaf_pages"] + pages["overflow_pages"]))
 
     @override
     def get(self, key: bytes) -> bytes | None:
-        value: bytes | None = self._lmdb.get(key)
+        value: bytes | None = self._buffer[key] if key in self._buffer else self._lmdb.get(key)
         return value
 
     @override
     def keys(self, prefix: bytes, start: bytes = b"", limit: int | None = None) -> list[bytes]:
+        self._write_buffer()
         cursor = self._lmdb.cursor()
         following = cursor.iternext(values=False) if cursor.set_range(max(prefix, start)) else iter(())
         return list(itertools.islice(itertools.takewhile(lambda key: key.startswith(prefix), following), limit))
@@ -76,7 +86,9 @@ class Scratch(Transaction):
 
     @override
     def has_marker(self, key: bytes) -> bool:
-        return self._lmdb.get(key) is not None
+        if key not in self._buffer:  # The next records of its directory ask again.
+            self._buffer[key] = self._lmdb.get(key)
+        return self._buffer[key] is not None
 
     @override
     def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
@@ -87,12 +99,28 @@ class Scratch(Transaction):
         size_bytes = len(key) + len(value)
         if size_bytes > RECORD_BYTES_MAX:
             raise LimitExceeded(f"a record has {size_bytes} bytes; the most is {RECORD_BYTES_MAX}")
-        self._undo.append((key, self._lmdb.replace(key, value)))
-        self._unwritten_bytes += size_bytes
+        self._undo.append((key, self._buffer.get(key, _UNBUFFERED)))
+        self._buffer[key] = value
+        self._buffered_bytes += size_bytes + _RECORD_OVERHEAD_BYTES
+        if self._buffered_bytes >= BUFFERED_BYTES_MAX:
+            self._write_buffer()
 
     @override
     def delete(self, key: bytes) -> None:
-        self._undo.append((key, self._lmdb.pop(key)))
+        self._undo.append((key, self._buffer.get(key, _UNBUFFERED)))
+        self._buffer[key] = None
+
+    def _write_buffer(self) -> None:
+        buffer = self._buffer
+        if not buffer:
+            return
+        self._undo = [(key, self._lmdb.get(key) if old == _UNBUFFERED else old) for key, old in self._undo]
+        for key in [key for key, value in buffer.items() if value is None]:
+            self._lmdb.delete(key)
+        self._lmdb.cursor().putmulti([(key, value) for key in sorted(buffer) if (value := buffer[key]) is not None])
+        buffer.clear()
+        self._unwritten_bytes += self._buffered_bytes
+        self._buffered_bytes = 0
 
     def savepoint(self) -> int:
         """Return the present position, for `roll_back`."""
@@ -101,10 +129,10 @@ class Scratch(Transaction):
     def roll_back(self, savepoint: int) -> None:
         """Undo the changes since a savepoint."""
         for key, value in reversed(self._undo[savepoint:]):
-            if value is None:
-                self._lmdb.delete(key)
+            if value == _UNBUFFERED:
+                del self._buffer[key]
             else:
-                self._lmdb.put(key, value)
+                self._buffer[key] = value
         del self._undo[savepoint:]
 
     def settle(self) -> None:
@@ -116,6 +144,7 @@ class Scratch(Transaction):
 
     def pairs(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield all records in order."""
+        self._write_buffer()
         return iter(self._lmdb.cursor())
 
     def close(self) -> None:

@@ -6,7 +6,6 @@ A record remembers which fields were read, so that an import can report the othe
 import base64
 import datetime as dt
 import json
-import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, TypeVar
 
@@ -17,7 +16,6 @@ from conclave.formats.durations import NANOSECONDS
 T = TypeVar("T")
 
 _ZERO_TIME: Final = "0001-01-01T00:00:00Z"
-_FRACTION: Final = re.compile(r"\.(\d+)")
 
 
 class Record:
@@ -104,9 +102,15 @@ def time_ns_of(text: str) -> int:
     """Return a stored time in nanoseconds since 1970; 0 if it is not set."""
     if not text or text.startswith("0001-"):
         return 0
-    fraction = _FRACTION.search(text)
-    whole_seconds = int(dt.datetime.fromisoformat(text).replace(microsecond=0).timestamp())
-    return whole_seconds * NANOSECONDS + (int(fraction[1][:9].ljust(9, "0")) if fraction else 0)
+    whole, dot, rest = text.partition(".")
+    if not dot:
+        return _seconds_at(text) * NANOSECONDS
+    zone = rest.lstrip("0123456789")
+    return _seconds_at(whole + zone) * NANOSECONDS + int(rest.removesuffix(zone)[:9].ljust(9, "0"))
+
+
+def _seconds_at(text: str) -> int:
+    return int(dt.datetime.fromisoformat(text).timestamp())
 
 
 def _as(kind: type[T], value: Any, name: str) -> T:

@@ -57,11 +57,15 @@ class Source:
             yield name + slash
             start = name + (slash + LAST if slash else "\0")
 
+    def other_items(self, known: tuple[str, ...]) -> Iterator[tuple[str, bytes]]:
+        """Yield the records whose paths start with none of the known prefixes. The known ones are not read."""
+        records = self.items()
+        while found := next(records, None):
+            if found[0].startswith(known):
+                records = self.items(start=next(each for each in known if found[0].startswith(each)) + LAST)
+            else:
+                yield found
+
     def other_paths(self, known: tuple[str, ...]) -> Iterator[str]:
-        """Yield the paths that start with none of the known prefixes."""
-        start = ""
-        while found := next(self.items(start=start), None):
-            prefix = next((each for each in known if found[0].startswith(each)), None)
-            if prefix is None:
-                yield found[0]
-            start = found[0] + "\0" if prefix is None else prefix + LAST
+        """Yield the paths of `other_items`."""
+        return (path for path, _ in self.other_items(known))

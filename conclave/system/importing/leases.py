@@ -15,10 +15,12 @@ from conclave.sdk.importing import SourceLease, Unsupported, seconds_of, time_ns
 
 def import_leases(namespace: NamespaceImport) -> None:
     """Import the leases of a namespace, after its mounts and all tokens."""
-    for lease_id, value in namespace.source.items(LEASES):
+    # Conclave's auth methods lease only tokens, and those leases have come with their tokens.
+    of_tokens = tuple(path for path, mount in namespace.mounts.items() if mount.record.is_auth)
+    for lease_id, value in namespace.source.below(LEASES).other_items(of_tokens):
         with namespace.item(lease_id):
             lease = decode_lease(value)
-            if lease.secret is not None:  # the others have come with their tokens
+            if lease.secret is not None:
                 secret_leases.add_imported(namespace.view, _record(namespace, lease, lease.secret))
                 namespace.run.report.counts["leases"] += 1
 

@@ -68,11 +68,15 @@ def _check(cluster: Cluster, count: int) -> None:
     cluster.request("GET", "auth/token/lookup-self", node=standby, token=token_text(count - 1))
 
 
-def _api_seconds(cluster: Cluster, count: int) -> float:
+def _api_seconds(cluster: Cluster, count: int) -> tuple[float, float]:
+    """Return the time for the secrets and the same tokens, and for the secrets and new tokens."""
     cluster.request("POST", "sys/mounts/moved", {"type": "kv-v2"})
     secrets = Target("POST", "moved/data/app-{n}", json.dumps({"data": SECRET}), count=2 * count, is_sequential=True)
-    tokens = Target("POST", "auth/token/create", json.dumps(TOKEN))
-    return sum(count / _rate(cluster, target, count) for target in (secrets, tokens))
+    new_tokens = Target("POST", "auth/token/create", json.dumps(TOKEN))
+    with_text = json.dumps(TOKEN | {"id": "moved-token-{n}"})
+    same_tokens = Target("POST", "auth/token/create", with_text, count=2 * count, first=10**12, is_sequential=True)
+    common, same, new = (count / _rate(cluster, target, count) for target in (secrets, same_tokens, new_tokens))
+    return common + same, common + new
 
 
 def _rate(cluster: Cluster, target: Target, count: int) -> float:
@@ -94,8 +98,9 @@ def _row(original: Original, snapshot: Path, count: int, base_port: int) -> Row:
         seconds, command_bytes, leader_bytes = _import(cluster, snapshot, shares)
         _check(cluster, count)
     with temporary_cluster(ONE_WORKER, base_port) as cluster:
-        api_seconds = _api_seconds(cluster, count)
-    return count, seconds, api_seconds, f"{api_seconds / seconds:.1f}", command_bytes / 1e6, leader_bytes / 1e6
+        api_seconds, new_seconds = _api_seconds(cluster, count)
+    ratio = f"{api_seconds / seconds:.1f}"
+    return count, seconds, api_seconds, ratio, new_seconds, command_bytes / 1e6, leader_bytes / 1e6
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
@@ -103,7 +108,15 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         original, snapshot = Original(Path(directory)), Path(directory) / "source.snap"
         counts = (arguments.count // 10, arguments.count)
         rows = [_row(original, snapshot, count, arguments.base_port) for count in counts]
-    heads = ("secrets, and as many tokens", "import, s", "API, s", "ratio", "the command, MB", "the leader, MB")
+    heads = (
+        "secrets, and as many tokens",
+        "import, s",
+        "API, s",
+        "ratio",
+        "API with new tokens, s",
+        "the command, MB",
+        "the leader, MB",
+    )
     return {"tables": [Table(heads, rows)]}
 
 

@@ -277,8 +277,8 @@ SECTIONS: Final = (
     Section(
         "Import",
         "`operator import`, beside the same writes through the API on 64 connections. A real OpenBao wrote one secret and "
-        "one token; the snapshot has copies of their records, with new names and ids. Memory is the peak; the leader's is "
-        "without mapped files.",
+        "one token; the snapshot has copies of their records, with new names and ids. As in an import, the API's tokens "
+        "keep their text (`id`); new tokens need fewer records. Memory is the peak; the leader's is without mapped files.",
         {"importing": (_tables,)},
     ),
     Section(

@@ -22,6 +22,10 @@ local kinds, order, step, tokens = {{}}, {{}}, 0, {{}}
 local headers = {{ ["X-Vault-Token"] = "{token}", ["Content-Type"] = "application/json" {more_headers} }}
 local function add(method, path, body, count, first, weight, is_sequential)
   local request = wrk.format(method, "/v1/" .. path, headers, body)
+  if body and string.find(body, "{{n}}", 1, true) then
+    local length = #body - #"{{n}}" + #tostring(first)
+    request = string.gsub(request, "Content%-Length: %d+", "Content-Length: " .. length)
+  end
   local from, to = string.find(request, "{{n}}", 1, true)
   local kind = {{ head = request, tail = nil, first = first, last = first + count - 1, at = is_sequential and first }}
   if from then kind.head, kind.tail = string.sub(request, 1, from - 1), string.sub(request, to + 1) end
@@ -72,7 +76,7 @@ class Target(Struct, frozen=True):
     Attributes:
         path: below /v1/; "{n}" is a number from `first` to `first + count - 1`, random for each request.
         is_sequential: use the numbers in order instead, and start again after the last.
-        body: the JSON body of a write; empty for none.
+        body: the JSON body of a write; empty for none. It may have the "{n}" instead, if all numbers are equally long.
         weight: its share of the requests, if there are several targets.
     """
 

@@ -4,6 +4,7 @@ import pytest
 
 from tests.e2e.kubernetes.control_plane import ControlPlane
 from tests.e2e.kubernetes.releases import Release
+from tests.e2e.kubernetes.vaults import Vault, started_vault
 
 
 @pytest.fixture(scope="session")
@@ -19,3 +20,9 @@ def release(cluster: ControlPlane) -> Iterator[Release]:
     release = Release(cluster)
     yield release
     release.uninstall()
+
+
+@pytest.fixture(scope="module")
+def vault(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vault]:
+    with started_vault(tmp_path_factory.mktemp("vault")) as started:
+        yield started

@@ -70,7 +70,9 @@ def _own_ports() -> Iterator[int]:
 _PORTS = _own_ports()
 
 
-def wait_until(condition: Callable[[], Any], what: str, seconds_max: float = WAIT_SECONDS_MAX) -> Any:
+def wait_until(
+    condition: Callable[[], Any], what: str, seconds_max: float = WAIT_SECONDS_MAX, poll_seconds: float = POLL_SECONDS
+) -> Any:
     """Poll until a condition holds, and return what it gave."""
     deadline = time.monotonic() + seconds_max
     while True:
@@ -78,7 +80,7 @@ def wait_until(condition: Callable[[], Any], what: str, seconds_max: float = WAI
         if value:
             return value
         assert time.monotonic() < deadline, f"{seconds_max} s passed before {what}"
-        time.sleep(POLL_SECONDS)  # another process: there is nothing else to wait on
+        time.sleep(poll_seconds)  # another process: there is nothing else to wait on
 
 
 def ask(

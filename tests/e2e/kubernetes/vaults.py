@@ -1,0 +1,75 @@
+"""Three real nodes with an audit device, which hold the keys of a control plane."""
+
+import contextlib
+import json
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from tests.e2e.processes.nodes import Cluster, Node, conclave, environment
+
+
+class Vault(Cluster):
+    """The nodes, and an operator with the root token."""
+
+    @property
+    def audit_log(self) -> Path:
+        """The file to which all nodes append."""
+        return self.directory / "audit.log"
+
+    @property
+    def addresses(self) -> list[str]:
+        return [node.address for node in self.nodes]
+
+    def variables(self) -> dict[str, str]:
+        """Return the environment of the operator's shell."""
+        return environment(self.directory, VAULT_ADDR=self.leader().address, VAULT_TOKEN=self.token)
+
+    def run(self, *arguments: str) -> str:
+        """Return the output of a `conclave` command that must succeed."""
+        done = subprocess.run(conclave(*arguments), capture_output=True, text=True, check=False, env=self.variables())
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def call(self, method: str, path: str, /, **fields: Any) -> Any:
+        """Return the data of a request that must succeed."""
+        status, response = self.leader().request(method, path, fields or None, self.token)
+        assert status in {200, 204}, response
+        return response and response.get("data")
+
+    def audit_records(self, containing: str) -> list[Any]:
+        return [json.loads(line) for line in self.audit_log.read_text().splitlines() if containing in line]
+
+    def restart(self, node: Node, number: signal.Signals = signal.SIGKILL) -> None:
+        """End a node, start and unseal it, and wait until the cluster is whole."""
+        node.end(number)
+        node.start()
+        self.unseal(node)
+        self.wait_whole()
+
+    @contextlib.contextmanager
+    def sealed(self) -> Iterator[None]:
+        """Keep every node sealed. Each is restarted, because only a leader can be sealed by request."""
+        for node in self.nodes:
+            node.end(signal.SIGTERM)
+        for node in self.nodes:
+            node.start()
+        try:
+            yield
+        finally:
+            for node in self.nodes:
+                node.request("PUT", "sys/unseal", {"key": self.key})
+            self.wait_whole()
+
+
+@contextlib.contextmanager
+def started_vault(directory: Path) -> Iterator[Vault]:
+    vault = Vault(directory)
+    try:
+        vault.start()
+        vault.call("PUT", "sys/audit/file", type="file", options={"file_path": str(vault.audit_log)})
+        yield vault
+    finally:
+        vault.stop()

@@ -83,7 +83,7 @@ def unix_socket(settings: UnixSocket) -> socket.socket:
     """
     user, group = _user(settings.user), _group(settings.group)
     path = Path(settings.path)
-    _remove_stale(path)
+    remove_stale(path)
     listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         listening.bind(settings.path)
@@ -98,7 +98,12 @@ def unix_socket(settings: UnixSocket) -> socket.socket:
     return listening
 
 
-def _remove_stale(path: Path) -> None:
+def remove_stale(path: Path) -> None:
+    """Remove a socket that a stopped server has left.
+
+    Raises:
+        OSError: it is in use, or cannot be removed.
+    """
     if not path.is_socket():
         return
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:

@@ -34,6 +34,7 @@ class Vault(Struct, frozen=True):
     """`vault`: the server."""
 
     url: str = field(default="", name="address")
+    addresses: tuple[str, ...] = ()
     namespace: str = ""
     ca_cert: str = ""
     ca_path: str = ""

@@ -43,23 +43,35 @@ def load(paths: Sequence[Path], overrides: Mapping[str, object], *, is_proxy: bo
     Raises:
         AgentError: a file cannot be read or is invalid.
     """
-    values: dict[str, Any] = {}
-    warnings: list[str] = []
-    try:
-        for file in _files(paths):
-            body = parse(decode_text(read_file(file), str(file)), str(file), reads_octal=True).body
-            _Reader(str(file), warnings).collect(Config, body.items, values)
-        for field in structs.fields(Config):
-            if field.encode_name in overrides:
-                values[field.name] = convert(field, overrides[field.encode_name])
-    except (HclError, TextError, WrongValue, OSError) as error:
-        raise AgentError(str(error)) from error
+    values, warnings = read(Config, paths, overrides)
     if is_proxy:
         warnings += [f"{key} is ignored: it needs `conclave agent`" for key in _AGENT_ONLY if values.pop(key, None)]
     config = Config(**values)
     for conflict in _conflicts(config):
         raise AgentError("; ".join([conflict, *warnings[:3]]))
     return config, warnings
+
+
+def read(
+    kind: type[Config], paths: Sequence[Path], overrides: Mapping[str, object]
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the values for the fields of `kind`, and the warnings. The caller checks that the blocks fit together.
+
+    Raises:
+        AgentError: a file cannot be read or is invalid.
+    """
+    values: dict[str, Any] = {}
+    warnings: list[str] = []
+    try:
+        for file in _files(paths):
+            body = parse(decode_text(read_file(file), str(file)), str(file), reads_octal=True).body
+            _Reader(str(file), warnings).collect(kind, body.items, values)
+        for field in structs.fields(kind):
+            if field.encode_name in overrides:
+                values[field.name] = convert(field, overrides[field.encode_name])
+    except (HclError, TextError, WrongValue, OSError) as error:
+        raise AgentError(str(error)) from error
+    return values, warnings
 
 
 def _files(paths: Sequence[Path]) -> Iterator[Path]:
@@ -79,7 +91,7 @@ class _Reader:
         fields = {field.encode_name: field for field in structs.fields(kind)}
         for item in sorted(items, key=lambda item: item.key.lower() != "type"):
             key = item.key.lower()
-            field = fields.get(_ALIASES.get(kind, {}).get(key, key))
+            field = fields.get(_ALIASES.get(Config if issubclass(kind, Config) else kind, {}).get(key, key))
             if field is None and kind in _STRICT:
                 raise HclError(f"unknown key {item.key!r}", item.line, self._source)
             if field is None:
@@ -160,6 +172,8 @@ def _fault(block: Struct) -> str:
     match block:
         case blocks.AnyTemplate() if bool(block.source) == bool(block.contents):
             return "set either source or contents"
+        case blocks.Vault() if block.url and block.addresses:
+            return "set either address or addresses"
         case blocks.Wait() if 0 < block.max_seconds < block.min_seconds:
             return "min is greater than max"
         case blocks.Method() if block.min_backoff_seconds > block.max_backoff_seconds:

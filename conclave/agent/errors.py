@@ -11,11 +11,16 @@ class AgentError(Exception):
 
 
 class Rejected(AgentError):
-    """The server returned an error status."""
+    """The server returned an error status; `cause` is its own message."""
 
-    def __init__(self, text: str, status: int) -> None:
+    def __init__(self, text: str, status: int, cause: str = "") -> None:
         super().__init__(text)
         self.status = status
+        self.cause = redacted(cause)
+
+
+class Unsent(AgentError):
+    """The request did not reach the server, so it had no effect."""
 
 
 def is_final(error: AgentError) -> bool:

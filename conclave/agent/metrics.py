@@ -2,13 +2,14 @@
 
 import threading
 import time
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from conclave.telemetry.prometheus_text import header, sample
 
+AUTH_COUNTERS: Final = {"auth.success": "Successful logins.", "auth.failure": "Failed logins."}
 COUNTERS: Final = {
-    "auth.success": "Successful logins.",
-    "auth.failure": "Failed logins.",
+    **AUTH_COUNTERS,
     "proxy.success": "Forwarded requests that succeeded.",
     "proxy.client_error": "Forwarded requests for which the server returned an error.",
     "proxy.error": "Forwarded requests without a response.",
@@ -23,22 +24,35 @@ COUNTERS: Final = {
 class Metrics:
     """Totals since the start; `prefix` is like "vault.agent"."""
 
-    def __init__(self, prefix: str) -> None:
+    def __init__(self, prefix: str, counters: Mapping[str, str] = COUNTERS) -> None:
         self.is_authenticated = False
         self._prefix = prefix
-        self._counts = dict.fromkeys(COUNTERS, 0)
+        self._meanings = dict(counters)
+        self._counts: dict[str, float] = dict.fromkeys(counters, 0)
+        self._gauges: dict[str, Callable[[], float]] = {}
         self._lock = threading.Lock()
+        self.add_gauge("authenticated", "1 if the last login succeeded.", lambda: int(self.is_authenticated))
 
-    def count(self, name: str) -> None:
-        """Add one to a counter."""
+    def add_counter(self, name: str, meaning: str) -> None:
+        """Declare a counter; before the start."""
+        self._meanings[name], self._counts[name] = meaning, 0
+
+    def add_gauge(self, name: str, meaning: str, read: Callable[[], float]) -> None:
+        """Declare a gauge that is read on demand; before the start."""
+        self._meanings[name], self._gauges[name] = meaning, read
+
+    def count(self, name: str, amount: float = 1) -> None:
+        """Add to a counter."""
         with self._lock:
-            self._counts[name] += 1
+            self._counts[name] += amount
 
     def summary(self) -> dict[str, object]:
         """Return the JSON form."""
         return {
             "Timestamp": time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC", time.gmtime()),
-            "Gauges": [{"Name": f"{self._prefix}.authenticated", "Value": int(self.is_authenticated), "Labels": {}}],
+            "Gauges": [
+                {"Name": f"{self._prefix}.{name}", "Value": read(), "Labels": {}} for name, read in self._gauges.items()
+            ],
             "Points": [],
             "Counters": [
                 {"Name": f"{self._prefix}.{name}", "Count": count, "Sum": count, "Labels": {}}
@@ -49,10 +63,10 @@ class Metrics:
 
     def prometheus(self) -> str:
         """Return the text form."""
-        rows = [(name, "counter", COUNTERS[name], count) for name, count in self._counts.items()]
-        rows.append(("authenticated", "gauge", "1 if the last login succeeded.", int(self.is_authenticated)))
+        rows = [(name, "counter", count) for name, count in self._counts.items()]
+        rows += [(name, "gauge", read()) for name, read in self._gauges.items()]
         text = ""
-        for name, kind, meaning, value in rows:
+        for name, kind, value in rows:
             full = f"{self._prefix}.{name}".replace(".", "_").replace("-", "_")
-            text += header(full, kind, meaning) + sample(full, value)
+            text += header(full, kind, self._meanings[name]) + sample(full, value)
         return text

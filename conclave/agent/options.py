@@ -11,7 +11,7 @@ class Options(NamedTuple):
     """What the command passes to the agent.
 
     Attributes:
-        name: "agent" or "proxy".
+        name: "agent" or "proxy"; "signer" or "kms" for the Kubernetes plugins.
         overrides: values for top-level keys of the configuration.
         client: the client's settings; the files fill in the empty ones.
         address: the server's address; "" if the files decide.

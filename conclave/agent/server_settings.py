@@ -1,5 +1,6 @@
 """Decides how each part of the agent reaches the server. Flags override the environment, which overrides the files."""
 
+import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
@@ -7,47 +8,83 @@ from urllib.parse import urlsplit
 
 from conclave.agent.config import Cert, Config
 from conclave.agent.errors import AgentError
+from conclave.agent.failover import Failover, Nodes
 from conclave.agent.options import Options
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.client.settings import Settings
 from conclave.formats.text import variable
 
+log = logging.getLogger(__name__)
+
 
 class Upstreams:
     """The connections of the agent's parts.
 
+    Args:
+        is_watched: check the health of a single address too.
+
+    Attributes:
+        nodes: None if there is one address, and it is not watched.
+
     Raises:
-        AgentError: the address, the proxy or a TLS file is invalid.
+        AgentError: an address, the proxy or a TLS file is invalid.
     """
 
-    def __init__(self, config: Config, options: Options) -> None:
-        settings = _settings(config, options)
-        proxy = proxy_for(settings.address, options.environment)
+    def __init__(self, config: Config, options: Options, *, is_watched: bool = False) -> None:
+        self._proxies = {address: proxy_for(address, options.environment) for address in _addresses(config, options)}
+        settings = _settings(config, options, next(iter(self._proxies)))
         trust = TlsContextCache(settings)
+        auth_trust = _auth_trust(config, trust)
+        is_watched |= len(self._proxies) > 1
+        self.nodes = Nodes(self._each(auth_trust, keeps_alive=True)) if is_watched else None
         unpooled = {*config.disable_idle_connections, *config.disable_keep_alives}
-        self.templating = Upstream(trust, keeps_alive="templating" not in unpooled, proxy=proxy)
-        self.proxying = Upstream(trust, keeps_alive=not unpooled & {"caching", "proxying"}, proxy=proxy)
-        if config.auto_auth and isinstance(given := config.auto_auth.method.config, Cert):
-            own = settings._replace(ca_cert=given.ca_cert or settings.ca_cert)
-            trust = TlsContextCache(
-                own._replace(client_cert=given.client_cert, client_key=given.client_key) if given.client_cert else own
-            )
+        self.templating = self._upstream(trust, keeps_alive="templating" not in unpooled)
+        self.proxying = self._upstream(trust, keeps_alive=not unpooled & {"caching", "proxying"})
         # Logins and renewals are rare, and a new connection presents the newest client certificate.
-        self.auth = Upstream(trust, keeps_alive=False, proxy=proxy)
+        self.auth = self._upstream(auth_trust, keeps_alive=False)
         self.reload()
 
     def reload(self) -> None:
         """Read the TLS files for new connections."""
-        if self.auth.settings.address.startswith("https://"):
+        if any(address.startswith("https://") for address in self._proxies):
             for trust in {self.auth.trust, self.templating.trust}:
                 trust.reload()
 
+    def _upstream(self, trust: TlsContextCache, *, keeps_alive: bool) -> Upstream:
+        upstreams = self._each(trust, keeps_alive=keeps_alive)
+        if self.nodes is None:
+            return upstreams[0]
+        return Failover(trust, self.nodes, dict(zip(self._proxies, upstreams, strict=True)))
 
-def _settings(config: Config, options: Options) -> Settings:
+    def _each(self, trust: TlsContextCache, *, keeps_alive: bool) -> list[Upstream]:
+        return [
+            Upstream(trust, keeps_alive=keeps_alive, proxy=proxy, address=address)
+            for address, proxy in self._proxies.items()
+        ]
+
+
+def _addresses(config: Config, options: Options) -> tuple[str, ...]:
+    """Return the server's addresses. A list applies even with VAULT_ADDR, which would silently disable the failover."""
+    addresses = config.vault.addresses or (options.address or config.vault.url or Settings().address,)
+    if options.address and options.address not in addresses:
+        log.warning("-address and VAULT_ADDR have no effect, because the configuration has vault.addresses")
+    for address in addresses:
+        if not address.startswith("unix://") and not (address.startswith(("http://", "https://")) and _host(address)):
+            raise AgentError("the address of the server is not a URL like https://127.0.0.1:8200")
+    return addresses
+
+
+def _auth_trust(config: Config, trust: TlsContextCache) -> TlsContextCache:
+    if not (config.auto_auth and isinstance(given := config.auto_auth.method.config, Cert)):
+        return trust
+    own = trust.settings._replace(ca_cert=given.ca_cert or trust.settings.ca_cert)
+    return TlsContextCache(
+        own._replace(client_cert=given.client_cert, client_key=given.client_key) if given.client_cert else own
+    )
+
+
+def _settings(config: Config, options: Options, address: str) -> Settings:
     given, vault = options.client, config.vault
-    address = options.address or vault.url or Settings().address
-    if not address.startswith("unix://") and not (address.startswith(("http://", "https://")) and _host(address)):
-        raise AgentError("the address of the server is not a URL like https://127.0.0.1:8200")
     namespace = ((config.auto_auth.method.namespace if config.auto_auth else "") or vault.namespace).strip("/")
     return given._replace(
         address=address,

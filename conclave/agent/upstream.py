@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from urllib.parse import quote, urlsplit
 
 from conclave import __version__
-from conclave.agent.errors import AgentError, Rejected
+from conclave.agent.errors import AgentError, Rejected, Unsent
 from conclave.client.connection import (
     COPY_BYTES,
     RESPONSE_BYTES_MAX,
@@ -76,11 +76,11 @@ class TlsContextCache:
 
 
 class Upstream:
-    """The server; `proxy` is the URL of an HTTP proxy in front of it."""
+    """The server; `proxy` is the URL of an HTTP proxy in front of it, and `address` replaces that of the settings."""
 
-    def __init__(self, trust: TlsContextCache, *, keeps_alive: bool = True, proxy: str = "") -> None:
+    def __init__(self, trust: TlsContextCache, *, keeps_alive: bool = True, proxy: str = "", address: str = "") -> None:
         self.trust = trust
-        self.settings = trust.settings
+        self.settings = trust.settings._replace(address=address or trust.settings.address)
         self._keeps_alive = keeps_alive
         self._transport = Transport(self.settings, trust.context, proxy=proxy)
 
@@ -93,6 +93,7 @@ class Upstream:
         *,
         wrap_seconds: float = 0,
         namespace: str | None = None,
+        timeout_seconds: float = 0,
     ) -> Document:
         """Call the API and return its response; `path` may have a query.
 
@@ -110,24 +111,27 @@ class Upstream:
         }
         target = "/v1/" + quote(path, safe="/?&=%:@+,", errors="surrogateescape")
         data = b"" if body is None else json.dumps(body).encode()
-        reply = self.send(Request(method, target, {name: value for name, value in headers.items() if value}, data))
+        request = Request(method, target, {name: value for name, value in headers.items() if value}, data)
+        reply = self.send(request, timeout_seconds)
         response = json_object(reply.body)
         if reply.status >= 300:
             cause = "; ".join(map(str, response.get("errors") or ())) or http.client.responses.get(reply.status, "")
-            raise Rejected(f"{method} {path}: {reply.status} {' '.join(cause.split())}", reply.status)
+            cause = " ".join(cause.split())
+            raise Rejected(f"{method} {path}: {reply.status} {cause}", reply.status, cause)
         if reply.body.strip() and not response:
             raise AgentError(f"{method} {path}: the response is not a JSON object")
         return response
 
-    def send(self, request: Request) -> Reply:
-        """Send a request as it is.
+    def send(self, request: Request, timeout_seconds: float = 0) -> Reply:
+        """Send a request as it is; a timeout replaces that of the settings.
 
         Raises:
+            Unsent: it did not reach the server.
             AgentError: there is no response.
         """
         url, headers = base_url(self.settings.address) + request.target, dict(self.settings.headers) | request.headers
         sent = HttpRequest(request.method, url, headers, request.body or None)
-        reply = self._exchange(sent, keeps_alive=self._keeps_alive)
+        reply = self._exchange(sent, timeout_seconds, keeps_alive=self._keeps_alive)
         location = next((value for name, value in reply.headers if name.lower() == "location"), "")
         if reply.status not in (301, 307, 308) or not location or not self.settings.are_redirects_followed:
             return reply
@@ -135,11 +139,11 @@ class Upstream:
             sent = redirected(sent, location)
         except Unreachable:
             raise AgentError("the server redirects from https to http") from None
-        return self._exchange(sent, keeps_alive=False)
+        return self._exchange(sent, timeout_seconds, keeps_alive=False)
 
-    def _exchange(self, sent: HttpRequest, *, keeps_alive: bool) -> Reply:
+    def _exchange(self, sent: HttpRequest, timeout_seconds: float, *, keeps_alive: bool) -> Reply:
         try:
-            exchange = self._transport.send(sent, keeps_alive=keeps_alive)
+            exchange = self._transport.send(sent, keeps_alive=keeps_alive, timeout_seconds=timeout_seconds)
             status, headers = exchange.response.status, tuple(exchange.response.getheaders())
             if sent.method == "GET" and status == 200 and urlsplit(sent.url).path.endswith(_STREAMED):
                 exchange.sock.settimeout(None)
@@ -147,7 +151,8 @@ class Upstream:
             with exchange as response:
                 return Reply(status, headers, _whole(response))
         except NoResponse as error:
-            raise AgentError(f"no response from the server: {error.reason}") from error
+            kind = AgentError if error.is_sent else Unsent
+            raise kind(f"no response from the server: {error.reason}") from error
         except Unreachable as error:
             raise AgentError(str(error)) from error
         except ValueError:  # its message quotes the header

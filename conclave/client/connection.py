@@ -67,12 +67,13 @@ class Transport:
         self._unix_url = settings.address if settings.address.startswith("unix://") else ""
         self._pool = _Pool()
 
-    def send(self, request: HttpRequest, *, keeps_alive: bool = False) -> "Exchange":
+    def send(self, request: HttpRequest, *, keeps_alive: bool = False, timeout_seconds: float = 0) -> "Exchange":
         """Send a request, and wait for the head of its response.
 
         Args:
             keeps_alive: whether to reuse connections. The caller must then read the whole body, and all URLs must have
                 the same host.
+            timeout_seconds: for each step of this request; 0 for that of the settings.
 
         Raises:
             NoResponse: connecting or sending failed.
@@ -81,14 +82,17 @@ class Transport:
         """
         connection = (self._pool.take() if keeps_alive else None) or self._connect(request)
         exchange = Exchange(request, self._unix_url or request.url, connection, self._pool if keeps_alive else None)
+        is_sent = False
         try:
+            _limit(connection, timeout_seconds or self._settings.timeout_seconds)
             if request.body is not None and not isinstance(request.body, bytes):
                 request.body.seek(0)
             self._request(connection, request, request.body)
+            is_sent = True
             exchange.sock = connection.sock  # after the head of the response, only the response may hold it
             exchange.response = connection.getresponse()
         except BaseException as error:
-            exchange.abort(error)
+            exchange.abort(error, is_sent=is_sent)
             raise
         return exchange
 
@@ -184,7 +188,7 @@ class Exchange:
         else:
             self._pool.put(self.connection)
 
-    def abort(self, error: BaseException) -> None:
+    def abort(self, error: BaseException, *, is_sent: bool = True) -> None:
         """Close the connection after an error.
 
         Raises:
@@ -192,7 +196,8 @@ class Exchange:
         """
         self.connection.close()
         if isinstance(error, OSError | http.client.HTTPException):
-            raise NoResponse(self._request.method, self._request.url, _reason(error, self._peer_url)) from error
+            reason = _reason(error, self._peer_url)
+            raise NoResponse(self._request.method, self._request.url, reason, is_sent=is_sent) from error
 
 
 def base_url(address: str) -> str:
@@ -210,6 +215,13 @@ def redirected(sent: HttpRequest, target: str) -> HttpRequest:
     if urlsplit(sent.url).scheme == "https" and urlsplit(url).scheme != "https":
         raise Unreachable(f'{sent.method.capitalize()} "{sent.url}": redirect would cause protocol downgrade')
     return sent._replace(url=url)
+
+
+def _limit(connection: http.client.HTTPConnection, timeout_seconds: float | None) -> None:
+    if connection.timeout != timeout_seconds:
+        connection.timeout = timeout_seconds
+        if connection.sock:
+            connection.sock.settimeout(timeout_seconds)
 
 
 def _regular(pieces: Iterable[bytes]) -> Iterator[bytes]:

@@ -59,11 +59,13 @@ class NoResponse(Unreachable):
 
     Attributes:
         reason: the cause, without the request's method and URL.
+        is_sent: whether the whole request was sent, so that it may have had its effect.
     """
 
-    def __init__(self, method: str, url: str, reason: str) -> None:
+    def __init__(self, method: str, url: str, reason: str, *, is_sent: bool = True) -> None:
         super().__init__(f'{method.capitalize()} "{url}": {reason}')
         self.reason = reason
+        self.is_sent = is_sent
 
 
 class OutputOnly(CommandError):

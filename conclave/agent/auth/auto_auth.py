@@ -4,12 +4,13 @@ import json
 import logging
 import time
 from collections.abc import Callable
+from typing import Final
 
 from typing_extensions import override
 
 from conclave.agent import config
 from conclave.agent.auth.logins import Login
-from conclave.agent.errors import AgentError, Rejected
+from conclave.agent.errors import AgentError, Rejected, is_final
 from conclave.agent.leases import Lease, lease_of, renewed
 from conclave.agent.metrics import Metrics
 from conclave.agent.threads import NEVER, Worker, backoff_seconds
@@ -17,22 +18,32 @@ from conclave.agent.upstream import Document, Upstream
 
 log = logging.getLogger(__name__)
 
+URGENT_PAUSE_SECONDS_MAX: Final = 1.0
+
 
 class AutoAuth(Worker):
     """The owner of the agent's token.
 
+    Args:
+        is_urgent: back off only after the server rejected a login, and not while it is unavailable.
+
     Attributes:
+        failure: why the last login failed; None if it succeeded.
         token: "" before the first login; the wrapping information as JSON if the method has `wrap_ttl`.
         followers: called after each change of the token.
     """
 
-    def __init__(self, settings: config.AutoAuth, upstream: Upstream, metrics: Metrics) -> None:
+    def __init__(
+        self, settings: config.AutoAuth, upstream: Upstream, metrics: Metrics, *, is_urgent: bool = False
+    ) -> None:
         super().__init__()
+        self.failure: AgentError | None = None
         self.token = ""
         self.accessor = ""
         self.lease: Lease | None = None
         self.followers: list[Callable[[], object]] = []
         self._settings = settings
+        self._is_urgent = is_urgent
         self._upstream = upstream
         self._metrics = metrics
         self._login = Login(settings.method, upstream)
@@ -98,22 +109,33 @@ class AutoAuth(Worker):
             if not token:
                 raise AgentError("the response has no token; the login may need a second factor")  # noqa: TRY301  (one more failure)
         except AgentError as error:
-            self._metrics.count("auth.failure")
-            self._metrics.is_authenticated = False
-            if method.exit_on_err:
-                raise AgentError(f"login failed: {error}") from error
-            self._failures += 1
-            pause = backoff_seconds(self._failures, method.min_backoff_seconds, method.max_backoff_seconds)
-            self._needs_login, self._paused_until = True, time.time() + pause
-            log.warning("login failed", extra={"reason": str(error), "retry_in": f"{pause:.1f}s"})
+            self._back_off(error)
             return
         log.info("authentication successful", extra={"method": method.type})
         self._metrics.count("auth.success")
         self._adopt(token, auth.get("accessor") or "", lease_of(response, token, now))
 
+    def _back_off(self, error: AgentError) -> None:
+        method = self._settings.method
+        self._metrics.count("auth.failure")
+        self._metrics.is_authenticated = False
+        if method.exit_on_err:
+            raise AgentError(f"login failed: {error}") from error
+        is_hurried = self._is_urgent and not is_final(error)
+        if self._is_urgent and self.failure and is_final(self.failure) != is_final(error):
+            self._failures = 0  # the attempts during an outage must not lengthen the pause after a rejection
+        self._failures += 1
+        if is_hurried:
+            pause = backoff_seconds(self._failures, 0.1, URGENT_PAUSE_SECONDS_MAX)
+        else:
+            pause = backoff_seconds(self._failures, method.min_backoff_seconds, method.max_backoff_seconds)
+        if not (is_hurried and self._failures > 1 and self._failures % 60):  # about once a minute
+            log.warning("login failed", extra={"reason": str(error), "retry_in": f"{pause:.1f}s"})
+        self._needs_login, self._paused_until, self.failure = True, time.time() + pause, error
+
     def _adopt(self, token: str, accessor: str, lease: Lease | None) -> None:
         self.token, self.accessor, self.lease = token, accessor, lease
-        self._needs_login, self._failures = False, 0
+        self._needs_login, self._failures, self.failure = False, 0, None
         self._metrics.is_authenticated = True
         for follower in self.followers:
             follower()

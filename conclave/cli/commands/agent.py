@@ -1,21 +1,31 @@
 """`agent` and `proxy`: clients that run next to an application. Their code is in `conclave.agent`."""
 
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from conclave.cli.command import Call, command
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import CommandError, UsageError
 
-_FLAGS: Final = (
-    Flag("config", "File or directory (.hcl, .json) of the configuration. Can be repeated.", Kind.STRINGS),
-    Flag("exit-after-auth", "Exit as soon as all sinks and templates are written.", Kind.BOOLEAN),
+if TYPE_CHECKING:
+    from conclave.agent.options import Options
+
+CONFIG_FLAG: Final = Flag(
+    "config", "File or directory (.hcl, .json) of the configuration. Can be repeated.", Kind.STRINGS
+)
+LOG_FLAGS: Final = (
     Flag("log-level", "trace, debug, info, warn or error; overrides the configuration.", variable="LOG_LEVEL"),
     Flag("log-format", "standard or json; overrides the configuration.", variable="LOG_FORMAT"),
     Flag("log-file", "Also log to this file, in addition to standard error."),
     Flag("log-rotate-bytes", "Start a new log file at this size."),
     Flag("log-rotate-duration", "Start a new log file after this time."),
     Flag("log-rotate-max-files", "Number of old log files to keep; 0: all, -1: none."),
+)
+_FLAGS: Final = (
+    CONFIG_FLAG,
+    Flag("exit-after-auth", "Exit as soon as all sinks and templates are written.", Kind.BOOLEAN),
+    *LOG_FLAGS,
 )
 
 
@@ -45,19 +55,25 @@ def proxy(call: Call) -> int:
 
 
 def _run(name: str, call: Call) -> int:
+    from conclave.agent.assembly import run
+
+    is_given = call.flags.is_given("exit-after-auth")
+    return run_process(name, call, run, {"exit_after_auth": call.flags.boolean("exit-after-auth")} if is_given else {})
+
+
+def run_process(name: str, call: Call, run: "Callable[[Options], int]", overrides: dict[str, object]) -> int:
+    """Run an agent or one of its relatives with the options of a command that has `CONFIG_FLAG` and `LOG_FLAGS`."""
     from conclave.agent.errors import AgentError
     from conclave.agent.options import Options
-    from conclave.agent.process import run
     from conclave.cli.settings import client_settings
 
     flags = call.flags
     paths = [Path(path) for path in flags.strings("config") if path]
     if not paths:
         raise UsageError("Must specify at least one config path using -config")
-    log_flags = [flag.name for flag in _FLAGS if flag.name.startswith("log-")]
-    overrides: dict[str, object] = {flag.replace("-", "_"): value for flag in log_flags if (value := flags.text(flag))}
-    if flags.is_given("exit-after-auth"):
-        overrides["exit_after_auth"] = flags.boolean("exit-after-auth")
+    overrides = overrides | {
+        flag.name.replace("-", "_"): value for flag in LOG_FLAGS if (value := flags.text(flag.name))
+    }
     client = client_settings(flags, call.environment)
     if client.show or client.wrap_ttl:
         raise CommandError("Error: -output-curl-string, -output-policy and -wrap-ttl do not apply to this command")

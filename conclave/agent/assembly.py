@@ -1,0 +1,85 @@
+"""Connects the configured parts of an agent or proxy."""
+
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.auth.sinks import Sink
+from conclave.agent.config import Config, Persist
+from conclave.agent.config_reader import load
+from conclave.agent.metrics import Metrics
+from conclave.agent.options import Options
+from conclave.agent.process import Process, start_logging
+from conclave.agent.proxy.api_proxy import ApiProxy
+from conclave.agent.proxy.cache import Cache
+from conclave.agent.server_settings import Upstreams
+from conclave.agent.templates.programs import Child, Commands
+from conclave.agent.templates.runner import Templates
+from conclave.agent.templates.sources import Sources
+
+
+def run(options: Options) -> int:
+    """Run an agent or a proxy, and return the exit code.
+
+    Raises:
+        AgentError: it cannot start.
+    """
+    config, warnings = _load(options)
+    start_logging(options.name, config, warnings)
+    return _Agent(options, config).run()
+
+
+def _load(options: Options) -> tuple[Config, list[str]]:
+    return load(options.config_paths, options.overrides, is_proxy=options.name == "proxy")
+
+
+class _Agent:
+    def __init__(self, options: Options, config: Config) -> None:
+        self._name = options.name
+        self._config = config
+        self._metrics = Metrics(f"{config.telemetry.metrics_prefix}.{options.name}")
+        self._upstreams = Upstreams(config, options)
+        self._process = Process(options, config, self._upstreams, lambda: _load(options)[0])
+        self._outputs: list[Sink | Templates] = []
+
+    def run(self) -> int:
+        return self._process.run(self._name.capitalize(), self._assemble, self._is_done)
+
+    def _is_done(self) -> bool:
+        exits_early = self._config.exit_after_auth and not self._config.exec  # in exec mode, it exits with its child
+        return exits_early and self._metrics.is_authenticated and all(each.is_complete for each in self._outputs)
+
+    def _assemble(self) -> None:
+        config, upstreams, process = self._config, self._upstreams, self._process
+        auth = sources = None
+        if config.auto_auth:
+            auth = AutoAuth(config.auto_auth, upstreams.auth, self._metrics)
+            self._outputs += [Sink(each, auth, upstreams.auth) for each in config.auto_auth.sink]
+            if config.template or config.env_template:
+                sources = Sources(config, auth, upstreams.templating, self._metrics)
+                self._add_templates(auth, sources)
+            process.workers += [auth, *self._outputs]
+        cache = Cache(upstreams.proxying, auth, self._metrics)
+        is_caching = config.cache and not config.cache.disable_caching_dynamic_secrets
+        if is_caching:
+            process.workers.append(cache)
+        proxy = ApiProxy(
+            self._name, config, upstreams.proxying, auth, cache if is_caching else None, self._metrics, process.stop
+        )
+        if config.cache and config.cache.persist:
+            self._add_persistence(config.cache.persist, auth, sources, cache)
+        process.listen(proxy.respond)
+
+    def _add_templates(self, auth: AutoAuth, sources: Sources) -> None:
+        config = self._config
+        commands = Commands(self._metrics, gives_up=config.template_config.exit_on_retry_failure)
+        child = Child(config.exec, self._process.stop) if config.exec else None
+        if child:
+            self._process.cleanup.callback(child.close)
+        self._process.workers.append(child or commands)
+        self._outputs.append(Templates(config, auth, sources, commands, child, self._metrics))
+
+    def _add_persistence(self, settings: Persist, auth: AutoAuth | None, sources: Sources | None, cache: Cache) -> None:
+        from conclave.agent.persistence import Persistence  # noqa: PLC0415  (memory)
+
+        persistence = Persistence(settings, auth, sources, cache)
+        persistence.restore()
+        self._process.workers.append(persistence)
+        self._process.cleanup.callback(persistence.step)

@@ -1,0 +1,160 @@
+"""Chooses among several addresses of one cluster: the active node if one is known, otherwise a standby.
+
+Each node has a thread that asks `sys/health`, so a frozen node delays neither a request nor the checks of the others.
+"""
+
+import enum
+import logging
+import threading
+import time
+from collections.abc import Mapping
+from typing import Final
+
+from typing_extensions import override
+
+from conclave.agent.errors import AgentError, Unsent
+from conclave.agent.threads import Worker, backoff_seconds
+from conclave.agent.upstream import Reply, Request, TlsContextCache, Upstream
+from conclave.formats.redaction import shown_address
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS: Final = 3.0
+"""The pause between health checks while a node is active."""
+SEARCH_SECONDS_MAX: Final = 1.0
+"""The longest pause while none is."""
+CHECK_TIMEOUT_SECONDS: Final = 2.0
+_DOWN_REASONS: Final = {501: "not initialized", 503: "sealed"}
+
+
+class State(enum.IntEnum):
+    """What is known of a node, in the order of preference."""
+
+    ACTIVE = 0
+    STANDBY = 1
+    UNKNOWN = 2
+    DOWN = 3
+
+
+class Node(Worker):
+    """One address, and its health checks; `reason` says why it is down."""
+
+    def __init__(self, upstream: Upstream, nodes: "Nodes") -> None:
+        super().__init__()
+        self.address = upstream.settings.address
+        self.state = State.UNKNOWN
+        self.reason = ""
+        self.failed_at = 0.0
+        self._upstream = upstream
+        self._nodes = nodes
+        self._searches = 0
+
+    @override
+    def step(self) -> float:
+        self._nodes.record(self, *self._check())
+        self._searches = 0 if self._nodes.has_active else self._searches + 1
+        pause = backoff_seconds(self._searches, 0.1, SEARCH_SECONDS_MAX) if self._searches else CHECK_SECONDS
+        return time.time() + pause
+
+    def _check(self) -> tuple[State, str]:
+        try:
+            status = self._upstream.send(Request("GET", "/v1/sys/health", {}), CHECK_TIMEOUT_SECONDS).status
+        except AgentError as error:
+            return State.DOWN, str(error)
+        if status >= 500:
+            return State.DOWN, _DOWN_REASONS.get(status, f"status {status}")
+        return State.ACTIVE if status == 200 else State.STANDBY, ""  # also behind a proxy that hides this path
+
+
+class Nodes:
+    """The health of all addresses, for any thread. The process must start each of `members`.
+
+    Attributes:
+        down_since: the monotonic time since which all nodes are down; None if they are not.
+    """
+
+    def __init__(self, upstreams: list[Upstream]) -> None:
+        self.members = [Node(upstream, self) for upstream in upstreams]
+        self.down_since: float | None = None
+        self._is_known = threading.Event()
+        self._lock = threading.Lock()
+
+    @property
+    def has_active(self) -> bool:
+        return any(node.state is State.ACTIVE for node in self.members)
+
+    @property
+    def reasons(self) -> str:
+        """Why nodes are down, in one line."""
+        return "; ".join(f"{shown_address(node.address)}: {node.reason}" for node in self.members if node.reason)
+
+    def ranked(self) -> list[Node]:
+        """Return the nodes that are worth a request, best first; all if all are down."""
+        if not self._is_known.is_set():  # the first address may be that of a frozen node
+            self._is_known.wait(CHECK_TIMEOUT_SECONDS)
+        ranked = sorted(self.members, key=lambda node: (node.state, node.failed_at))
+        return [node for node in ranked if node.state is not State.DOWN] or ranked
+
+    def report_failed(self, node: Node, reason: str) -> None:
+        """Avoid a node until its next good health check."""
+        node.failed_at = time.monotonic()
+        self.record(node, State.DOWN, reason)
+
+    def record(self, node: Node, state: State, reason: str) -> None:
+        """Note the state of a node."""
+        with self._lock:
+            before, node.state, node.reason = node.state, state, reason
+            is_down = all(each.state is State.DOWN for each in self.members)
+            self.down_since = (self.down_since or time.monotonic()) if is_down else None
+        if is_down or state is not State.DOWN:
+            self._is_known.set()
+        if state is before:
+            return
+        address = shown_address(node.address)
+        if state is State.DOWN:
+            log.warning("node is unavailable", extra={"address": address, "reason": reason})
+        else:
+            log.info("node is available", extra={"address": address, "state": state.name.lower()})
+        if before is State.ACTIVE or state is State.DOWN:
+            for each in self.members:
+                each.wake()
+
+
+class Failover(Upstream):
+    """A server with several addresses. A request goes on to the next node only if it cannot have had an effect.
+
+    Attributes:
+        upstreams: the connections to each address.
+    """
+
+    def __init__(self, trust: TlsContextCache, nodes: Nodes, upstreams: Mapping[str, Upstream]) -> None:
+        super().__init__(trust)
+        self.nodes = nodes
+        self.upstreams = upstreams
+
+    @override
+    def send(self, request: Request, timeout_seconds: float = 0) -> Reply:
+        *others, last = self.nodes.ranked()
+        for node in others:
+            try:
+                reply = self._send_to(node, request, timeout_seconds)
+            except Unsent:
+                continue
+            if not _is_sealed(reply):
+                return reply
+        return self._send_to(last, request, timeout_seconds)
+
+    def _send_to(self, node: Node, request: Request, timeout_seconds: float) -> Reply:
+        try:
+            reply = self.upstreams[node.address].send(request, timeout_seconds)
+        except AgentError as error:
+            self.nodes.report_failed(node, str(error))
+            raise
+        if _is_sealed(reply):
+            self.nodes.report_failed(node, "sealed")
+        return reply
+
+
+def _is_sealed(reply: Reply) -> bool:
+    """Tell a sealed node from one that lost its leader, where a write may still be committed."""
+    return reply.status == 503 and b"Vault is sealed" in reply.body

@@ -1,0 +1,99 @@
+"""Runs a plugin in the agent's process: auto-auth, the health of the nodes, the socket, and listeners for monitoring."""
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.config import Listener
+from conclave.agent.failover import Failover, State
+from conclave.agent.metrics import AUTH_COUNTERS, Metrics
+from conclave.agent.options import Options
+from conclave.agent.process import Process, start_logging
+from conclave.agent.server_settings import Upstreams
+from conclave.agent.threads import Worker
+from conclave.agent.upstream import Reply, Request
+from conclave.kubernetes.plugins.config import Config, load
+from conclave.kubernetes.plugins.rpc import Method, Server
+from conclave.kubernetes.plugins.vault import Vault
+
+LOGIN_TIMEOUT_SECONDS_MAX: Final = 5.0
+"""For logins and renewals, which must not hang on a frozen node until the token has expired."""
+
+
+class Plugin(NamedTuple):
+    """What a plugin adds to the process.
+
+    Attributes:
+        services: the full names of its gRPC services; each has all `methods`.
+        workers: its background work.
+        problem: says, without waiting, why the plugin is not ready; "" if it is.
+        close: ends the waits of its methods before the exit.
+    """
+
+    socket: str
+    services: Sequence[str]
+    methods: Sequence[Method]
+    workers: Sequence[Worker] = ()
+    problem: Callable[[], str] = str
+    close: Callable[[], object] = lambda: None
+
+
+def serve(options: Options, title: str, build: Callable[[Config, Vault, Metrics], Plugin]) -> int:
+    """Run the plugin that `build` returns, and return the exit code. The block that `options` names is in the configuration.
+
+    Raises:
+        AgentError: it cannot start.
+    """
+    config, warnings = load(options)
+    start_logging(options.name, config, warnings)
+    timeout_seconds = min(options.client.timeout_seconds or LOGIN_TIMEOUT_SECONDS_MAX, LOGIN_TIMEOUT_SECONDS_MAX)
+    options = options._replace(client=options.client._replace(timeout_seconds=timeout_seconds))
+    upstreams = Upstreams(config, options, is_watched=True)
+    failover = upstreams.proxying
+    assert isinstance(failover, Failover), "the nodes are watched"
+    assert config.auto_auth, "checked with the configuration"
+    metrics = Metrics(f"{config.telemetry.metrics_prefix}.{options.name}", AUTH_COUNTERS)
+    metrics.add_gauge(
+        "nodes.available",
+        "Addresses whose node is unsealed and responds.",
+        lambda: sum(node.state <= State.STANDBY for node in failover.nodes.members),
+    )
+    auth = AutoAuth(config.auto_auth, upstreams.auth, metrics, is_urgent=True)
+    vault = Vault(failover, auth)
+    process = Process(options, config, upstreams, lambda: load(options)[0])
+
+    def assemble() -> None:
+        plugin = build(config, vault, metrics)
+        process.workers += [auth, *plugin.workers]
+        server = Server(plugin.socket, plugin.services, plugin.methods, metrics)
+        server.start()
+        process.cleanup.callback(server.close)
+        process.cleanup.callback(plugin.close)
+        process.cleanup.callback(vault.close)
+        process.listen(_Monitoring(metrics, lambda: vault.problem() or plugin.problem()).respond)
+
+    return process.run(title, assemble)
+
+
+class _Monitoring:
+    """The handler of the listeners. It forwards nothing, so the plugin's token cannot be used through it."""
+
+    def __init__(self, metrics: Metrics, problem: Callable[[], str]) -> None:
+        self._metrics = metrics
+        self._problem = problem
+        metrics.add_gauge("ready", "1 while /readyz reports no problem.", lambda: int(not problem()))
+
+    def respond(self, listener: Listener, request: Request) -> Reply:
+        path = request.target.partition("?")[0]
+        if path not in (("/metrics",) if listener.role == "metrics_only" else ("/healthz", "/readyz", "/metrics")):
+            return _text(404, "not found")
+        if request.method not in ("GET", "HEAD"):
+            return _text(405, "method not allowed")
+        if path == "/metrics":
+            return Reply(200, (("Content-Type", "text/plain; version=0.0.4"),), self._metrics.prometheus().encode())
+        problem = self._problem() if path == "/readyz" else ""
+        return _text(503, problem) if problem else _text(200, "ok")
+
+
+def _text(status: int, line: str) -> Reply:
+    return Reply(status, (("Content-Type", "text/plain; charset=utf-8"),), f"{line}\n".encode(errors="replace"))

@@ -1,0 +1,125 @@
+"""Calls the server for a plugin, and rides out elections, restarts and the end of its token.
+
+All requests of the plugins are safe to repeat. So a call goes from node to node until its deadline, but a refusal is final.
+"""
+
+import threading
+import time
+from collections.abc import Mapping
+from typing import Final
+
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.errors import AgentError, Rejected, is_final
+from conclave.agent.failover import Failover, Node
+from conclave.agent.threads import NEVER, backoff_seconds
+from conclave.agent.upstream import Document
+from conclave.formats.redaction import shown_address
+
+PATIENCE_SECONDS: Final = 15.0
+"""The longest call. Once all nodes have been down for this long, calls fail after one attempt and do not pile up."""
+FIRST_ATTEMPT_SECONDS: Final = 1.0
+"""A frozen node must leave time for another within the 3 s of a KMS call. It doubles each round, for a slow server."""
+ATTEMPT_SECONDS_MIN: Final = 0.05
+PAUSE_SECONDS_MAX: Final = 0.25
+
+
+class Vault:
+    """The server, with the plugin's token; for any thread."""
+
+    def __init__(self, failover: Failover, auth: AutoAuth) -> None:
+        self._upstreams = failover.upstreams
+        self._nodes = failover.nodes
+        self._auth = auth
+        self._logged_in = threading.Condition()
+        self.is_closed = False
+        auth.followers.append(self._announce_token)
+
+    @property
+    def is_down(self) -> bool:
+        """Whether no node is unsealed and responds."""
+        return self._nodes.down_since is not None
+
+    def call(
+        self, method: str, path: str, body: Mapping[str, object] | None = None, *, deadline: float = NEVER
+    ) -> Document:
+        """Return the `data` of the server's response; `deadline` is a time of `time.monotonic`.
+
+        Raises:
+            Rejected: the server refused the request.
+            AgentError: it was unavailable until the deadline, or the plugin cannot log in.
+        """
+        deadline = min(deadline, time.monotonic() + PATIENCE_SECONDS)
+        timeout_seconds, rounds = FIRST_ATTEMPT_SECONDS, 0
+        while True:
+            token, began_at = self._auth.token, time.monotonic()
+            outcome = self._try_nodes(method, path, token, body, timeout_seconds, deadline) if token else None
+            if isinstance(outcome, dict):
+                return outcome
+            now = time.monotonic()
+            is_over = now + ATTEMPT_SECONDS_MIN >= min(deadline, (self._nodes.down_since or now) + PATIENCE_SECONDS)
+            is_over |= self.is_closed
+            if outcome is None and (is_over or (self._auth.failure and is_final(self._auth.failure))):
+                raise AgentError(self.problem() or "the vault does not accept the plugin's token")
+            if is_over:
+                raise AgentError(f"the vault is unavailable: {outcome}")
+            if now - began_at >= timeout_seconds:
+                timeout_seconds *= 2
+            rounds += 1
+            self._pause(token, min(backoff_seconds(rounds, 0.02, PAUSE_SECONDS_MAX), deadline - now))
+
+    def close(self) -> None:
+        """Stop repeating requests, so that calls do not delay the exit."""
+        self.is_closed = True
+
+    def problem(self) -> str:
+        """Say why calls cannot succeed at present; "" if they can."""
+        if self.is_down:
+            return f"the vault is unavailable: {self._nodes.reasons}"
+        if failure := self._auth.failure:
+            return f"the plugin cannot log in: {failure}"
+        return "" if self._auth.token else "the plugin has not logged in yet"
+
+    def _try_nodes(
+        self,
+        method: str,
+        path: str,
+        token: str,
+        body: Mapping[str, object] | None,
+        timeout_seconds: float,
+        deadline: float,
+    ) -> Document | str | None:
+        """Ask each node once. Return the data, or why no node gave it, or None if the token is invalid."""
+        reasons: list[str] = []
+        for node in self._nodes.ranked():
+            left_seconds = deadline - time.monotonic()
+            if reasons and left_seconds < ATTEMPT_SECONDS_MIN:
+                break
+            try:
+                limit = max(min(timeout_seconds, left_seconds), ATTEMPT_SECONDS_MIN)
+                response = self._upstreams[node.address].call(method, path, token, body, timeout_seconds=limit)
+            except AgentError as error:
+                if isinstance(error, Rejected) and error.status == 403 and "permission denied" in error.cause:
+                    self._auth.report_denied(token)
+                    if "invalid token" in error.cause:
+                        return None
+                if is_final(error):
+                    raise
+                reasons.append(self._note_failure(node, error))
+            else:
+                return dict(response.get("data") or {})
+        return "; ".join(reasons)
+
+    def _note_failure(self, node: Node, error: AgentError) -> str:
+        reason = error.cause if isinstance(error, Rejected) else str(error)
+        if not isinstance(error, Rejected) or error.status == 503:
+            self._nodes.report_failed(node, reason)
+        return f"{shown_address(node.address)}: {reason}"
+
+    def _pause(self, token: str, seconds: float) -> None:
+        """Wait, but no longer than until there is another token."""
+        with self._logged_in:
+            self._logged_in.wait_for(lambda: self._auth.token != token, seconds)
+
+    def _announce_token(self) -> None:
+        with self._logged_in:
+            self._logged_in.notify_all()

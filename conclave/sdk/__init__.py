@@ -6,6 +6,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 
 * `formats`: durations (`Seconds`), times, Base64, PEM, globs and templates
 * `crypto`, `x509`, `jwt`, `totp`: ids, hashes and keys; certificates; signed tokens; one-time codes
+* `key_pairs`: stored keys that sign tokens
 * `fields`: the bodies of requests, and kinds of values such as address ranges and schedules
 * `auth`: the `token_…` fields, roles and checks of auth methods
 * `connectors`: clients of external systems

@@ -13,7 +13,7 @@ from conclave.core.login.tickets import _Ticket
 from conclave.core.policy.policies import StoredPolicy
 from conclave.engines.identity.oidc.oauth import Grant
 from conclave.engines.identity.oidc.records import Assignment, Client, Key, Provider, Role, Scope
-from conclave.engines.identity.oidc.signing import KeyPair, RetiredKey
+from conclave.sdk.key_pairs import KeyPair, RetiredKey
 from conclave.sdk.totp import CodeKey
 
 ENTITY = Entity("e", "n", 1, 2, ["p"], None, True, ["a"], ["o"])

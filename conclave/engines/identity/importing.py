@@ -24,10 +24,10 @@ from conclave.engines.identity.oidc import records as oidc
 from conclave.engines.identity.oidc.claims import checked_template
 from conclave.engines.identity.oidc.discovery import ISSUER_RECORD
 from conclave.engines.identity.oidc.keys import save_key
-from conclave.engines.identity.oidc.signing import KeyPair, RetiredKey, new_pair, pair_of
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing import ImportContext, Importer, Record, Timestamp, message, nanoseconds_of
+from conclave.sdk.key_pairs import KeyPair, RetiredKey, new_pair, pair_of
 from conclave.sdk.names import ROOT_NAME
 from conclave.sdk.totp import STORED_ALGORITHMS, CodeKey, secret_of
 

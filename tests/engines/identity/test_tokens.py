@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from conclave.engines.identity.oidc.keys import RETIRED_MAX
-from conclave.engines.identity.oidc.signing import ALGORITHMS
+from conclave.sdk.key_pairs import ALGORITHMS
 from tests.clients import rejection
 from tests.engines.identity.company import Company
 

@@ -13,10 +13,10 @@ from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.engines.identity.oidc.records import ANY, OPENID, Client, Key, Provider, Role
-from conclave.engines.identity.oidc.signing import ALGORITHMS
 from conclave.engines.identity.settings import Name
 from conclave.sdk import Context, Engine, InvalidRequest, Response, hints, keeps_omitted, operation
 from conclave.sdk.formats import clean_value
+from conclave.sdk.key_pairs import ALGORITHMS
 
 _ORIGIN: Final = re.compile(r"https?://(?:[\w.-]+|\[[0-9A-Fa-f:.]+\])(?::\d{1,5})?", re.ASCII)
 

@@ -24,11 +24,11 @@ from conclave.engines.identity.oidc.claims import filled, standard_claims
 from conclave.engines.identity.oidc.discovery import provider_issuer
 from conclave.engines.identity.oidc.oauth import INVALID_REQUEST, Grant, OAuthError
 from conclave.engines.identity.oidc.records import CONFIDENTIAL, Client, Key, Provider, allows
-from conclave.engines.identity.oidc.signing import url_base64
 from conclave.engines.identity.records import template_entity
 from conclave.sdk import Context, Engine, Response, operation
 from conclave.sdk.crypto import equal, new_uuid
 from conclave.sdk.formats import base64_text
+from conclave.sdk.key_pairs import url_base64
 
 _INVALID_CLIENT: Final = "invalid_client"
 _INVALID_GRANT: Final = "invalid_grant"

@@ -11,7 +11,6 @@ from msgspec import Meta, Struct, field, structs
 from typing_extensions import override
 
 from conclave.engines.identity.oidc.records import Client, Key, Role
-from conclave.engines.identity.oidc.signing import ALGORITHMS, KeyPair, RetiredKey, new_pair
 from conclave.engines.identity.settings import Duration, Name, Names, shown, updated
 from conclave.sdk import (
     Context,
@@ -28,6 +27,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.key_pairs import ALGORITHMS, KeyPair, RetiredKey, new_pair
 
 RETIRED_MAX: Final = 50
 """With this many published old keys, only the schedule rotates a key; it keeps about ten."""

@@ -14,8 +14,8 @@ from msgspec import Struct
 
 from conclave.core.identity.attributes import NAME_CHARACTERS_MAX, check_name
 from conclave.core.identity.groups import is_id
-from conclave.engines.identity.oidc.signing import KeyPair, RetiredKey
 from conclave.sdk import Context, InvalidRequest, NotFound, Page, Response
+from conclave.sdk.key_pairs import KeyPair, RetiredKey
 
 DAY_SECONDS: Final = 86_400
 DEFAULT: Final = "default"

@@ -9,13 +9,13 @@ from conclave.engines.identity.oidc.claims import Template, checked_template, fi
 from conclave.engines.identity.oidc.discovery import is_token_issuer, keys_used_by, token_issuer
 from conclave.engines.identity.oidc.keys import save_with_key
 from conclave.engines.identity.oidc.records import Key, Role, allows
-from conclave.engines.identity.oidc.signing import ALGORITHMS, public_key
 from conclave.engines.identity.records import caller, identities, template_entity
 from conclave.engines.identity.settings import Duration, Name, shown, updated
 from conclave.sdk import NOT_SECRET, Context, Engine, InvalidRequest, Page, Response, Step, hints, operation
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS, clean_value
 from conclave.sdk.jwt import BadToken, read_token, verified_claims
+from conclave.sdk.key_pairs import ALGORITHMS, public_key
 
 
 class WriteRole(Struct):

@@ -51,6 +51,12 @@ class KeyPair(Struct, frozen=True, array_like=True, dict=True):
         headers = {"kid": self.jwk["kid"], "typ": media_type}
         return api_jws.encode(msgspec.json.encode(claims, order="sorted"), self._private_key, self.algorithm, headers)
 
+    def signature(self, signed: bytes) -> str:
+        """Return the third part of a token for its first two, which have a dot between them."""
+        import jwt  # noqa: PLC0415  (as above)
+
+        return url_base64(jwt.get_algorithm_by_name(self.algorithm).sign(signed, self._private_key))
+
     def half_hash(self, text: str) -> str:
         """Return the `at_hash` or `c_hash` of a string (OpenID Connect Core, 3.3.2.11)."""
         digest = hashlib.new("sha512" if self.algorithm == "EdDSA" else f"sha{self.algorithm[2:]}", text.encode())
@@ -66,10 +72,16 @@ class RetiredKey(Struct, frozen=True, array_like=True):
 
 def new_pair(algorithm: str, key_id: str) -> KeyPair:
     """Generate a key pair. It takes up to a second: use a thread."""
-    return pair_of(_GENERATORS[algorithm](), algorithm, key_id)
+    return pair_of(new_private_key(algorithm), algorithm, key_id)
+
+
+def new_private_key(algorithm: str) -> PrivateKey:
+    """Generate a private key for one of `ALGORITHMS`, for a pair whose id depends on the key. Use a thread."""
+    return _GENERATORS[algorithm]()
 
 
 def pair_of(key: PrivateKey, algorithm: str, key_id: str) -> KeyPair:
+    """Return the stored form of a private key."""
     import jwt  # noqa: PLC0415  (as above)
 
     jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key(), as_dict=True)

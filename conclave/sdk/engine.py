@@ -43,6 +43,7 @@ from msgspec import Struct
 
 from conclave.cluster.features import Feature as Feature  # noqa: PLC0414  (part of the contract)
 from conclave.sdk.errors import InvalidRequest, unsupported_operation
+from conclave.sdk.jwt import PublicKey
 from conclave.sdk.messages import AuditedHeader as AuditedHeader  # noqa: PLC0414  (part of the contract)
 from conclave.sdk.messages import Auth as Auth  # noqa: PLC0414  (part of the contract)
 from conclave.sdk.messages import Download as Download  # noqa: PLC0414  (part of the contract)
@@ -366,6 +367,9 @@ class MountContext(Context, Protocol):
             InvalidRequest: a value contains one of the `forbidden` characters.
         """
 
+    def public_keys_of(self, mount_path: str) -> Sequence[PublicKey] | None:
+        """Return the `Engine.public_keys` of a secrets engine in this namespace; None if no such engine is at the path."""
+
     def password(self, policy: str = "") -> str:
         """Return a new password that follows a password policy; by default, 20 letters, digits and dashes.
 
@@ -395,6 +399,7 @@ class Declaration(Struct, frozen=True):
     applies_locally: bool = False
     returns_auth: AuthKind = ""
     body_bytes_max: int = 0  # limit of the body's size; 0: depends on the fields
+    audited_in_clear: tuple[str, ...] = ()  # fields of the response that audit devices do not hash
     summary: str = ""
 
 
@@ -422,6 +427,7 @@ def operation(
     applies_locally: bool = False,
     returns_auth: AuthKind = "",
     body_bytes_max: int = 0,
+    audited_in_clear: tuple[str, ...] = (),
 ) -> Callable[[Handler], Handler]:
     """Declare a method as the handler of one or more operations of a path.
 
@@ -449,6 +455,8 @@ def operation(
         returns_auth: whether its `Response.auth` is a new or a renewed token, for the counts of tokens and clients. Logins
             are counted without this.
         body_bytes_max: the limit of the body's size. A standby rejects larger ones instead of forwarding them.
+        audited_in_clear: the fields of its response, or of an error's `data`, that audit devices do not hash, in addition to
+            the mount's `audit_non_hmac_response_keys`. They must never contain a secret.
 
     Raises:
         TypeError: the method does not match the declaration.
@@ -483,6 +491,7 @@ def operation(
                 applies_locally=applies_locally,
                 returns_auth=returns_auth,
                 body_bytes_max=body_bytes_max,
+                audited_in_clear=audited_in_clear,
                 summary=summary,
             )
             _check(declared, handler)
@@ -524,6 +533,8 @@ class Engine:
     type: ClassVar[str]
     importer: ClassVar[str] = ""
     """Its `sdk.importing.Importer`, as "module:Class"; only an import loads it. Without one, its mounts are left out."""
+    feature: ClassVar[Feature | None] = None
+    """What every member of the cluster needs before it can be mounted."""
     swept: ClassVar[str] = ""
     """A directory of its storage ("secret/") with records that expire; empty for none."""
     searchable: ClassVar[Searchable | None] = None
@@ -659,6 +670,14 @@ class Engine:
         """Reopen the connections that use one of `plugins`, and return their number."""
         del ctx, plugin
         return 0
+
+    def public_keys(self, ctx: Context) -> Sequence[PublicKey] | None:
+        """Return the keys that verify the tokens that this mount signs; None if the engine publishes none.
+
+        Other mounts of the namespace get them from `MountContext.public_keys_of`, without a policy.
+        """
+        del ctx
+        return None
 
     def take_over(self, ctx: MountContext) -> None:
         """Take over the storage of a mount from the engine's earlier version, in the step that changes the mount."""

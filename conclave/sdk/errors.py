@@ -21,7 +21,7 @@ class RequestError(Exception):
     """
 
     headers: Mapping[str, str] = {}
-    data: Mapping[str, str] = {}
+    data: Mapping[str, object] = {}
 
     def __init__(self, *messages: str) -> None:
         self.messages: tuple[str, ...] = tuple(map(redacted, messages))

@@ -2,7 +2,7 @@
 
 Every string in the data of a request or response is replaced by its HMAC, as are tokens and accessors. With the value, its
 hash can be found in the log (`sys/audit-hash`), but not the other way round. Keys, numbers, booleans, paths, names of
-policies and times remain readable. A mount can exempt keys from hashing.
+policies and times remain readable. A mount or an operation can exempt keys from hashing.
 """
 
 import re

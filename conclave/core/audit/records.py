@@ -101,6 +101,7 @@ class Subject(Struct, frozen=True):
     policies: tuple[str, ...] = ()  # of the token and its identity
     is_authenticated: bool = True
     namespace: Namespace = ROOT_NAMESPACE
+    clear_keys: tuple[str, ...] = ()  # `Declaration.audited_in_clear`
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
 
 
@@ -140,7 +141,7 @@ def response_record(
     """Return the record of a response before it is sent."""
     response: dict[str, Any] = {}
     given: dict[str, Any] | None = None
-    clear = subject.mount.audit_non_hmac_response_keys if subject.mount is not None else ()
+    clear = (*subject.clear_keys, *subject.mount.audit_non_hmac_response_keys) if subject.mount is not None else ()
     if isinstance(outcome, Response):
         if outcome.auth is not None and outcome.auth.mfa_requirement is None:
             given = response["auth"] = _given_auth(outcome.auth, style)

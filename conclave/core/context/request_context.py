@@ -24,7 +24,7 @@ from conclave.core.leases.store import LeaseRecord
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, parse_password_policy, stored_policy
 from conclave.core.routing.locations import Location
-from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable
+from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, normalize
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.threads.pool import NODE, Requester
 from conclave.core.tokens.store import TokenRecord
@@ -44,6 +44,7 @@ from conclave.sdk.engine import (
 )
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.feature_gates import FeatureGates
+from conclave.sdk.jwt import PublicKey
 
 S = TypeVar("S", bound=Struct)
 R = TypeVar("R", bound=Resource)
@@ -193,6 +194,15 @@ class RequestContext(FeatureGates, MountContext):
         if self._entity is None and self.token_record is not None:
             self._entity = template_entity_of(self.view, self.token_record.entity_id)
         return fill_text(text, self._entity, forbidden)
+
+    @override
+    def public_keys_of(self, mount_path: str) -> Sequence[PublicKey] | None:
+        location = self.view.router.locate(normalize(mount_path, is_auth=False))
+        mount = location.mount
+        if mount is None or mount.is_auth or location.relative_path:
+            return None
+        engine = self.view.engines.get(mount.engine_key)
+        return None if engine is None else engine.public_keys(self.for_mount(mount))
 
     @override
     def warn(self, text: str) -> None:

@@ -162,9 +162,9 @@ class Authorizer:
         if token is not None and self._exists(plan, request, view, token) is False:
             operation = Operation.CREATE
         policies = () if token is None else self._caches.policies(view, token)
-        return Subject(
-            request, operation, plan.location.mount, token, policies, plan.is_authenticated, plan.location.namespace
-        )
+        mount, namespace = plan.location.mount, plan.location.namespace
+        clear_keys = () if plan.declaration is None else plan.declaration.audited_in_clear
+        return Subject(request, operation, mount, token, policies, plan.is_authenticated, namespace, clear_keys)
 
 
 def _fills_cubbyhole(plan: Plan) -> bool:

@@ -369,6 +369,8 @@ def _enable(ctx: RequestContext, path: str, body: Enable, known: Mapping[str, En
     _check_new_lifetimes(mount, ctx.view.limits)
     if mount.engine_key not in _RELEASED_ENGINES and not ctx.supports(Feature.MORE_ENGINES):
         raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
+    if (feature := known[mount.engine_key].feature) is not None:
+        ctx.require(feature)
     child = ctx.view.namespaces.child(ctx.view.namespace, path.partition("/")[0])
     if child is not None:
         raise InvalidRequest(f"existing mount at {child.name}/")

@@ -98,6 +98,7 @@ nav:
               - database: reference/api/secrets/database.md
               - identity: reference/api/secrets/identity.md
               - kubernetes: reference/api/secrets/kubernetes.md
+              - kubernetes-signer: reference/api/secrets/kubernetes-signer.md
               - kv: reference/api/secrets/kv.md
               - kv-v2: reference/api/secrets/kv-v2.md
               - ldap: reference/api/secrets/ldap.md

@@ -10,6 +10,7 @@ from conclave.engines.cubbyhole import Cubbyhole
 from conclave.engines.database import Database
 from conclave.engines.identity import Identity
 from conclave.engines.kubernetes import Kubernetes
+from conclave.engines.kubernetes_signer import KubernetesSigner
 from conclave.engines.kv.v1 import KvV1
 from conclave.engines.kv.v2 import Kv
 from conclave.engines.ldap import Ldap
@@ -25,6 +26,7 @@ REGISTRY: Final[dict[str, type[Engine]]] = {
     "database": Database,
     "identity": Identity,
     "kubernetes": Kubernetes,
+    "kubernetes-signer": KubernetesSigner,
     "kv": KvV1,
     "kv-v2": Kv,
     "ldap": Ldap,

@@ -1,4 +1,4 @@
-"""Every built-in engine and method can take over its records from Vault or OpenBao."""
+"""Every built-in engine and method that Vault or OpenBao has can take over its records from them."""
 
 import inspect
 import pkgutil
@@ -10,9 +10,16 @@ from conclave import engines, methods
 from conclave.sdk.importing import Importer
 
 BUILT_IN = {**engines.REGISTRY, **{f"auth/{name}": method for name, method in methods.REGISTRY.items()}}
+NOT_IN_VAULT = {"kubernetes-signer"}
+"""No snapshot of Vault or OpenBao has records of these."""
 
 
-@pytest.mark.parametrize("name", BUILT_IN)
+@pytest.mark.parametrize("name", sorted(NOT_IN_VAULT))
+def test_an_engine_that_only_conclave_has_needs_no_importer(name):
+    assert not BUILT_IN[name].importer
+
+
+@pytest.mark.parametrize("name", sorted(BUILT_IN.keys() - NOT_IN_VAULT))
 def test_it_has_an_importer_in_a_file_beside_it(name):
     engine = BUILT_IN[name]
     assert engine.importer, "see docs/internals/writing-an-engine.md"

@@ -1,0 +1,29 @@
+"""The kubernetes-signer engine: signs the tokens of a Kubernetes cluster's service accounts, within stored rules.
+
+kube-apiserver writes the claims, and `conclave kubernetes signer` brings them here. The private keys never leave the mount.
+
+* `signing`        `sign`, and the fields of its audit records; start here
+* `claims`         the strict reading of the claims
+* `rules`          which accounts get tokens, for how long, and for which audiences
+* `config`         the settings
+* `keyring`        the mount's own keys, and their states over time
+* `keys`           `config`, `keys` and `rotate`, and the schedule
+* `external_keys`  public keys of tokens that were signed elsewhere
+* `names`          the names of rules and external keys
+
+Source: Kubernetes' KEP-740, "Support external signing of service account tokens".
+"""
+
+from conclave.engines.kubernetes_signer.external_keys import ExternalKeyOperations
+from conclave.engines.kubernetes_signer.keys import KeyOperations
+from conclave.engines.kubernetes_signer.rules import RuleOperations
+from conclave.engines.kubernetes_signer.signing import SignOperations
+from conclave.sdk import Feature
+
+
+class KubernetesSigner(SignOperations, ExternalKeyOperations, RuleOperations, KeyOperations):
+    """Signatures for the service account tokens of a Kubernetes cluster."""
+
+    type = "kubernetes-signer"
+    feature = Feature.KUBERNETES_SIGNER
+    unlisted = ("sign",)

@@ -1,0 +1,66 @@
+"""sign: the signature of one token. It writes nothing, so every node and worker serves it.
+
+The audit record of the response describes the token in clear, also if it is denied. The claims' text and the signature are
+hashed as usual, so the log never contains a token.
+"""
+
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from conclave.engines.kubernetes_signer.claims import CLAIMS_CHARACTERS_MAX, Claims, check_claims, read_claims
+from conclave.engines.kubernetes_signer.config import configured
+from conclave.engines.kubernetes_signer.keyring import stored_keyring
+from conclave.engines.kubernetes_signer.rules import check_rules, stored_rules
+from conclave.sdk import Context, Engine, InvalidRequest, Response, operation
+from conclave.sdk.formats import NANOSECONDS, rfc3339
+
+_AUDITED: Final = ("subject", "audiences", "pod", "node", "secret", "token_id", "key_id", "reason")
+
+
+class Sign(Struct):
+    """The token to sign."""
+
+    claims: Annotated[
+        str, Meta(description="The second part of the token: its claims as JSON, in URL-safe Base64 without padding.")
+    ] = ""
+
+
+class SignOperations(Engine):
+    """The part of the signer that signs."""
+
+    @operation("sign", update=Sign, writes=False, audited_in_clear=_AUDITED, body_bytes_max=2 * CLAIMS_CHARACTERS_MAX)
+    def sign(self, ctx: Context, body: Sign) -> Response:
+        """Sign claims that the rules allow. The token is the returned `header`, the claims and `signature`, with dots."""
+        described: dict[str, Any] = {}
+        try:
+            claims = read_claims(body.claims)
+            described = _described(claims)
+            _check(ctx, claims)
+        except InvalidRequest as denial:
+            denial.data = described | {"reason": denial.messages[0]}
+            raise
+        key = stored_keyring(ctx.storage).signer(ctx.now_ns)
+        signature = key.pair.signature(f"{key.header}.{body.claims}".encode())
+        return Response(described | {"header": key.header, "signature": signature, "key_id": key.public.key_id})
+
+
+def _check(ctx: Context, claims: Claims) -> None:
+    if ctx.request.wrap_ttl_seconds:
+        raise InvalidRequest("a signature cannot be wrapped, because its audit record would not describe the token")
+    config = configured(ctx.storage)
+    check_claims(claims, config.issuer, ctx.now_ns // NANOSECONDS)
+    check_rules(stored_rules(ctx.storage), claims, config.max_token_ttl_seconds)
+
+
+def _described(claims: Claims) -> dict[str, Any]:
+    return {
+        "subject": claims.sub,
+        "audiences": claims.audiences,
+        "ttl": claims.ttl_seconds,
+        "expiration_time": rfc3339(claims.exp * NANOSECONDS),
+        "pod": claims.kubernetes.pod.name,
+        "node": claims.kubernetes.node.name,
+        "secret": claims.kubernetes.secret.name,
+        "token_id": claims.jti,
+    }

@@ -42,6 +42,7 @@ class Feature(Enum):
     VAULT_BACKUPS = 4, "a transit backup of Vault or OpenBao"
     IMPORT = 4, "an import"
     VAULT_POLICIES = 4, "a policy with words or syntax that older nodes cannot parse"
+    KUBERNETES_SIGNER = 4, "the kubernetes-signer engine"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

@@ -1,8 +1,8 @@
 """The kubernetes auth method: pods log in with the token of their service account.
 
 The cluster reviews the token (TokenReview) at each login, and again at each renewal. So logins and renewals fail after the
-account or the pod is deleted. With configured public keys, the signature is checked first. A renewal also checks the role's
-current bounds, and succeeds if the cluster is unreachable: its outage must not let tokens and their leases expire.
+account or the pod is deleted. With `pem_keys` or `signer_mount`, the signature is checked first. A renewal also checks the
+role's current bounds, and succeeds if the cluster is unreachable: its outage must not let tokens and their leases expire.
 A token that was imported from Vault has only the role checked, because Vault does not keep the pod's token.
 
 * `roles`     the fields of a role, and their validation
@@ -13,6 +13,7 @@ A token that was imported from Vault has only the role checked, because Vault do
 Source: Vault's API page "Kubernetes auth method"; messages measured on a real server.
 """
 
+import logging
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -24,6 +25,7 @@ from conclave.methods.kubernetes.roles import BY_NAME, Role, WriteRole, changed,
 from conclave.sdk import (
     MULTILINE,
     Context,
+    Feature,
     InvalidRequest,
     IssuedToken,
     Login,
@@ -37,6 +39,7 @@ from conclave.sdk import (
     Unavailable,
     common,
     confidential,
+    needs,
     operation,
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
@@ -59,12 +62,15 @@ from conclave.sdk.jwt import (
     BadToken,
     Claims,
     Leeways,
+    PublicKey,
     check_audience,
     check_times,
     read_public_key,
     read_token,
     verified_claims,
 )
+
+log = logging.getLogger(__name__)
 
 DEFAULT_ISSUER: Final = "kubernetes/serviceaccount"
 _UNREVIEWED: Final = "the Kubernetes API server is unavailable; the token was renewed without its review"
@@ -82,6 +88,7 @@ class Config(Struct, frozen=True, array_like=True):
     checks_issuer: bool = False
     reads_annotations: bool = False
     written_host: str = ""  # `kubernetes_host` as the client wrote it
+    signer_mount: str = ""
 
 
 @common("kubernetes_host", "kubernetes_ca_cert", "token_reviewer_jwt")
@@ -104,6 +111,14 @@ class WriteConfig(Struct):
     pem_keys: Annotated[
         list[str], Meta(description="Public keys or certificates for the signatures of tokens, as PEM."), MULTILINE
     ] = []
+    signer_mount: Annotated[
+        str,
+        Meta(
+            description="A kubernetes-signer mount of this namespace. Its current public keys count like `pem_keys`.",
+            max_length=1024,
+        ),
+        needs(Feature.KUBERNETES_SIGNER),
+    ] = ""
     disable_local_ca_jwt: Annotated[
         bool,
         Meta(
@@ -140,6 +155,8 @@ class Kubernetes(RoleMethod):
         config = await ctx.call(lambda: _checked(body))
 
         def write(step: MountContext) -> Response:
+            if config.signer_mount and step.public_keys_of(config.signer_mount) is None:
+                raise InvalidRequest(f"signer_mount: no kubernetes-signer engine is at {config.signer_mount!r}")
             step.storage.put("config", config)
             health_of(step, self.type).forget(*PROVIDERS)
             return Response()
@@ -163,6 +180,7 @@ class Kubernetes(RoleMethod):
                 "token_reviewer_jwt_set": bool(config.reviewer_token),
                 "use_annotations_as_alias_metadata": config.reads_annotations,
             }
+            | ({"signer_mount": config.signer_mount} if config.signer_mount else {})  # Vault has no such field
         )
 
     @operation("role/{name}", update=WriteRole)
@@ -193,7 +211,7 @@ class Kubernetes(RoleMethod):
             raise InvalidRequest(f'invalid role name "{body.role[:200]}"')
         config = _configured(ctx)
         check_origin(ctx, role.parameters)
-        claims = _claims(config, role, text, ctx.now_ns / 1e9)
+        claims = _claims(ctx, config, role, text, ctx.now_ns / 1e9)
         account = account_of(claims)
         reviewer = await _reviewer(ctx, config, text)
         try:
@@ -230,7 +248,7 @@ class Kubernetes(RoleMethod):
             check_same_policies(token, role.parameters)
             config = _configured(ctx)
             if token.evidence:
-                claims = _claims(config, role, token.evidence, now_seconds=None)
+                claims = _claims(ctx, config, role, token.evidence, now_seconds=None)
                 await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
             else:
                 await _check_imported(ctx, config, role, token)
@@ -278,6 +296,7 @@ def parsed_config(sent: WriteConfig) -> Config:
         checks_issuer=not sent.disable_iss_validation,
         reads_annotations=sent.use_annotations_as_alias_metadata,
         written_host=sent.kubernetes_host,
+        signer_mount=clean_value(sent.signer_mount),
     )
     HttpClient(HttpSettings(config.address, authorities_pem=config.authorities_pem)).check()
     return config
@@ -299,7 +318,7 @@ def _metadata(account: Account) -> dict[str, str]:
     }
 
 
-def _claims(config: Config, role: Role, text: str, now_seconds: float | None) -> Claims:
+def _claims(ctx: MountContext, config: Config, role: Role, text: str, now_seconds: float | None) -> Claims:
     """Return the claims of a token after all checks that need no call to the cluster.
 
     Without `now_seconds`, only the cluster decides whether the token has expired.
@@ -324,12 +343,21 @@ def _claims(config: Config, role: Role, text: str, now_seconds: float | None) ->
         raise PermissionDenied(str(error)) from None
     if config.checks_issuer and claims.get("iss") != (config.issuer or DEFAULT_ISSUER):
         raise PermissionDenied("invalid issuer (iss) claim")
-    if config.public_keys:
+    if config.public_keys or config.signer_mount:
+        keys = [*_signer_keys(ctx, config, token.header.kid), *map(read_public_key, config.public_keys)]
         try:
-            verified_claims(token, map(read_public_key, config.public_keys), ALGORITHMS)
+            verified_claims(token, keys, ALGORITHMS)
         except BadToken:
             raise PermissionDenied(DENIED) from None
     return claims
+
+
+def _signer_keys(ctx: MountContext, config: Config, key_id: str | None) -> list[PublicKey]:
+    """Return the signer's keys that may have signed a token. Old tokens in Secrets name no key."""
+    keys = ctx.public_keys_of(config.signer_mount) if config.signer_mount else ()
+    if keys is None:
+        log.warning("no kubernetes-signer engine is at the method's signer_mount", extra={"mount": ctx.mount.path})
+    return [key for key in keys or () if not key_id or key.id == key_id]
 
 
 def _check_account(role: Role, account: Account) -> None:

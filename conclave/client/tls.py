@@ -17,7 +17,7 @@ def tls_context(settings: Settings) -> ssl.SSLContext:
         ServerError: a file of certificates or keys cannot be used.
     """
     try:
-        context = trusting(_authorities(settings))
+        context = trusting(authorities(settings))
         if settings.client_cert or settings.client_key:
             _load_certificate(context, settings)
     except (TextError, OSError) as error:
@@ -36,7 +36,7 @@ def trusting(authorities_pem: str) -> ssl.SSLContext:
     return context
 
 
-def _authorities(settings: Settings) -> str:
+def authorities(settings: Settings) -> str:
     """Return the certificates of the first configured source, in the order of Vault's client: file, text, directory."""
     if settings.ca_cert:
         return certificates(read_file(Path(settings.ca_cert)), f"-ca-cert {settings.ca_cert}")

@@ -84,6 +84,7 @@ def test_a_flag_that_is_given_is_looked_at(
 
     for method in ("is_given", "text", "boolean", "integer", "strings", "pairs"):
         monkeypatch.setattr(Values, method, watched(method))
+    monkeypatch.chdir(shell.home)  # the value "1" may name a file to write
     server.responses = AnyResponse()
     declared = load(name)
     count = max(declared.arguments[0], min(declared.arguments[1], 2))

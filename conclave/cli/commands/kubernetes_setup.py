@@ -1,0 +1,148 @@
+"""`kubernetes setup`: prepares the vault for the plugins of kube-apiserver, and prints what the control plane needs."""
+
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING, Final
+
+import conclave
+from conclave.cli.command import FORMAT, Call, command, doing
+from conclave.cli.flags import Flag, Kind
+from conclave.cli.output import show_document
+from conclave.client.errors import EXIT_OK, UsageError
+from conclave.formats.text import clean_value, read_file
+
+if TYPE_CHECKING:
+    from conclave.kubernetes.setup.plan import Plan, Report
+    from conclave.kubernetes.setup.running import Result
+
+_CONFIG_DIRECTORY: Final = "/etc/conclave-kubernetes"
+"""Not /etc/conclave: a server on the same machine would read the plugins' files as its own."""
+
+
+@command(
+    "kubernetes setup [options]",
+    Flag("signer", "Set up the signer of service account tokens.", Kind.BOOLEAN),
+    Flag("kms", "Set up the encryption of Secrets.", Kind.BOOLEAN),
+    Flag("name", "The cluster's name. Policies and roles are NAME-signer and NAME-kms.", default="kubernetes"),
+    Flag("output-dir", "Also save the files in this directory, with the plugins' credentials."),
+    Flag(
+        "issuer", "The API server's --service-account-issuer; https://kubernetes.default.svc.cluster.local by default."
+    ),
+    Flag("max-token-ttl", "The longest lifetime of any token; 24h by default.", Kind.DURATION),
+    Flag("old-public-key", "An existing cluster's --service-account-key-file. Can be repeated.", Kind.STRINGS),
+    Flag("signer-mount", "Path of the signer's engine; NAME-signer by default."),
+    Flag("signer-listen", "host:port for the signer's health and metrics; none by default."),
+    Flag("kms-mount", "Path of the transit engine.", default="transit"),
+    Flag("kms-key", "Name of the transit key; NAME by default."),
+    Flag("kms-listen", "host:port for the KMS plugin's health and metrics; none by default."),
+    Flag("auth", "How the plugins log in: approle or cert.", default="approle"),
+    Flag("auth-mount", "Path of that auth method; its type by default."),
+    Flag("plugin-ca", "For -auth=cert: file with the CA of the plugins' client certificates."),
+    Flag("plugin-address", "A node's URL for the plugins; all members by default. Can be repeated.", Kind.STRINGS),
+    Flag("deploy", "How the plugins run: static-pod or systemd.", default="static-pod"),
+    Flag("image", "The image of the static pods; conclave with this version's tag by default."),
+    Flag("program", "The program of the systemd units.", default="/opt/conclave/bin/conclave"),
+    Flag("config-dir", f"The files' directory on the control plane; -output-dir by default, or {_CONFIG_DIRECTORY}."),
+    Flag("socket-dir", "The directory of the sockets there.", default="/run/conclave-kubernetes"),
+    Flag("state-dir", "The directory of the signer's public keys there.", default="/var/lib/conclave-kubernetes"),
+    Flag("overwrite", "Reset policies, roles and files that differ. Keys and rules always stay.", Kind.BOOLEAN),
+    FORMAT,
+)
+def setup(call: Call) -> int:
+    """Prepare the vault to sign a cluster's tokens and to encrypt its Secrets.
+
+    It creates mounts, keys, a first rule, policies and roles. It prints the flags of kube-apiserver, the
+    EncryptionConfiguration, the plugins' configuration, and static pods or systemd units. Without -signer and -kms, it
+    sets up both. It is safe to repeat: what exists is kept, with a warning if it differs.
+
+    The vault must not run inside the cluster that it serves. The command warns if it finds signs of that.
+
+        $ conclave kubernetes setup -output-dir=/etc/conclave-kubernetes
+        $ conclave kubernetes setup -signer -old-public-key=/etc/kubernetes/pki/sa.pub -deploy=systemd -output-dir=out
+    """
+    from conclave.kubernetes.setup.plan import Report
+    from conclave.kubernetes.setup.running import set_up
+
+    if call.format not in {"table", "json", "yaml"}:
+        raise UsageError("-format must be table, json or yaml")
+    output = Path(call.flags.text("output-dir")).absolute() if call.flags.text("output-dir") else None
+    plan, report = _plan(call, output), Report()
+    _reject_unused(call, plan)
+    try:
+        with doing("Error setting up Kubernetes"):
+            result = set_up(call.client.replaced(wrap_ttl=""), plan, output, call.environment, report)
+        _show(call, result, report)
+    finally:
+        for change in report.changes:
+            call.warn(change)
+        for warning in report.warnings:
+            call.warn(f"WARNING! {warning}")
+    return EXIT_OK
+
+
+def _plan(call: Call, output: Path | None) -> "Plan":
+    from conclave.formats.pem import certificates
+    from conclave.kubernetes.setup.keys import public_keys
+    from conclave.kubernetes.setup.plan import Plan, Plugin
+
+    flags = call.flags
+
+    def text(flag: str, default: str = "") -> str:
+        return clean_value(flags.text(flag)) or default
+
+    name, authority = text("name"), flags.text("plugin-ca")
+    signer = Plugin(
+        "signer", f"{name}-signer", text("signer-mount", f"{name}-signer").strip("/"), "", text("signer-listen")
+    )
+    kms = Plugin("kms", f"{name}-kms", text("kms-mount").strip("/"), text("kms-key", name), text("kms-listen"))
+    old = [key for file in flags.strings("old-public-key") for key in public_keys(read_file(Path(file)), file)]
+    return Plan(
+        name=name,
+        signer=signer if _is_selected(call, "signer", "kms") else None,
+        kms=kms if _is_selected(call, "kms", "signer") else None,
+        issuer=text("issuer"),
+        token_seconds_max=max(flags.integer("max-token-ttl") // 10**9, 1) if flags.is_given("max-token-ttl") else 0,
+        old_keys_pem=tuple(dict.fromkeys(old)),
+        auth=text("auth"),
+        auth_mount=text("auth-mount", text("auth")).strip("/").removeprefix("auth/"),
+        addresses=tuple(clean_value(address).rstrip("/") for address in flags.strings("plugin-address")),
+        deploy=text("deploy"),
+        image=text("image", f"conclave:{conclave.__version__}"),
+        program=text("program"),
+        config_directory=PurePosixPath(text("config-dir", str(output.resolve() if output else _CONFIG_DIRECTORY))),
+        socket_directory=PurePosixPath(text("socket-dir")),
+        state_directory=PurePosixPath(text("state-dir")),
+        overwrites=flags.boolean("overwrite"),
+        plugin_ca_pem=certificates(read_file(Path(authority)), f"-plugin-ca {authority}") if authority else "",
+    )
+
+
+def _is_selected(call: Call, plugin: str, other: str) -> bool:
+    return call.flags.boolean(plugin) if call.flags.is_given(plugin) else not call.flags.boolean(other)
+
+
+def _reject_unused(call: Call, plan: "Plan") -> None:
+    if not plan.plugins:
+        raise UsageError("-signer and -kms are both false, so there is nothing to set up")
+    needs = {
+        "-signer": (plan.signer, "issuer", "max-token-ttl", "old-public-key", "signer-mount", "signer-listen"),
+        "-kms": (plan.kms, "kms-mount", "kms-key", "kms-listen"),
+        "-auth=cert": (plan.auth == "cert", "plugin-ca"),
+        "-deploy=static-pod": (plan.deploy == "static-pod", "image"),
+        "-deploy=systemd": (plan.deploy == "systemd", "program"),
+    }
+    for needed, (is_met, *names) in needs.items():
+        if not is_met and (given := [name for name in map(str, names) if call.flags.is_given(name)]):
+            raise UsageError(f"-{given[0]} has no effect without {needed}")
+
+
+def _show(call: Call, result: "Result", report: "Report") -> None:
+    document = {"apiserver_flags": result.apiserver_flags, "files": result.files, "next_steps": result.next_steps}
+    if show_document(call, document | {"changes": report.changes, "warnings": report.warnings}):
+        return
+    call.out("\n".join(["==> Flags of kube-apiserver", "", *result.apiserver_flags, ""]))
+    for name, text in result.files.items():
+        call.out(f"==> {name}\n\n{text}")
+    call.out("==> Next steps\n")
+    for number, step in enumerate(result.next_steps, 1):
+        call.out(f"{number}. {step}")
+    call.out("")

@@ -1,0 +1,33 @@
+"""Reads a cluster's old public keys. A private key is never sent or shown."""
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_public_key
+from cryptography.x509 import load_pem_x509_certificate
+
+from conclave.formats import pem
+from conclave.formats.text import TextError
+
+
+def public_keys(content: bytes, source: str) -> list[str]:
+    """Return each key of a file for `--service-account-key-file`, in a form that is the same for equal keys.
+
+    Raises:
+        TextError: there is a private key, a key that Kubernetes cannot use, or none.
+    """
+    found = pem.objects(content, source)
+    if any("PRIVATE" in label for label, _ in found):
+        raise TextError(source, "contains a private key; extract the public one with `openssl pkey -pubout -in FILE`")
+    if not found:
+        raise TextError(source, "contains no public key in PEM form")
+    return [_canonical(label, text.encode(), source) for label, text in found]
+
+
+def _canonical(label: str, block: bytes, source: str) -> str:
+    try:
+        key = load_pem_x509_certificate(block).public_key() if label == "CERTIFICATE" else load_pem_public_key(block)
+    except (ValueError, UnsupportedAlgorithm):
+        raise TextError(source, "contains something other than public keys and certificates") from None
+    if not isinstance(key, rsa.RSAPublicKey | ec.EllipticCurvePublicKey):
+        raise TextError(source, "Kubernetes verifies tokens only with RSA and ECDSA keys")
+    return key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()

@@ -1,0 +1,96 @@
+"""Finds the addresses of the vault's members, and signs that they run in Kubernetes.
+
+A vault in the cluster that it serves cannot start again once all its pods are down. No sign tells in which cluster a pod
+runs, so the result is a warning, and it names its evidence.
+"""
+
+import ipaddress
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from conclave.client.api import Client
+from conclave.client.errors import Rejected, UsageError
+from conclave.client.tls import authorities
+from conclave.kubernetes.setup.plan import Plan, Report, Server, is_url
+
+_CLUSTER_NAME: Final = re.compile(r"\.(svc|cluster\.local)\.?$|^([^.]+)-\d+\.\2-internal(\.|$)")
+"""Names of Services and pods, and the Helm chart's names of its members, such as vault-0.vault-internal."""
+
+
+def locate(client: Client, plan: Plan, environment: Mapping[str, str], report: Report) -> Server:
+    """Return how the plugins reach the vault, and warn about that way.
+
+    Raises:
+        UsageError: there is no address that the plugins can use.
+    """
+    settings, root = client.settings, client.replaced(namespace="")
+    status, config = _optional(root, "sys/ha-status"), _optional(root, "sys/config/state/sanitized")
+    members = status.get("nodes") or []
+    own = settings.address.rstrip("/")
+    reported = sorted({address for node in members if is_url(address := node.get("api_address", "").rstrip("/"))})
+    addresses = tuple(dict.fromkeys(plan.addresses or reported or [own]))
+    if not all(map(is_url, addresses)):
+        raise UsageError("The members' addresses are unknown; name them with -plugin-address")
+    if plan.auth == "cert" and not all(address.startswith("https://") for address in addresses):
+        raise UsageError("-auth=cert needs TLS, but an address of the vault begins with http://")
+    if not (plan.addresses or reported):
+        report.warnings.append(
+            f"The members are unknown, so the plugins use only {own}. Name all with -plugin-address."
+        )
+
+    known = [*addresses, own, *(node.get(name, "") for node in members for name in ("api_address", "cluster_address"))]
+    if found := signs(known, config, is_in_pod="KUBERNETES_SERVICE_HOST" in environment and _is_loopback(own)):
+        report.warnings.append(
+            f"The vault seems to run inside a Kubernetes cluster: {'; '.join(found)}. If that is the cluster that it would "
+            "serve, neither can start again once all its pods are down (the start-up circle). Run the vault outside "
+            "that cluster, or as static pods."
+        )
+    elif not (status and config):
+        report.warnings.append(
+            "This token cannot read sys/ha-status and sys/config/state/sanitized. Check yourself that the vault does "
+            "not run inside the cluster that it would serve."
+        )
+    if clear := [address for address in addresses if address.startswith("http://") and not _is_loopback(address)]:
+        report.warnings.append(f"The plugins would send credentials and keys without TLS to {', '.join(clear)}.")
+    if not settings.is_tls_checked:
+        report.warnings.append(
+            "The plugins check the vault's certificate despite -tls-skip-verify; give them -ca-cert."
+        )
+    return Server(addresses, settings.namespace.strip("/"), authorities(settings), settings.tls_server_name)
+
+
+def signs(addresses: Iterable[str], config: Mapping[str, Any], *, is_in_pod: bool = False) -> list[str]:
+    """Return the signs that a server with these addresses and this configuration runs in a pod."""
+    names = sorted({host for host in map(_host, addresses) if _CLUSTER_NAME.search(host)})
+    found = [f"only a cluster's DNS knows {', '.join(names)}"] if names else []
+    if "pod_name" in (config.get("service_registration") or {}):
+        found.append('its configuration has service_registration "kubernetes"')
+    if is_in_pod:
+        found.append("this command runs in a pod, and reaches it on loopback")
+    return found
+
+
+def _optional(client: Client, path: str) -> dict[str, Any]:
+    """The administrator of a namespace may not read these paths."""
+    try:
+        return client.fetch("GET", path).get("data") or {}
+    except Rejected as error:
+        if error.status not in {403, 404}:
+            raise
+        return {}
+
+
+def _host(address: str) -> str:
+    try:
+        return urlsplit(address).hostname or ""
+    except ValueError:
+        return ""
+
+
+def _is_loopback(address: str) -> bool:
+    try:
+        return ipaddress.ip_address(_host(address)).is_loopback
+    except ValueError:
+        return _host(address) == "localhost"

@@ -120,6 +120,7 @@ nav:
       - The pki engine: reference/pki.md
       - Agent and proxy: reference/agent.md
       - The injector: reference/injector.md
+      - The Kubernetes plugins: reference/kubernetes-plugins.md
       - Metrics: reference/metrics.md
       - Limits: reference/limits.md
       - Compatibility: reference/compatibility.md

@@ -24,6 +24,7 @@ CHECK_SECONDS: Final = 3.0
 SEARCH_SECONDS_MAX: Final = 1.0
 """The longest pause while none is."""
 CHECK_TIMEOUT_SECONDS: Final = 2.0
+SEALED: Final = "Vault is sealed"
 _DOWN_REASONS: Final = {501: "not initialized", 503: "sealed"}
 
 
@@ -157,4 +158,4 @@ class Failover(Upstream):
 
 def _is_sealed(reply: Reply) -> bool:
     """Tell a sealed node from one that lost its leader, where a write may still be committed."""
-    return reply.status == 503 and b"Vault is sealed" in reply.body
+    return reply.status == 503 and SEALED.encode() in reply.body

@@ -51,6 +51,8 @@ from conclave.formats.text import FILE_BYTES_MAX
 from conclave.kubernetes.injector.annotations import ANNOTATIONS_MAX
 from conclave.kubernetes.injector.containers import CONFIG_BYTES_MAX
 from conclave.kubernetes.injector.pods import CONTAINERS_MAX
+from conclave.kubernetes.plugins import rpc
+from conclave.kubernetes.plugins.vault import PATIENCE_SECONDS
 from conclave.methods import approle, cert, tokens
 from conclave.methods.cert import chains, revocation_lists
 from conclave.methods.cert import roles as cert_roles
@@ -208,6 +210,7 @@ FIGURES: dict[str, list[float]] = {
     "response of the server": [RESPONSE_BYTES_MAX],
     "cache": [cache.ENTRIES_MAX, cache.BYTES_MAX],
     "annotated pod": [ANNOTATIONS_MAX, CONTAINERS_MAX, CONFIG_BYTES_MAX],
+    "call of a Kubernetes plugin": [rpc.MESSAGE_BYTES_MAX, PATIENCE_SECONDS, rpc.CALLS_MAX, rpc.THREADS_MAX],
 }
 """The figures of each row, in their order; sizes in bytes or characters, times in seconds."""
 

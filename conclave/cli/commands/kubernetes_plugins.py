@@ -33,9 +33,9 @@ def signer(call: Call) -> int:
           }
         }
         signer {
-          socket    = "/run/conclave/signer.sock"
+          socket    = "/run/conclave-kubernetes/signer.sock"
           mount     = "kubernetes-signer"
-          keys_file = "/var/lib/conclave/signer-keys.json"
+          keys_file = "/var/lib/conclave-kubernetes/signer-keys.json"
         }
 
     An optional `listener "tcp"` block serves /healthz, /readyz and /metrics.
@@ -48,5 +48,7 @@ def signer(call: Call) -> int:
 
 def _prepare_grpc() -> None:
     if importlib.util.find_spec("grpc") is None:
-        raise CommandError("Error: this command needs gRPC; install it with: pip install 'conclave-vault[kubernetes]'")
+        raise CommandError(
+            "Error: this command needs gRPC; install the extra: pip install '.[kubernetes]' in Conclave's source"
+        )
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # its own log has another format, and repeats our errors

@@ -169,7 +169,7 @@ class PublicKeys(Worker):
             self.fetched_at = modified_at
         except FileNotFoundError:
             return
-        except (AgentError, OSError, msgspec.DecodeError) as error:
+        except (AgentError, OSError, RecursionError, msgspec.DecodeError) as error:
             self._metrics.count("keys.file.failure")
             log.warning("ignoring the keys file", extra={"path": self._file, "reason": str(error)})
 

@@ -36,6 +36,7 @@ CALL_SECONDS_MAX: Final = 60.0
 MARGIN_SECONDS: Final = 0.1
 """A call ends this long before the client's deadline, so that the client learns the reason."""
 DRAIN_SECONDS_MAX: Final = 5.0
+_LIST_HEAD: Final = re.compile(r"\b\d+ errors? occurred: \* ")
 _REFUSALS: Final = {400: grpc.StatusCode.INVALID_ARGUMENT, 403: grpc.StatusCode.PERMISSION_DENIED}
 
 
@@ -125,11 +126,12 @@ class _Handler:
             return bytes(self._method.handle(self._method.request.FromString(request), deadline).SerializeToString())
         except Exception as error:  # noqa: BLE001  (the thread's edge: gRPC would log a traceback and send its text)
             code, reason = _status(error)
+            reason = " ".join(_LIST_HEAD.sub("", reason).split())[:ERROR_CHARACTERS_MAX]
             outcome = "failure" if code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL) else "refused"
             event = "call refused" if outcome == "refused" else "call failed"
             log.warning(event, extra={"method": self._method.name, "reason": reason})
             context.set_code(code)
-            context.set_details(" ".join(reason.split())[:ERROR_CHARACTERS_MAX])
+            context.set_details(reason)
             return b""
         finally:
             self._metrics.count(f"{self._name}.{outcome}")
@@ -140,5 +142,7 @@ def _status(error: Exception) -> tuple[Any, str]:
     if isinstance(error, DecodeError):
         return grpc.StatusCode.INVALID_ARGUMENT, "the request is not a valid message"
     if isinstance(error, Rejected) and is_final(error):
-        return _REFUSALS.get(error.status, grpc.StatusCode.FAILED_PRECONDITION), str(error)
+        return _REFUSALS.get(error.status, grpc.StatusCode.FAILED_PRECONDITION), (
+            error.cause if error.status == 400 and error.cause else str(error)  # a rule's refusal is for kubectl's user
+        )
     return grpc.StatusCode.UNAVAILABLE if isinstance(error, AgentError) else grpc.StatusCode.INTERNAL, described(error)

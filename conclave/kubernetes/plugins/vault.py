@@ -10,7 +10,7 @@ from typing import Final
 
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import AgentError, Rejected, is_final
-from conclave.agent.failover import Failover, Node
+from conclave.agent.failover import SEALED, Failover, Node
 from conclave.agent.threads import NEVER, backoff_seconds
 from conclave.agent.upstream import Document
 from conclave.formats.redaction import shown_address
@@ -111,7 +111,7 @@ class Vault:
 
     def _note_failure(self, node: Node, error: AgentError) -> str:
         reason = error.cause if isinstance(error, Rejected) else str(error)
-        if not isinstance(error, Rejected) or error.status == 503:
+        if not isinstance(error, Rejected) or SEALED in error.cause:  # an election is no fault of this node
             self._nodes.report_failed(node, reason)
         return f"{shown_address(node.address)}: {reason}"
 

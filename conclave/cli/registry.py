@@ -51,6 +51,7 @@ REGISTRY: Final = {
     "debug": _AT + "debug:debug",
     "delete": _AT + "generic:delete",
     "injector": _AT + "injector:injector",
+    "kubernetes kms": _AT + "kubernetes_plugins:kms",
     "kubernetes setup": _AT + "kubernetes_setup:setup",
     "kubernetes signer": _AT + "kubernetes_plugins:signer",
     "kv delete": _AT + "kv:delete",

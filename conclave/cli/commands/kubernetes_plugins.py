@@ -46,6 +46,46 @@ def signer(call: Call) -> int:
     return run_process("signer", call, run, {})
 
 
+@command("kubernetes kms [options]", CONFIG_FLAG, *LOG_FLAGS)
+def kms(call: Call) -> int:
+    """Encrypt the Secrets of kube-apiserver with a transit key (KMS v2).
+
+    Run it next to each API server, and name its socket in the file of --encryption-provider-config. It runs until SIGTERM
+    or SIGINT. SIGHUP reloads certificates and the log level.
+
+        $ conclave kubernetes kms -config=kms.hcl
+
+    `conclave kubernetes setup -kms` prepares the vault and writes both files. The configuration is the agent's with one
+    more block:
+
+        vault {
+          addresses = ["https://10.0.0.1:8200", "https://10.0.0.2:8200", "https://10.0.0.3:8200"]
+          ca_cert   = "/etc/conclave-kubernetes/ca.pem"
+        }
+        auto_auth {
+          method "approle" {
+            config = {
+              role_id_file_path                   = "/etc/conclave-kubernetes/kms-role-id"
+              secret_id_file_path                 = "/etc/conclave-kubernetes/kms-secret-id"
+              remove_secret_id_file_after_reading = false
+            }
+          }
+        }
+        kms {
+          socket = "/run/conclave-kubernetes/kms.sock"
+          mount  = "transit"
+          key    = "kubernetes"
+        }
+
+    Its policy needs `update` on MOUNT/encrypt/KEY, MOUNT/decrypt/KEY and MOUNT/hmac/KEY. An optional `listener "tcp"` block
+    serves /healthz, /readyz and /metrics.
+    """
+    _prepare_grpc()
+    from conclave.kubernetes.plugins.kms import run
+
+    return run_process("kms", call, run, {})
+
+
 def _prepare_grpc() -> None:
     if importlib.util.find_spec("grpc") is None:
         raise CommandError(

@@ -84,7 +84,7 @@ class Plugin:
         """Return the flag that makes an API server use this plugin."""
         if self.kind == "signer":
             return f"--service-account-signing-endpoint={self.socket}"
-        kms = {"apiVersion": "v2", "name": "conclave", "endpoint": f"unix://{self.socket}"}
+        kms = {"apiVersion": "v2", "name": "conclave", "endpoint": f"unix://{self.socket}", "timeout": "10s"}
         resources = [{"resources": ["secrets"], "providers": [{"kms": kms}, {"identity": {}}]}]
         document = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
         (file := self.config.with_name("encryption.json")).write_text(json.dumps(document | {"resources": resources}))
@@ -107,11 +107,7 @@ def started_kms(vault: Vault) -> Iterator[Plugin]:
     """Create the transit key, and run the plugin."""
     vault.call("PUT", f"sys/mounts/{KMS_MOUNT}", type="transit")
     vault.call("PUT", f"{KMS_MOUNT}/keys/{KMS_KEY}", type="aes256-gcm96")
-    rights = {
-        f"{KMS_MOUNT}/keys/{KMS_KEY}": "read",
-        f"{KMS_MOUNT}/encrypt/{KMS_KEY}": "update",
-        f"{KMS_MOUNT}/decrypt/{KMS_KEY}": "update",
-    }
+    rights = {f"{KMS_MOUNT}/{operation}/{KMS_KEY}": "update" for operation in ("encrypt", "decrypt", "hmac")}
     with _started(vault, "kms", rights, mount=KMS_MOUNT, key=KMS_KEY) as plugin:
         yield plugin
 

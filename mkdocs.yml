@@ -81,6 +81,7 @@ nav:
           - Use all cores: guides/operate/workers.md
           - Quotas: guides/operate/quotas.md
           - Run on Kubernetes: guides/operate/kubernetes.md
+          - Encrypt Kubernetes Secrets: guides/operate/kubernetes-secret-encryption.md
           - Move from Vault or OpenBao: guides/operate/migration.md
           - When something goes wrong: guides/operate/troubleshooting.md
       - Clients:

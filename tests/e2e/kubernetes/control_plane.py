@@ -45,6 +45,12 @@ def running(
             process.kill()
 
 
+def decoded(token: str) -> tuple[Json, Json]:
+    """Return the header and the claims of a token."""
+    header, claims = (json.loads(base64.urlsafe_b64decode(f"{part}==")) for part in token.split(".")[:2])
+    return header, claims
+
+
 class ControlPlane:
     """The programs, and an administrator's kubectl and helm."""
 
@@ -104,6 +110,12 @@ class ControlPlane:
                 return response.status, response.read().decode()
             except (OSError, http.client.HTTPException) as error:
                 return 0, repr(error)
+
+    def request_token(self, namespace: str = "default") -> tuple[int, str]:
+        """Request a token of the account `default` once. Return the status, and the token or the error."""
+        path = f"/api/v1/namespaces/{namespace}/serviceaccounts/default/token"
+        status, text = self.request("POST", path, {"spec": {}})
+        return status, json.loads(text)["status"]["token"] if status == 201 else text
 
     def user_of(self, token: str) -> str | None:
         """Return whom the API server takes a token for. It remembers a good token for 10 seconds."""

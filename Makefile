@@ -141,7 +141,7 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent stress
+.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent bench-signer stress
 
 bench: tools ## measure each layer and each operation
 	scripts/bench
@@ -196,6 +196,12 @@ bench-import: tools ## measure the import of 100,000 secrets and 100,000 tokens
 
 bench-agent: tools ## compare the agent's memory with OpenBao's
 	$(BIN)/python -m bench.agent --record
+	$(BIN)/python -m bench.pages
+
+bench-signer: tools ## compare Kubernetes' token requests with the signer and with a key file
+	scripts/servers wrk
+	PATH="$$(scripts/programs kubernetes kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd):$$PATH" \
+		$(BIN)/python -m bench.signer --record
 	$(BIN)/python -m bench.pages
 
 stress: tools ## measure large data sets; fail if a figure exceeds its limit

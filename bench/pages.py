@@ -289,6 +289,14 @@ SECTIONS: Final = (
         {"agent": (_tables,)},
     ),
     Section(
+        "Kubernetes token signer",
+        "Token requests to a real kube-apiserver, which signs with its own key file or through `conclave kubernetes "
+        "signer`. kubeadm creates an RS256 key, and the signer's default is ES256. The vault writes an audit log, and "
+        "the plugin reaches it without TLS. The API server, etcd, the plugin and the vault share the cores, so the ratio "
+        "follows their total CPU time, which the second table divides among them.",
+        {"signer": (_tables,)},
+    ),
+    Section(
         "Size",
         "One dimension grows at a time. Memory includes cached pages of the mapped state file, which the kernel can reclaim.",
         {"growth": (_growth,)},

@@ -7,6 +7,7 @@ requests that it could not send while it waited (coordinated omission).
 
 import contextlib
 import json
+import posixpath
 import shutil
 import signal
 import subprocess
@@ -19,9 +20,9 @@ from msgspec import Struct
 
 _SCRIPT: Final = """\
 local kinds, order, step, tokens = {{}}, {{}}, 0, {{}}
-local headers = {{ ["X-Vault-Token"] = "{token}", ["Content-Type"] = "application/json" {more_headers} }}
+local headers = {{ {credentials}, ["Content-Type"] = "application/json" {more_headers} }}
 local function add(method, path, body, count, first, weight, is_sequential)
-  local request = wrk.format(method, "/v1/" .. path, headers, body)
+  local request = wrk.format(method, path, headers, body)
   if body and string.find(body, "{{n}}", 1, true) then
     local length = #body - #"{{n}}" + #tostring(first)
     request = string.gsub(request, "Content%-Length: %d+", "Content-Length: " .. length)
@@ -74,7 +75,8 @@ class Target(Struct, frozen=True):
     """The request to send.
 
     Attributes:
-        path: below /v1/; "{n}" is a number from `first` to `first + count - 1`, random for each request.
+        path: below /v1/, unless it begins with a slash.
+            "{n}" is a number from `first` to `first + count - 1`, random for each request.
         is_sequential: use the numbers in order instead, and start again after the last.
         body: the JSON body of a write; empty for none. It may have the "{n}" instead, if all numbers are equally long.
         weight: its share of the requests, if there are several targets.
@@ -111,12 +113,14 @@ class LoadOptions(Struct, frozen=True):
     Attributes:
         keeps_alive: False opens a connection for each request.
         revokes: whether a later request revokes each token that a response contains.
+        is_bearer: whether the token is sent in `Authorization` instead of `X-Vault-Token`.
     """
 
     connections: int
     seconds: int
     keeps_alive: bool = True
     revokes: bool = False
+    is_bearer: bool = False
 
 
 class Running:
@@ -219,13 +223,13 @@ def _understood(out: str, what: str) -> Load:
 
 def _script(targets: Sequence[Target], options: LoadOptions, token: str) -> str:
     lines = [
-        f"  add({json.dumps(target.method)}, {json.dumps(target.path)}, "
+        f"  add({json.dumps(target.method)}, {json.dumps(posixpath.join('/v1', target.path))}, "
         f"{json.dumps(target.body) if target.body else 'nil'}, "
         f"{target.count}, {target.first}, {target.weight}, {json.dumps(target.is_sequential)})"
         for target in targets
     ]
     return _SCRIPT.format(
-        token=token,
+        credentials=f'["Authorization"] = "Bearer {token}"' if options.is_bearer else f'["X-Vault-Token"] = "{token}"',
         more_headers="" if options.keeps_alive else _CLOSE,
         targets="\n".join(lines),
         response=_TAKE_TOKENS if options.revokes else "",

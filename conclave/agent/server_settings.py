@@ -21,7 +21,7 @@ class Upstreams:
     """The connections of the agent's parts.
 
     Args:
-        is_watched: check the health of a single address too.
+        is_plugin: check the health of a single address too, and expect many small requests of the process itself.
 
     Attributes:
         nodes: None if there is one address, and it is not watched.
@@ -30,12 +30,13 @@ class Upstreams:
         AgentError: an address, the proxy or a TLS file is invalid.
     """
 
-    def __init__(self, config: Config, options: Options, *, is_watched: bool = False) -> None:
+    def __init__(self, config: Config, options: Options, *, is_plugin: bool = False) -> None:
+        self._is_plugin = is_plugin
         self._proxies = {address: proxy_for(address, options.environment) for address in _addresses(config, options)}
         settings = _settings(config, options, next(iter(self._proxies)))
         trust = TlsContextCache(settings)
         auth_trust = _auth_trust(config, trust)
-        is_watched |= len(self._proxies) > 1
+        is_watched = is_plugin or len(self._proxies) > 1
         self.nodes = Nodes(self._each(auth_trust, keeps_alive=True)) if is_watched else None
         unpooled = {*config.disable_idle_connections, *config.disable_keep_alives}
         self.templating = self._upstream(trust, keeps_alive="templating" not in unpooled)
@@ -58,7 +59,7 @@ class Upstreams:
 
     def _each(self, trust: TlsContextCache, *, keeps_alive: bool) -> list[Upstream]:
         return [
-            Upstream(trust, keeps_alive=keeps_alive, proxy=proxy, address=address)
+            Upstream(trust, keeps_alive=keeps_alive, proxy=proxy, address=address, is_lean=self._is_plugin)
             for address, proxy in self._proxies.items()
         ]
 

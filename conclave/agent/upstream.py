@@ -76,9 +76,24 @@ class TlsContextCache:
 
 
 class Upstream:
-    """The server; `proxy` is the URL of an HTTP proxy in front of it, and `address` replaces that of the settings."""
+    """The server.
 
-    def __init__(self, trust: TlsContextCache, *, keeps_alive: bool = True, proxy: str = "", address: str = "") -> None:
+    Args:
+        proxy: the URL of an HTTP proxy in front of it.
+        address: replaces that of the settings.
+        is_lean: save CPU time on reused connections; not for streams or HEAD requests.
+    """
+
+    def __init__(
+        self,
+        trust: TlsContextCache,
+        *,
+        keeps_alive: bool = True,
+        proxy: str = "",
+        address: str = "",
+        is_lean: bool = False,
+    ) -> None:
+        self._is_lean = is_lean
         self.trust = trust
         self.settings = trust.settings._replace(address=address or trust.settings.address)
         self._keeps_alive = keeps_alive
@@ -132,8 +147,10 @@ class Upstream:
         url, headers = base_url(self.settings.address) + request.target, dict(self.settings.headers) | request.headers
         sent = HttpRequest(request.method, url, headers, request.body or None)
         reply = self._exchange(sent, timeout_seconds, keeps_alive=self._keeps_alive)
+        if reply.status not in (301, 307, 308) or not self.settings.are_redirects_followed:
+            return reply
         location = next((value for name, value in reply.headers if name.lower() == "location"), "")
-        if reply.status not in (301, 307, 308) or not location or not self.settings.are_redirects_followed:
+        if not location:
             return reply
         try:
             sent = redirected(sent, location)
@@ -143,6 +160,9 @@ class Upstream:
 
     def _exchange(self, sent: HttpRequest, timeout_seconds: float, *, keeps_alive: bool) -> Reply:
         try:
+            if keeps_alive and self._is_lean:
+                whole = self._transport.fetch(sent, timeout_seconds=timeout_seconds)
+                return Reply(whole.status, tuple(whole.headers), bytes(whole.body))
             exchange = self._transport.send(sent, keeps_alive=keeps_alive, timeout_seconds=timeout_seconds)
             status, headers = exchange.response.status, tuple(exchange.response.getheaders())
             if sent.method == "GET" and status == 200 and urlsplit(sent.url).path.endswith(_STREAMED):

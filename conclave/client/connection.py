@@ -12,11 +12,14 @@ import time
 from base64 import b64encode
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import IO, Final, NamedTuple
+from typing import IO, TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
 from conclave.client.errors import NoResponse, Unreachable
 from conclave.client.settings import Settings
+
+if TYPE_CHECKING:
+    from conclave.client import wire
 
 RESPONSE_BYTES_MAX: Final = 64 << 20
 """The largest response that is read into memory: twice the largest request."""
@@ -95,6 +98,32 @@ class Transport:
             exchange.abort(error, is_sent=is_sent)
             raise
         return exchange
+
+    def fetch(self, request: HttpRequest, *, timeout_seconds: float = 0) -> "wire.Response":
+        """Send a request with bytes as its body on a reused connection, and read the whole response, with little CPU time.
+
+        Raises:
+            NoResponse, Unreachable, ValueError: see `send`.
+        """
+        from conclave.client import wire
+
+        assert request.body is None or isinstance(request.body, bytes), "files are for `send`"
+        data = wire.encoded(request.method, request.url, request.headers, request.body or b"")
+        connection = self._pool.take() or self._connect(request)
+        is_sent = False
+        try:
+            _limit(connection, timeout_seconds or self._settings.timeout_seconds)
+            connection.send(data)
+            is_sent = True
+            response = wire.Response(connection.sock, RESPONSE_BYTES_MAX)
+        except BaseException as error:
+            Exchange(request, self._unix_url or request.url, connection, None).abort(error, is_sent=is_sent)
+            raise
+        if response.keeps_alive:
+            self._pool.put(connection)
+        else:
+            connection.close()
+        return response
 
     def close(self) -> None:
         """Close the idle connections."""

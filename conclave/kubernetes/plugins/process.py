@@ -48,7 +48,7 @@ def serve(options: Options, title: str, build: Callable[[Config, Vault, Metrics]
     start_logging(options.name, config, warnings)
     timeout_seconds = min(options.client.timeout_seconds or LOGIN_TIMEOUT_SECONDS_MAX, LOGIN_TIMEOUT_SECONDS_MAX)
     options = options._replace(client=options.client._replace(timeout_seconds=timeout_seconds))
-    upstreams = Upstreams(config, options, is_watched=True)
+    upstreams = Upstreams(config, options, is_plugin=True)
     failover = upstreams.proxying
     assert isinstance(failover, Failover), "the nodes are watched"
     assert config.auto_auth, "checked with the configuration"

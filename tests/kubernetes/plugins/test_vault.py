@@ -12,9 +12,10 @@ from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import AgentError, Rejected
 from conclave.agent.failover import Failover, Nodes, State
 from conclave.agent.metrics import Metrics
+from conclave.agent.upstream import TlsContextCache, Upstream
+from conclave.client.settings import Settings
 from conclave.kubernetes.plugins import vault as module
 from conclave.kubernetes.plugins.vault import Vault
-from tests.agent.stand import upstream
 from tests.support.outside import outside_server
 
 DONE = (200, {"data": {"done": True}})
@@ -26,7 +27,7 @@ def stand(tmp_path):
     (tmp_path / "role").write_text("role")
     with ExitStack() as stack:
         active, standby = stubs = [stack.enter_context(outside_server(lambda _: DONE)) for _ in range(2)]
-        upstreams = {stub.address: upstream(stub.address) for stub in stubs}
+        upstreams = {stub.address: Upstream(TlsContextCache(Settings(stub.address)), is_lean=True) for stub in stubs}
         nodes = Nodes(list(upstreams.values()))
         for member, state in zip(nodes.members, (State.ACTIVE, State.STANDBY), strict=True):
             nodes.record(member, state, "")

@@ -82,6 +82,7 @@ nav:
           - Quotas: guides/operate/quotas.md
           - Run on Kubernetes: guides/operate/kubernetes.md
           - Encrypt Kubernetes Secrets: guides/operate/kubernetes-secret-encryption.md
+          - Sign Kubernetes' tokens: guides/operate/kubernetes-signer.md
           - Move from Vault or OpenBao: guides/operate/migration.md
           - When something goes wrong: guides/operate/troubleshooting.md
       - Clients:

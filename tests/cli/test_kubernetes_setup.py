@@ -1,7 +1,6 @@
 """`kubernetes setup` against a real server; signs of Kubernetes come from a fake one."""
 
 import json
-import shutil
 import stat
 import subprocess
 import sys
@@ -260,10 +259,9 @@ def test_odd_paths_stay_text_in_a_unit(operator):
 
     assert r''' "-config=/srv/a b\"c\\d'e$${HOME}$$(HOME)%%n#{x}: ü/signer.hcl"''' in unit
     assert r"""ReadWritePaths="-/srv/a b\"c\\d'e${HOME}$(HOME)%%n#{x}: ü" -/run/conclave-kubernetes""" in unit
-    if shutil.which("systemd-analyze"):
-        command = ["systemd-analyze", "verify", operator.out / "conclave-signer.service"]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert "conclave-signer" not in done.stdout + done.stderr
+    command = ["systemd-analyze", "verify", operator.out / "conclave-signer.service"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, "conclave-signer" in done.stdout + done.stderr) == (0, False), done.stderr
 
 
 @pytest.mark.parametrize(
@@ -313,10 +311,11 @@ def test_only_a_public_key_is_sent(shell, tmp_path, text, cause):
 def test_an_old_key_may_come_from_another_system(operator):
     (file := operator.shell.home / "sa.pub").write_bytes((OLD.pem + OLD_PUBLIC).replace("\n", "\r\n").encode("utf-16"))
 
-    operator.set_up("-signer", f"-old-public-key={file}")
+    result = operator.set_up("-signer", f"-old-public-key={file}")
 
     external = [key for key in operator.read(f"{operator.signer}/keys")["keys"] if key["state"] == "external"]
     assert [key["public_key"].strip() for key in external] == [OLD_PUBLIC.strip()]
+    assert "If the API server has another --service-account-issuer" in result["warnings"][0]
 
 
 def test_a_directory_that_cannot_be_created_changes_nothing(operator):

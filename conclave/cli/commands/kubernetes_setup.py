@@ -52,12 +52,14 @@ def setup(call: Call) -> int:
 
     It creates mounts, keys, a first rule, policies and roles. It prints the flags of kube-apiserver, the
     EncryptionConfiguration, the plugins' configuration, and static pods or systemd units. Without -signer and -kms, it
-    sets up both. It is safe to repeat: what exists is kept, with a warning if it differs.
+    sets up both. Only -output-dir creates credentials, as files with mode 0600.
+
+    It is safe to repeat: what exists is kept, with a warning if it differs.
 
     The vault must not run inside the cluster that it serves. The command warns if it finds signs of that.
 
         $ conclave kubernetes setup -output-dir=/etc/conclave-kubernetes
-        $ conclave kubernetes setup -signer -old-public-key=/etc/kubernetes/pki/sa.pub -deploy=systemd -output-dir=out
+        $ conclave kubernetes setup -signer -issuer=https://kubernetes.default.svc -old-public-key=sa.pub -deploy=systemd
     """
     from conclave.kubernetes.setup.plan import Report
     from conclave.kubernetes.setup.running import set_up

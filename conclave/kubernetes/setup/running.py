@@ -68,13 +68,19 @@ def _next_steps(plan: Plan, output: Path | None) -> list[str]:
         steps.append(f"Copy conclave-*.service to /etc/systemd/system, and run `systemctl enable --now {units}`.")
     else:
         steps.append(f"Load the image {plan.image} there, and copy conclave-*.yaml to /etc/kubernetes/manifests.")
+    if plan.signer and not plan.old_keys_pem:
+        steps.append(
+            "If the cluster has tokens of a key file, keep them valid: "
+            f"`conclave write {plan.signer.mount}/external-keys/old public_key=@sa.pub`."
+        )
     mounts = f"{plan.socket_directory} and {plan.config_directory}" if plan.kms else plan.socket_directory
-    steps.append(f"Add the flags to one kube-apiserver at a time. If it runs in a pod, mount {mounts} into it.")
+    steps.append(f"Add the flags to kube-apiserver. If it runs in a pod, mount {mounts} into it.")
     if plan.signer:
         steps.append(
             "In the same step, remove its --service-account-key-file and --service-account-signing-key-file. "
             "kube-controller-manager keeps its key file."
         )
+    steps.append("With several API servers, follow the manual's order: each must read what the others sign or encrypt.")
     return steps
 
 

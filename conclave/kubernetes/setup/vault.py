@@ -17,7 +17,7 @@ ISSUER: Final = "https://kubernetes.default.svc.cluster.local"
 """The default of kubeadm."""
 _ENGINES: Final = {"signer": "kubernetes-signer", "kms": "transit"}
 _TOKENS: Final = {"token_ttl": 3600, "token_max_ttl": 24 * 3600, "token_no_default_policy": True}
-"""A plugin logs in again every day, so a destroyed credential stops working within that time."""
+"""A plugin logs in again every day, so a stolen token cannot be renewed for ever."""
 
 
 def policy(plugin: Plugin) -> str:
@@ -115,6 +115,11 @@ class Vault:
         if plan.old_keys_pem:
             path = f"{mount}/external-keys/old"
             self._ensure(path, {"public_key": "".join(plan.old_keys_pem)}, f"the old public key {path}")
+        if plan.old_keys_pem and not plan.issuer:
+            self._report.warnings.append(
+                f"The issuer is {ISSUER}. If the API server has another --service-account-issuer, keep that one, or its "
+                f"tokens become invalid: `conclave write {mount}/config issuer=URL`."
+            )
         config = {"issuer": plan.issuer or ISSUER} | (
             {"max_token_ttl": f"{plan.token_seconds_max}s"} if plan.token_seconds_max else {}
         )

@@ -3,7 +3,8 @@
 The packages, highest first; each imports only those below it (`docs/internals/architecture.md` has the diagram):
 
 * `cli`: commands, flags and output
-* `server`, `agent`, `kubernetes`: the programs
+* `server`, `kubernetes`: a node; the injector and the plugins of kube-apiserver
+* `agent`: the agent and the proxy, whose logins and failover those plugins use
 * `workers`: the server's worker processes
 * `api`: HTTP
 * `system`, `engines`, `methods`: `sys/`, secrets engines and auth methods

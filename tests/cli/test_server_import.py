@@ -115,4 +115,5 @@ def test_no_key_and_no_account_is_among_the_derived_kinds():
         "auth/radius/users",
         "auth/userpass/users",
         "database/config",
+        "kubernetes-signer/rules",
     }

@@ -30,6 +30,10 @@ LEFTOVERS: Final = {
     "database": [Leftover("static-roles/", _ROTATES, _AFTER_SWITCH)],
     "jwt": [Leftover("cel/role/", *_NO_CEL)],
     "oidc": [Leftover("cel/role/", *_NO_CEL)],
+    "kubernetes-signer": [
+        Leftover("config", _NO_KEY, "Write it again for a new key, and add the source's public keys as external ones."),
+        Leftover("external-keys/", "A copy would start their ttl again.", "Write those that are still needed."),
+    ],
     "ldap": [Leftover("static-role/", _ROTATES, _AFTER_SWITCH), Leftover("library/", _ROTATES, _AFTER_SWITCH)],
     "pki": [
         Leftover(

@@ -85,7 +85,7 @@ class KeyOperations(Engine):
             }
         )
 
-    @operation("rotate", update=Rotate)
+    @operation("rotate", update=Rotate, audited_in_clear=("key_id", "state"))
     @hints(title="Rotate the key", destroys="An emergency rotation ends every existing token. Any other ends none.")
     async def rotate(self, ctx: Context, body: Rotate) -> Step:
         """Publish a new key, which signs after `publish_period`, and return it."""

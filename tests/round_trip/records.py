@@ -124,6 +124,13 @@ ENGINE_RECORDS = {
         },
         companions={name: {"kubernetes_role_name": ""} for name in ("service_account_name", "generated_role_rules")},
     ),
+    "kubernetes-signer: config": setting(
+        "config", {"issuer": "a"}, samples={"max_token_ttl": 7200, "rotation_period": 86_400, "publish_period": 60}
+    ),
+    "kubernetes-signer: external-keys/{name}": Record(
+        "external-keys/a", {"public_key": pem(AUTHORITY.key)}, samples={"public_key": pem(OTHER.key)}
+    ),
+    "kubernetes-signer: rules/{name}": Record("rules/a", {"namespaces": "a"}, samples={"max_ttl": 900}),
     "kv-v2: config": setting("config"),
     "kv-v2: data/{path...}": Record(
         "data/a", {"data": {}}, samples={"data": {"Key": [1, "<é>", None]}}, unread={"options", "version"}
@@ -426,7 +433,7 @@ METHOD_RECORDS = {
     "auth/kubernetes: config": setting(
         "config",
         KUBERNETES,
-        samples={"pem_keys": [pem(OTHER.key).strip()]},
+        samples={"pem_keys": [pem(OTHER.key).strip()], "signer_mount": "$signer"},
     ),
     "auth/ldap: config": setting(
         "config",

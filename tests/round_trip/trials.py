@@ -219,6 +219,12 @@ class Trial:
         return outcome.data and data_of(outcome)
 
     @cached_property
+    def signer(self) -> str:
+        self._vault.delete("sys/mounts/signer")
+        self._made("sys/mounts/signer", {"type": "kubernetes-signer"})
+        return "signer"
+
+    @cached_property
     def password_policy(self) -> str:
         self._made("sys/policies/password/sample", {"policy": PASSWORD_POLICY})
         return "sample"

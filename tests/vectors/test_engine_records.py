@@ -5,6 +5,8 @@ import pytest
 from msgspec import Struct
 
 from conclave.engines import totp
+from conclave.engines.kubernetes_signer import config as signer_config
+from conclave.engines.kubernetes_signer import external_keys, keyring, rules
 from conclave.engines.kv.authors import Author
 from conclave.engines.kv.records import Secret, Version
 from conclave.engines.ssh.issuers import Issuer, Issuers
@@ -12,6 +14,7 @@ from conclave.engines.ssh.passwords import Password
 from conclave.engines.ssh.roles import Role
 from conclave.engines.transit.imports import WrappingKey
 from conclave.engines.transit.keyset import Key, KeyVersion
+from conclave.sdk.key_pairs import KeyPair
 from conclave.sdk.totp import CodeKey
 
 VERSIONS = "82" + "01" + "9405c4046b6b6b6bc40468686868a0" + "02" + "9406c4046c6c6c6cc40469696969a3707562"
@@ -48,6 +51,9 @@ SECRET = Secret(
 SECRET_SETTINGS = "04c30881a161a16209c3" + "c4027b7d" + "8102c4025b5d"
 SECRET_BYTES = "9f01020302" + "8202950500c2000003950607c30102" + SECRET_SETTINGS + "810194a161a16fa163c3" + "01"
 
+PUBLIC, PUBLIC_BYTES = keyring.Public("i", "a", "p"), "93a169a161a170"
+KEYRING = keyring.Keyring(keyring.Key(PUBLIC, KeyPair({}, b"k"), 1, 2, 3), None, [keyring.Retired(PUBLIC, 4, 5, 6)])
+
 
 @pytest.mark.parametrize(
     ("record", "written"),
@@ -62,6 +68,13 @@ SECRET_BYTES = "9f01020302" + "8202950500c2000003950607c30102" + SECRET_SETTINGS
         (totp.Key(CodeKey(b"k"), "i", "a", 1), "94" + "94c4016ba453484131061e" + "a169a16101"),
         (totp.UsedCodes({"1": 2}), "9181a13102"),
         (SECRET, SECRET_BYTES),
+        (signer_config.Config("i", "a", 1, 2, 3), "95a169a161010203"),
+        (KEYRING, "93" + "95" + PUBLIC_BYTES + "9280c4016b010203" + "c0" + "9194" + PUBLIC_BYTES + "040506"),
+        (rules.Rules({"r": rules.Rule(["n"], ["s"], ["a"], 1, denies=True)}), "9181a172" + "9591a16e91a17391a16101c3"),
+        (
+            external_keys.Entries({"e": external_keys.Entry([PUBLIC], 1, 2, 3)}),
+            "9181a165" + "9491" + PUBLIC_BYTES + "010203",
+        ),
         (WrappingKey(b"der", "pem"), "92" + "c403646572" + "a370656d"),
     ],
 )

@@ -40,11 +40,11 @@ class Signer:
     def read(self, path):
         return self.vault.data(f"{MOUNT}/{path}")
 
-    def keys(self):
+    def published(self):
         return self.read("keys")["keys"]
 
     def states(self):
-        return {key["key_id"]: key["state"] for key in self.keys()}
+        return {key["key_id"]: key["state"] for key in self.published()}
 
     def wait_for(self, condition):
         """Let the leader's task go on, which generates keys in a thread."""
@@ -79,7 +79,7 @@ class Signer:
 
     def verifies(self, token):
         """Whether a published key has signed a token."""
-        key = next((key for key in self.keys() if key["key_id"] == key_id_of(token)), None)
+        key = next((key for key in self.published() if key["key_id"] == key_id_of(token)), None)
         return key is not None and bool(jwt.api_jws.decode(token, key["public_key"], [key["algorithm"]]))
 
 

@@ -26,7 +26,7 @@ def test_the_first_key_signs_at_once_in_the_form_that_kubernetes_needs(algorithm
 
         token = signer.token()
 
-        (key,) = signer.keys()
+        (key,) = signer.published()
         assert key["key_id"] == url_base64(hashlib.sha256(pem.der_of(key["public_key"])).digest())
         assert (key["state"], key["exclude_from_oidc_discovery"]) == ("signing", False)
         assert jwt.get_unverified_header(token) == {"alg": algorithm, "kid": key["key_id"], "typ": "JWT"}
@@ -90,11 +90,11 @@ def test_the_engine_waits_for_the_upgrade_of_all_nodes():
 
 
 def test_a_new_algorithm_applies_to_the_next_key(signer):
-    before = signer.keys()
+    before = signer.published()
 
     signer.write("config", algorithm="ES384")
 
-    assert signer.keys() == before
+    assert signer.published() == before
     assert signer.write("rotate").data["algorithm"] == "ES384"
 
 
@@ -175,22 +175,22 @@ def test_a_key_that_is_late_is_still_published_before_it_signs(signer):
     (old,) = signer.states()
 
     signer.vault.pass_time(100 * DAY)
-    signer.wait_for(lambda: len(signer.keys()) == 2)
+    signer.wait_for(lambda: len(signer.published()) == 2)
 
     assert key_id_of(signer.token()) == old
 
 
 def test_without_a_period_the_key_stays(signer):
-    before = signer.keys()
+    before = signer.published()
 
     signer.write("config", rotation_period=0)
     signer.vault.pass_time(400 * DAY)
 
-    assert signer.keys() == before
+    assert signer.published() == before
 
 
 def test_an_emergency_rotation_leaves_only_the_new_key(signer):
-    signer.write("external-keys/old", public_key=signer.keys()[0]["public_key"])
+    signer.write("external-keys/old", public_key=signer.published()[0]["public_key"])
     signer.write("rotate")
     signer.vault.pass_time(301)
     signer.write("rotate")

@@ -120,6 +120,7 @@ nav:
               - token: reference/api/auth/token.md
               - userpass: reference/api/auth/userpass.md
       - The pki engine: reference/pki.md
+      - The kubernetes-signer engine: reference/kubernetes-signer.md
       - Agent and proxy: reference/agent.md
       - The injector: reference/injector.md
       - The Kubernetes plugins: reference/kubernetes-plugins.md

@@ -77,7 +77,7 @@ def test_every_mount_has_an_api_page() -> None:
 
 def test_every_engine_and_method_has_a_row_on_the_page_of_engines() -> None:
     pages = [DOCS / "guides/secrets/engines.md", DOCS / "guides/auth/methods.md"]
-    rows = {row for page in pages for row in re.findall(r"^\| `(\w+)` \|", page.read_text("utf-8"), re.MULTILINE)}
+    rows = {row for page in pages for row in re.findall(r"^\| `([\w-]+)` \|", page.read_text("utf-8"), re.MULTILINE)}
 
     assert rows == {name.partition("-v")[0] for name in (*ENGINES, *METHODS)}, (
         "each registered type needs a row in docs/guides/secrets/engines.md or docs/guides/auth/methods.md"

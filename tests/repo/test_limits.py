@@ -28,6 +28,11 @@ from conclave.engines.identity import entities, groups
 from conclave.engines.identity.oidc import authorize, claims
 from conclave.engines.identity.oidc import keys as oidc_keys
 from conclave.engines.identity.oidc import records as oidc_records
+from conclave.engines.kubernetes_signer.claims import AUDIENCES_MAX, CLAIMS_CHARACTERS_MAX
+from conclave.engines.kubernetes_signer.external_keys import EXTERNAL_KEYS_MAX
+from conclave.engines.kubernetes_signer.keyring import RETIRED_MAX
+from conclave.engines.kubernetes_signer.names import NAME_CHARACTERS_MAX
+from conclave.engines.kubernetes_signer.rules import PATTERNS_MAX
 from conclave.engines.kv import importing as kv_importing
 from conclave.engines.kv import records as kv_records
 from conclave.engines.kv import v2
@@ -146,6 +151,9 @@ FIGURES: dict[str, list[float]] = {
         ssh_keys.RSA_IMPORTED_BITS_MAX,
     ],
     "totp request": [totp.BODY_BYTES_MAX],
+    "kubernetes-signer claims": [CLAIMS_CHARACTERS_MAX, AUDIENCES_MAX],
+    "kubernetes-signer rules": [PATTERNS_MAX, NAME_CHARACTERS_MAX],
+    "kubernetes-signer keys": [RETIRED_MAX, EXTERNAL_KEYS_MAX],
     "pki mount": [catalog.ISSUERS_MAX, catalog.ISSUERS_MAX, bodies.VALUE_BYTES_MAX],
     "certificate": [pki_fields.NAMES_MAX, pki_fields.TEXT_CHARACTERS_MAX, pki_settings.URLS_MAX],
     "international names": [names.INTERNATIONAL_CHARACTERS_MAX],

@@ -13,6 +13,7 @@ from tests.e2e.processes.nodes import conclave, environment
 
 GUIDES = Path(__file__).resolve().parents[3] / "docs" / "guides"
 EXPECTED = {
+    "../reference/kubernetes-signer.md": ['"state": "pending"', "state signing"],
     "auth/approle.md": ["correct-horse", "the old secret id is rejected"],
     "auth/policies.md": ['path "secret/data/app/db" {', "3 of 3 results are as expected"],
     "auth/tokens.md": ["revoked on every node", "hvb.", "s3cret", "ssh/creds/otp/"],

@@ -117,7 +117,7 @@ MAX_TOKEN_TTL = 86_400
 CLOCK = 60
 
 
-class Members(list):
+class Members(list[tuple[str, object]]):
     """A JSON object as its pairs, which may repeat a name."""
 
     def text(self):

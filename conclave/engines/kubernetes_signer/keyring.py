@@ -24,7 +24,7 @@ KEYRING: Final = "keys"
 RETIRED_MAX: Final = 64
 """With this many retired keys, a rotation waits until one of them expires."""
 _GRACE_SECONDS: Final = 2 * CLOCK_SECONDS
-"""A token may begin that much after its signature, and is accepted that much after its expiry: once each."""
+"""A token may begin `CLOCK_SECONDS` after it is signed, and Kubernetes accepts it as long after its expiry."""
 
 
 class Public(Struct, frozen=True, array_like=True):

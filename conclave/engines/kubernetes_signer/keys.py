@@ -115,8 +115,11 @@ class KeyOperations(Engine):
 
         def write(step: MountContext) -> Response:
             config = configured(step.storage)
-            is_added = key is not None and key.public.algorithm == config.algorithm and _is_due(step, config)
-            _save(step, _with_next(step, key, config) if key and is_added else _current(step, config), config)
+            if key is not None and key.public.algorithm == config.algorithm and _is_due(step, config):
+                keyring = _with_next(step, key, config)
+            else:
+                keyring = _current(step, config)
+            _save(step, keyring, config)
             return Response()
 
         return write

@@ -1,1 +1,1 @@
-"""Programs that run in a Kubernetes cluster beside the server: the injector, the API server's plugins, and more."""
+"""For Kubernetes: the injector, the API server's plugins and their set-up, and the Secret of `operator bootstrap`."""

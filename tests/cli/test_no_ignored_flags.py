@@ -44,6 +44,7 @@ NOT_HERE = {
     "agent": "runs until it is stopped: tests/agent/",
     "proxy": "runs until it is stopped: tests/agent/",
     "kubernetes signer": "runs until it is stopped: tests/kubernetes/plugins/",
+    "kubernetes kms": "runs until it is stopped: tests/kubernetes/plugins/",
     "debug": "takes its time: tests/cli/test_debug.py",
     "server": "starts one: tests/cli/test_server.py",
     "ssh": "looks up a host and runs ssh: tests/cli/test_ssh.py",

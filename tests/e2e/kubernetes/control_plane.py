@@ -58,6 +58,7 @@ class ControlPlane:
         self.directory = directory
         self.port, self._etcd_port, self._peer_port = free_ports(3)
         self.address = f"https://127.0.0.1:{self.port}"
+        self.etcd_address = f"http://127.0.0.1:{self._etcd_port}"
         self.authority = directory / dev_certificates.AUTHORITY_FILE
         self.kubeconfig = directory / "kubeconfig"
         self.key_file, self.public_key_file = directory / "accounts.key", directory / "accounts.pub"
@@ -131,7 +132,7 @@ class ControlPlane:
 
     def stored(self, key: str) -> bytes:
         """Return etcd's current value of a key such as /registry/secrets/NAMESPACE/NAME."""
-        found = self.run("etcdctl", f"--endpoints=127.0.0.1:{self._etcd_port}", "get", key, "--write-out=json")
+        found = self.run("etcdctl", f"--endpoints={self.etcd_address}", "get", key, "--write-out=json")
         return base64.b64decode(json.loads(found)["kvs"][0]["value"])
 
     def run(self, *command: str, text: str = "") -> str:
@@ -197,7 +198,7 @@ class ControlPlane:
         self.kubeconfig.write_text(json.dumps(config))
 
     def _etcd(self) -> list[str]:
-        clients, peers = f"http://127.0.0.1:{self._etcd_port}", f"http://127.0.0.1:{self._peer_port}"
+        clients, peers = self.etcd_address, f"http://127.0.0.1:{self._peer_port}"
         return [
             "etcd",
             f"--data-dir={self.directory}/etcd",
@@ -212,7 +213,7 @@ class ControlPlane:
         has_signer = names & {"--service-account-signing-endpoint", "--service-account-signing-key-file"}
         return [
             "kube-apiserver",
-            f"--etcd-servers=http://127.0.0.1:{self._etcd_port}",
+            f"--etcd-servers={self.etcd_address}",
             "--bind-address=127.0.0.1",
             "--advertise-address=127.0.0.1",
             "--endpoint-reconciler-type=none",

@@ -40,16 +40,16 @@ class Operator:
         text = text.replace("kubernetes setup ", "kubernetes setup -socket-dir=/run/conclave-kubernetes ")
         return re.sub(r"/(etc|run)/conclave-kubernetes", str(self.directory), text)
 
-    def type(self, *commands, etcd=""):
+    def type(self, *commands, exit_code=0):
         function = blocks("See what etcd holds")[0].removesuffix("stored_secrets\n")
         variables = self.vault.variables() | {
             "KUBECONFIG": str(self.plane.kubeconfig),
             "API_SERVERS": self.plane.address,
-            "ETCDCTL_ENDPOINTS": etcd or self.plane.etcd_address,
+            "ETCDCTL_ENDPOINTS": self.plane.etcd_address,
         }
         words = ["bash", "-eu", "-c", self.local("\n".join([function, *commands]))]
         done = subprocess.run(words, capture_output=True, text=True, check=False, env=variables, timeout=180)
-        assert done.returncode == 0, done.stdout + done.stderr
+        assert done.returncode == exit_code, done.stdout + done.stderr
         return done.stdout
 
     def versions(self):
@@ -126,7 +126,7 @@ def test_a_version_is_retired_only_when_no_secret_needs_it(operator):
     operator.type(*blocks("Rotate the key"), wait)
     latest = vault.call("GET", KEY)["latest_version"]
 
-    assert "default/rotated" in operator.type(f"latest={latest}", retire)
+    assert "default/rotated" in operator.type(f"latest={latest}", retire, exit_code=1)
     assert vault.call("GET", KEY)["min_decryption_version"] < latest
 
     # The outage that the check prevents, and the guide's remedy.
@@ -139,12 +139,26 @@ def test_a_version_is_retired_only_when_no_secret_needs_it(operator):
     assert operator.read("rotated") == value
 
     operator.type(rewrite)
-    assert "Not retired" in operator.type(f"latest={latest}", retire, etcd=f"unix://{operator.directory}/no-etcd")
+    no_etcd = f"export ETCDCTL_ENDPOINTS=unix://{operator.directory}/none ETCDCTL_COMMAND_TIMEOUT=100ms"
+    assert "Not retired" in operator.type(no_etcd, f"latest={latest}", retire, exit_code=1)
     operator.type(f"latest={latest}", retire)
     assert vault.call("GET", KEY)["min_decryption_version"] == latest
     plane.restart_api_server(operator.flag)
     assert operator.read("rotated") == value
     assert set(operator.versions().values()) == {f"v{latest}"}
+
+
+def test_the_guide_saves_secrets_whose_version_a_restore_has_lost(operator):
+    snapshot, (wait, *_) = str(operator.directory / "vault.snap"), blocks("Retire old versions")
+    operator.vault.run("operator", "raft", "snapshot", "save", snapshot)
+    operator.type(blocks("Rotate the key")[0], wait)
+    value = operator.create("restored")
+
+    operator.vault.run("operator", "raft", "snapshot", "restore", snapshot)
+    operator.type(*blocks("Restoring the vault"), *blocks("Retire old versions"))
+    operator.plane.restart_api_server(operator.flag)
+
+    assert operator.read("restored") == value
 
 
 def test_the_status_outlasts_a_frozen_leader_and_its_restart(operator):

@@ -218,7 +218,13 @@ FIGURES: dict[str, list[float]] = {
     "response of the server": [RESPONSE_BYTES_MAX],
     "cache": [cache.ENTRIES_MAX, cache.BYTES_MAX],
     "annotated pod": [ANNOTATIONS_MAX, CONTAINERS_MAX, CONFIG_BYTES_MAX],
-    "call of a Kubernetes plugin": [rpc.MESSAGE_BYTES_MAX, PATIENCE_SECONDS, rpc.CALLS_MAX, rpc.THREADS_MAX],
+    "call of a Kubernetes plugin": [
+        rpc.MESSAGE_BYTES_MAX,
+        PATIENCE_SECONDS,
+        rpc.CALLS_MAX,
+        rpc.THREADS_MAX,
+        rpc.STREAMS_MAX,
+    ],
 }
 """The figures of each row, in their order; sizes in bytes or characters, times in seconds."""
 

@@ -28,6 +28,8 @@ THREADS_MAX: Final = 8
 """For each method, so that calls that wait for the vault do not delay those that are served from memory."""
 CALLS_MAX: Final = 1024
 """Calls in progress or waiting for a thread."""
+STREAMS_MAX: Final = 256
+"""The same for one connection. Each takes about 24 kB here; the client holds further calls back, so none fails."""
 MESSAGE_BYTES_MAX: Final = 256 << 10
 ERROR_CHARACTERS_MAX: Final = 1024
 """An error travels in a header, whose size clients limit."""
@@ -67,7 +69,12 @@ class Server:
         self._server = grpc.server(
             ThreadPoolExecutor(1),
             [grpc.method_handlers_generic_handler(service, handlers) for service in services],
-            options=[("grpc.max_receive_message_length", MESSAGE_BYTES_MAX), ("grpc.http2.bdp_probe", 0)],
+            options=[
+                ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
+                ("grpc.max_concurrent_streams", STREAMS_MAX),
+                ("grpc.http.overload_protection", 0),  # it would refuse calls of a client that obeys the limit
+                ("grpc.http2.bdp_probe", 0),
+            ],
             maximum_concurrent_rpcs=CALLS_MAX,
         )
         if socket.startswith("@"):

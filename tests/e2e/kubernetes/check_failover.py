@@ -5,17 +5,21 @@ import json
 import re
 import signal
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 
+import grpc
 import pytest
 
+from conclave.kubernetes.plugins.kms import EncryptRequest
+from conclave.kubernetes.plugins.signer import SignRequest
 from tests.e2e.kubernetes.control_plane import ControlPlane
 from tests.e2e.kubernetes.plugins import KMS_KEY, KMS_MOUNT, SIGNER_MOUNT, Plugin, started_kms, started_signer
-from tests.e2e.kubernetes.traffic import SECRETS, Traffic
+from tests.e2e.kubernetes.traffic import ENCRYPT, SECRETS, Traffic
 from tests.e2e.kubernetes.vaults import Vault
 
 KILLS, ROTATIONS_BEFORE = 10, (0, 3, 6)
 MEMORY_BYTES_MAX = 60e6
+BURST = 1000
+"""Concurrent calls. An API server admits 600 requests by default, and those of administrators on top."""
 
 
 @pytest.fixture(scope="module")
@@ -61,6 +65,7 @@ def test_ten_kills_of_the_leader_and_three_rotations_fail_no_request(plane, vaul
         wait_for_latest_keys(traffic, vault, len(ROTATIONS_BEFORE) + 1)
 
     assert not traffic.failures
+    assert traffic.token_ids <= {each["response"]["data"]["token_id"] for each in vault.audit_records('"token_id"')}
     plane.restart_api_server(*(plugin.api_server_flag() for plugin in plugins.values()))  # empties its caches
     assert all(plane.user_of(token) for token in traffic.tokens.values())
     items = json.loads(plane.request("GET", SECRETS)[1])["items"]
@@ -92,12 +97,18 @@ def test_a_frozen_node_fails_no_request(vault, traffic):
     assert not traffic.failures
 
 
-def test_each_plugin_stays_within_its_memory(plugins, traffic):
+@pytest.mark.parametrize("kind", ["signer", "kms"])
+def test_a_plugin_stays_within_its_memory_in_a_burst_of_calls(plane, plugins, kind):
     """The peak includes the tests above."""
-    with traffic.running(), ThreadPoolExecutor(32) as pool:
-        statuses = set(pool.map(lambda _: traffic.plane.request_token()[0], range(1000)))
-        statuses |= {plugin.get("/metrics")[0] for plugin in plugins.values()}
+    claims = plane.token("default", "default").split(".")[1]
+    method, request = {
+        "signer": ("/v1.ExternalJWTSigner/Sign", SignRequest(claims=claims)),
+        "kms": (ENCRYPT, EncryptRequest(plaintext=bytes(32))),
+    }[kind]
 
-    peaks = {kind: plugin.peak_memory_bytes() for kind, plugin in plugins.items()}
-    assert statuses == {200, 201}
-    assert max(peaks.values()) <= MEMORY_BYTES_MAX, peaks
+    with grpc.insecure_channel(f"unix://{plugins[kind].socket}") as channel:
+        calls = [channel.unary_unary(method).future(request.SerializeToString(), timeout=60) for _ in range(BURST)]
+        assert all(call.result() for call in calls)
+
+    assert plugins[kind].get("/metrics")[0] == 200
+    assert plugins[kind].peak_memory_bytes() <= MEMORY_BYTES_MAX

@@ -10,11 +10,13 @@ from collections.abc import Callable, Iterator
 
 import grpc
 
+from conclave.kubernetes.plugins.kms import EncryptRequest
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane, decoded
 from tests.e2e.kubernetes.plugins import Plugin
 from tests.e2e.processes.nodes import wait_until
 
 SECRETS = "/api/v1/namespaces/default/secrets"
+ENCRYPT = "/v2.KeyManagementService/Encrypt"
 KMS_SECONDS_MAX = 3
 """The API server's default deadline for a call to the KMS plugin."""
 
@@ -24,12 +26,14 @@ class Traffic:
 
     Attributes:
         tokens: a token for each key id that has signed.
+        token_ids: the `jti` of every token.
         secrets: the names of the Secrets, in order. Each holds its own name.
     """
 
     def __init__(self, plane: ControlPlane, kms: Plugin) -> None:
         self.plane, self.kms = plane, kms
         self.tokens: dict[str, str] = {}
+        self.token_ids: set[str] = set()
         self.secrets: list[str] = []
         self.failures: list[str] = []
         self._clients = (self._token, self._secret, self._readiness, self._encryption)
@@ -71,8 +75,10 @@ class Traffic:
     def _token(self) -> None:
         status, token = self.plane.request_token()
         assert status == 201, token
-        assert self.plane.user_of(token), f"a new token is rejected: {decoded(token)}"
-        self.tokens[decoded(token)[0]["kid"]] = token
+        header, claims = decoded(token)
+        assert self.plane.user_of(token), f"a new token is rejected: {header}"
+        self.tokens[header["kid"]] = token
+        self.token_ids.add(claims["jti"])
 
     def _secret(self) -> None:
         name = secrets.token_hex(8)
@@ -90,5 +96,5 @@ class Traffic:
     def _encryption(self) -> None:
         """Call the plugin as the API server does, whose own calls are too rare to coincide with a fault."""
         with grpc.insecure_channel(f"unix://{self.kms.socket}") as channel:
-            encrypt = channel.unary_unary("/v2.KeyManagementService/Encrypt")
-            assert b"vault:v" in encrypt(b"\x0a\x20" + secrets.token_bytes(32), timeout=KMS_SECONDS_MAX)
+            request = EncryptRequest(plaintext=secrets.token_bytes(32)).SerializeToString()
+            assert b"vault:v" in channel.unary_unary(ENCRYPT)(request, timeout=KMS_SECONDS_MAX)

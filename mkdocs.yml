@@ -168,3 +168,4 @@ nav:
           - "0024: search": internals/adr/0024-search.md
           - "0025: a server-rendered web interface": internals/adr/0025-a-server-rendered-interface.md
           - "0026: importing into a copy of the state": internals/adr/0026-importing-into-a-copy.md
+          - "0027: a log and checkpoints in an external store": internals/adr/0027-external-stores.md

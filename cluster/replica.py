@@ -1,7 +1,7 @@
 """The interface between the core and consensus: everything that other packages may use of a cluster.
 
 A `Replica` orders opaque entries. Its owner provides a `StateMachine`, which receives every committed entry, in order,
-exactly once, on the event loop. Other replicated stores (etcd, PostgreSQL) could implement `Replica`, so it is kept narrow:
+exactly once, on the event loop. Raft (`node/`) and external stores (`external/`) implement `Replica`, so it is kept narrow:
 propose, read_barrier, role, leader. `Peers` and `Membership` are for the cluster's own operations (forwarding, join,
 remove-peer).
 
@@ -274,6 +274,13 @@ class Membership(Protocol):
             secrets to store behind the barrier: {"authority_key": PEM of the cluster CA's private key}.
         """
 
+    async def finish_bootstrap(self) -> None:
+        """Report that the first records are committed. On an external store, other nodes see the cluster only from then on.
+
+        Raises:
+            NotLeader: this node no longer leads; the cluster may exist.
+        """
+
     async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
         """Sign a new node's certificate, and add it as a learner; it is promoted once it has caught up.
 
@@ -323,3 +330,20 @@ class Membership(Protocol):
 
     async def step_down(self) -> None:
         """Hand leadership to the best unsealed peer; just give it up if there is none."""
+
+
+class ClusterNode(Replica, Peers, Membership, Protocol):
+    """A node's whole part in a cluster, as its server starts and stops it.
+
+    Attributes:
+        on_read_lease: for other processes that read this node's state; set it before `start`. It gets the expiry of the
+            read lease (0.0: none) and the commit index, before any frame or response depends on them.
+    """
+
+    on_read_lease: Callable[[float, int], None] | None
+
+    async def start(self) -> None:
+        """Start to take part."""
+
+    async def stop(self, *, hand_over: bool = True) -> None:
+        """Stop; `hand_over` waits until another node leads."""

@@ -50,16 +50,14 @@ from conclave.cluster.node.member_changes import new_raft_id
 from conclave.cluster.raft import ConfChangeKind, ConfState, CorruptLog, encode_conf_change
 from conclave.cluster.replica import (
     AutopilotRules,
+    ClusterNode,
     Discovery,
     JoinRequest,
     JoinTicket,
     LogPosition,
-    Membership,
     NewMember,
     NodeState,
     Peer,
-    Peers,
-    Replica,
     SnapshotStatus,
     StateMachine,
 )
@@ -126,7 +124,7 @@ class NodeSettings(Struct, frozen=True):
         return dt.timedelta(seconds=self.certificate_seconds)
 
 
-class Node(Replica, Peers, Membership):
+class Node(ClusterNode):
     """A node. Every method runs on the event loop.
 
     Args:
@@ -139,9 +137,6 @@ class Node(Replica, Peers, Membership):
         use_threads: False accesses the storage on the event loop, for storage in memory.
         runtime: time and randomness.
         open_writer: creates the writer of the log, with a callback for faults; None: depends on `use_threads`.
-
-    Attributes:
-        on_read_lease: see `Driver`; must be set before `start`.
     """
 
     def __init__(
@@ -181,6 +176,7 @@ class Node(Replica, Peers, Membership):
         self._handlers: dict[Service, Handler] = {Service.APPLICATION: _not_serving, Service.MEMBER: _not_serving}
         self._announce = Announce(node_id, cluster_address, "", "", "", None, 0, 0, 0)
 
+    @override
     async def start(self) -> None:
         """Start in the state that the data directory contains: detached, member, or removed.
 
@@ -255,6 +251,7 @@ class Node(Replica, Peers, Membership):
         if days_left(identity.certificate_pem, self._runtime.utc_now()) < 0:
             log.warning("this node's certificate expired while it was away; unseal it to let it take part again")
 
+    @override
     async def stop(self, *, hand_over: bool = True) -> None:
         """Stop: hand over leadership if possible, then close connections and threads."""
         part = self._part
@@ -429,6 +426,10 @@ class Node(Replica, Peers, Membership):
         if not await watch.until(lambda: self.node_state is NodeState.LEADER, timeout_seconds=FOUNDING_SECONDS_MAX):
             raise NoQuorum("the only member of the new cluster did not become the leader; see its log")
         return {"authority_key": authority_key_pem}
+
+    @override
+    async def finish_bootstrap(self) -> None:
+        """Do nothing: no node can join before the first records exist."""
 
     @override
     async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:

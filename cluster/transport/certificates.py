@@ -49,8 +49,13 @@ def new_request(private_key_pem: bytes, node_id: str) -> bytes:
 
 def new_authority(cluster_id: str, now: dt.datetime) -> tuple[bytes, bytes]:
     """Return a new cluster authority: its certificate and its private key, PEM each."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    return _authority_certificate(key, _name(f"Conclave cluster {cluster_id}"), now), _private_pem(key)
+    key_pem = new_private_key()
+    return authority_with(key_pem, cluster_id, now), key_pem
+
+
+def authority_with(key_pem: bytes, cluster_id: str, now: dt.datetime) -> bytes:
+    """Return a certificate for an authority's key, PEM. All those of one key and cluster accept the same members."""
+    return _authority_certificate(_load_key(key_pem), _name(f"Conclave cluster {cluster_id}"), now)
 
 
 def renewed_authority(authority_pem: bytes, authority_key_pem: bytes, now: dt.datetime) -> bytes:

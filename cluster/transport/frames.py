@@ -162,7 +162,31 @@ class ChunkReply(Struct, array_like=True, frozen=True):
     chunk: bytes
 
 
-Frame = Hello | Welcome | Rejected | Messages | Forward | ForwardReply | Announce | ChunkRequest | ChunkReply
+class Committed(Struct, array_like=True, frozen=True):
+    """A leader's write to an external store, as stored there (`external/records.py`)."""
+
+    head: bytes
+    batch: bytes
+
+
+class ReadIndex(Struct, array_like=True, frozen=True):
+    """A follower's request for a read index, on an external store. Raft has a message of its own."""
+
+    context: int
+
+
+class ReadIndexReply(Struct, array_like=True, frozen=True):
+    """An index that includes every write that was acknowledged before the request."""
+
+    context: int
+    index: int
+
+
+Frame = (
+    (Hello | Welcome | Rejected | Forward | ForwardReply | Announce)
+    | (Messages | ChunkRequest | ChunkReply)  # only with Raft
+    | (Committed | ReadIndex | ReadIndexReply)  # only on an external store
+)
 
 _TYPES: Final[dict[int, type[Frame]]] = {
     1: Hello,
@@ -174,6 +198,9 @@ _TYPES: Final[dict[int, type[Frame]]] = {
     7: ChunkRequest,
     8: ChunkReply,
     9: Rejected,
+    10: Committed,
+    11: ReadIndex,
+    12: ReadIndexReply,
 }
 _NUMBERS: Final = {kind: number for number, kind in _TYPES.items()}
 _DECODERS: Final = {number: msgspec.msgpack.Decoder(kind) for number, kind in _TYPES.items()}

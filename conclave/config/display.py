@@ -9,7 +9,15 @@ from typing import Any, Final
 import msgspec
 
 from conclave.config.addresses import Addresses
-from conclave.config.schema import CEREMONIES, InmemStorage, RaftStorage, ServerConfig, UnixListener, is_open
+from conclave.config.schema import (
+    CEREMONIES,
+    InmemStorage,
+    PostgreSqlStorage,
+    RaftStorage,
+    ServerConfig,
+    UnixListener,
+    is_open,
+)
 from conclave.config.seals import ShamirSeal
 
 LABEL_CHARACTERS: Final = 24
@@ -43,6 +51,8 @@ def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str
 
 def storage_name(config: ServerConfig) -> str:
     """Return the type of storage for sys/seal-status."""
+    if isinstance(config.storage, PostgreSqlStorage):
+        return "postgresql"
     return "inmem" if isinstance(config.storage, InmemStorage) else "raft"
 
 

@@ -24,6 +24,7 @@ from conclave.config.schema import (
     InmemStorage,
     KubernetesRegistration,
     Listener,
+    PostgreSqlStorage,
     RaftStorage,
     ServerConfig,
     UnixListener,
@@ -55,7 +56,7 @@ WARNINGS_MAX: Final = 50
 _Kinds: TypeAlias = Mapping[str, type[Struct]]
 _BLOCKS: Final[Mapping[str, _Kinds]] = {
     "service_registration": {"kubernetes": KubernetesRegistration, "consul": ConsulRegistration},
-    "storage": {"raft": RaftStorage, "inmem": InmemStorage},
+    "storage": {"raft": RaftStorage, "postgresql": PostgreSqlStorage, "inmem": InmemStorage},
     "listener": {"tcp": Listener, "unix": UnixListener},
     "seal": SEALS,
     "user_lockout": dict.fromkeys(("all", "approle", "ldap", "userpass"), UserLockout),

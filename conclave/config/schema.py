@@ -82,6 +82,28 @@ class RaftStorage(Struct, frozen=True):
     retry_join_as_non_voter: Annotated[bool, Meta(description="Join without a vote.")] = False
 
 
+class ExternalStorage(Struct, frozen=True, kw_only=True):
+    """The keys that every external store has."""
+
+    ha_enabled: Annotated[bool, Meta(description="Connect to the other nodes; needed for more than one.")] = False
+    node_id: Annotated[str, Meta(description="This node's name; by default its cluster address.")] = ""
+    cache_path: Annotated[
+        str, Meta(description="A directory for this node's disposable copy of the data; by default a temporary one.")
+    ] = ""
+    performance_multiplier: Annotated[
+        int, Meta(ge=0, le=PERFORMANCE_MULTIPLIER_MAX, description="Stretches every timer; 0 means 1.")
+    ] = 0
+    accept_data_loss: Annotated[
+        int, Meta(ge=0, description="Go on with a store that has gone back in time: the number in the nodes' message.")
+    ] = 0
+
+
+class PostgreSqlStorage(ExternalStorage, frozen=True, kw_only=True):
+    """`storage "postgresql"`: a PostgreSQL database orders and keeps the writes."""
+
+    connection_url: Annotated[str, Meta(description="The database, as a URL of libpq.")]
+
+
 class InmemStorage(Struct, frozen=True):
     """`storage "inmem"`: one node without a disk; all data is lost when it stops. For trials only."""
 
@@ -294,7 +316,7 @@ class ServerConfig(Struct, frozen=True):
     """The whole configuration of one node."""
 
     storage: Annotated[
-        RaftStorage | InmemStorage,
+        RaftStorage | PostgreSqlStorage | InmemStorage,
         Meta(description='Where data is kept: "raft" or "inmem"; `backend` is another name.'),
     ]
     listener: Annotated[

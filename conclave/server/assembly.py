@@ -15,32 +15,28 @@ import logging
 import os
 import sys
 import time
-import uuid
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
 from conclave.api.listener import Listeners
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.membership.records import decode_identity
-from conclave.cluster.node.node import Node, TransportFactory, tls_transport_factory
 from conclave.cluster.timing import boot_ns
-from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
 from conclave.config.cpu_count import worker_count
 from conclave.config.display import sanitized
-from conclave.config.schema import InmemStorage, RaftStorage, ServerConfig
+from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
 from conclave.core.state.clock import SlewedClock
-from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, ReplicatedState
+from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.server.declared_audit import DeclaredAudit, check
 from conclave.server.gauges import Gauges
 from conclave.server.options import StartFailed
-from conclave.server.recover import recover_stores, use_peers_file
+from conclave.server.recover import recover_stores
 from conclave.server.reloading import in_use
 from conclave.server.self_init import procedure as self_init
 from conclave.server.service_registration import PodLabels
@@ -49,20 +45,16 @@ from conclave.server.settings import (
     diagnostics,
     lockouts,
     node_info,
-    node_settings,
     private_directories,
     snapshot_schedule,
     spool_directory,
 )
 from conclave.server.sockets import join_targets, listener_settings, require_free_addresses, unsafe_options
-from conclave.storage.environment import make_directory
-from conclave.storage.errors import StorageError, is_corruption
-from conclave.storage.state.memory import MemoryState
+from conclave.server.storages import open_node_storage, open_storage
+from conclave.storage.errors import StorageError
+from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.overlay import Overlay
-from conclave.storage.state.store import LmdbState, StateStore
-from conclave.storage.wal.file_log import FileLog
-from conclave.storage.wal.memory import MemoryLog
-from conclave.storage.wal.store import LogStore
+from conclave.storage.state.store import LmdbState
 from conclave.system.backup.schedule import ScheduledSnapshots, remove_unfinished
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
@@ -118,22 +110,12 @@ class Server:
         schedule = snapshot_schedule(config)
         if schedule is not None:
             remove_unfinished(schedule.directory)  # first, because opening the data may need the disk space
-        self._log_store, self._state_store = open_storage(config)
-        _use_peers_file(config, self._log_store, self._state_store)
-        node_id = self._node_id = _node_id(config, self._log_store)
-        overlay = Overlay(self._state_store)
+        self._storage = open_node_storage(config, where)
+        node_id = self._node_id = self._storage.node_id
+        overlay = Overlay(self._storage.state)
         clock = SlewedClock(time.time_ns, boot_ns, lambda: overlay.now_ns)
         self.store = ReplicatedState(overlay, wall_clock_ns=clock.now_ns, monotonic_seconds=time.monotonic)
-        self.node = Node(
-            node_id=node_id,
-            cluster_address=where.cluster,
-            log=self._log_store,
-            state=self._state_store,
-            machine=self.store,
-            connect=_transport_factory(config, where),
-            settings=node_settings(config),
-            use_threads=isinstance(config.storage, RaftStorage),
-        )
+        self.node = self._storage.new_node(self.store, self._is_authentic)
         self.store.connect(self.node)
         limits = Limits(int(config.default_lease_ttl_seconds), int(config.max_lease_ttl_seconds))
         engines = {name: engine() for name, engine in ENGINES.items()}
@@ -158,8 +140,8 @@ class Server:
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
         self._pool: Pool | None = None
         if fork_server is not None:
-            assert isinstance(self._state_store, LmdbState), "only LMDB can be shared"
-            self._pool = Pool(worker_count(config), fork_server, self.vault, self.listeners, self._state_store)
+            assert isinstance(self._storage.state, LmdbState), "only LMDB can be shared"
+            self._pool = Pool(worker_count(config), fork_server, self.vault, self.listeners, self._storage.state)
             self.node.on_read_lease = self._pool.feed.show_read_lease
 
     async def start(self) -> None:
@@ -194,6 +176,9 @@ class Server:
             await self.stop()
             raise
 
+    def _is_authentic(self, index: int, records: Pairs) -> bool:
+        return self.vault.scrubber.is_authentic(index, records)
+
     def _join_targets(self) -> list[JoinTarget]:
         return [each for each in join_targets(self.config) if each.leader_api_address != self.where.api]
 
@@ -225,8 +210,7 @@ class Server:
         await _bounded("the core", self.vault.stop(), STOP_SECONDS_MAX)
         await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
         await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
-        self._state_store.close()
-        self._log_store.close()
+        self._storage.close()
 
     def reloads(self) -> dict[str, Callable[[ServerConfig], Awaitable[None]]]:
         """Return the reload step of each subsystem (`reloading.py`)."""
@@ -257,62 +241,6 @@ class Server:
 
 
 # -- parts --
-
-
-def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
-    """Open the log and the state of a node, creating them if they are missing.
-
-    Raises:
-        StartFailed: they are corrupt, open in another process, or the directory cannot be created.
-    """
-    if isinstance(config.storage, InmemStorage):
-        return MemoryLog(), MemoryState()
-    directory = Path(config.storage.path)
-    try:
-        make_directory(directory)
-        log_store = FileLog(directory / "log")
-    except (OSError, StorageError) as error:
-        raise StartFailed(f"the log in {directory} cannot be opened: {error}{_advice(error)}") from error
-    try:
-        return log_store, LmdbState(directory / "state")
-    except (OSError, StorageError) as error:
-        log_store.close()
-        raise StartFailed(f"the state in {directory} cannot be opened: {error}{_advice(error)}") from error
-
-
-def _advice(error: Exception) -> str:
-    return f"; {WHAT_TO_DO_ABOUT_CORRUPTION}" if is_corruption(error) else ""
-
-
-def _use_peers_file(config: ServerConfig, log_store: LogStore, state_store: StateStore) -> None:
-    """Make this node the only member if a peers.json in its data directory says so."""
-    if not isinstance(config.storage, RaftStorage):
-        return
-    try:
-        if use_peers_file(Path(config.storage.path), log_store, state_store):
-            log.warning("peers.json was used: this node is the only member of its cluster now")
-    except (OSError, ValueError, StorageError, ClusterError) as error:
-        state_store.close()
-        log_store.close()
-        raise StartFailed(str(error)) from error
-
-
-def _node_id(config: ServerConfig, log_store: LogStore) -> str:
-    """Return this node's id: the stored one, else the configured one, else a new one."""
-    stored = log_store.get_identity()
-    wanted = config.storage.node_id if isinstance(config.storage, RaftStorage) else ""
-    if not stored:
-        return wanted or str(uuid.uuid4())
-    known = decode_identity(stored).node_id
-    if wanted and wanted != known:
-        raise StartFailed(f"the data directory belongs to node_id {known!r}, the configuration says {wanted!r}")
-    return known
-
-
-def _transport_factory(config: ServerConfig, where: Addresses) -> TransportFactory:
-    if isinstance(config.storage, RaftStorage):
-        return tls_transport_factory(where.cluster_listen)
-    return lambda _: IsolatedTransport()
 
 
 async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> None:

@@ -356,6 +356,7 @@ class Lifecycle:
         if await result_of(lambda done: store.commit(transaction, done)) is not ProposalResult.COMMITTED:
             raise InternalError("the first records could not be committed; wipe the data directory and try again")
         await store.flush_up_to(store.overlay.applied_index)
+        await self.vault.membership.finish_bootstrap()
 
     # -- unsealing --
 

@@ -262,6 +262,9 @@ class FakeReplica:
         self.lead()
         return {"authority_key": self.authority}
 
+    async def finish_bootstrap(self) -> None:
+        pass
+
     async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
         assert authority_key_pem == self.authority
         self.admitted.append(new.node_id)

@@ -6,11 +6,12 @@ bit of it, and of its storage key, is unchanged.
 
 import asyncio
 import logging
+from collections.abc import Iterable
 from typing import Final
 
 from conclave.core.local_node import LocalNode
 from conclave.storage.barrier.seal import CLEAR_KEYS
-from conclave.storage.errors import is_corruption
+from conclave.storage.errors import Corrupt, is_corruption
 
 log = logging.getLogger(__name__)
 
@@ -74,6 +75,20 @@ class Scrubber:
         self._after = b""
         self.rounds += 1
         return False
+
+    def is_authentic(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> bool:
+        """Open records of the state at an index; return False if one is corrupt, or this node cannot know."""
+        node = self._node
+        if node.keys is None or node.store.is_corrupt or node.store.overlay.swapped_at > index:
+            return False
+        try:
+            for key, encrypted in records:
+                if key not in CLEAR_KEYS:
+                    node.keys.barrier.decrypt_record(key, encrypted)
+        except Corrupt as error:
+            node.failure(error)
+            return False
+        return True
 
     async def _run(self) -> None:
         while True:

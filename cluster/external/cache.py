@@ -1,0 +1,171 @@
+"""Keeps a node's state up to date: from the store's checkpoint and log, and from the batches that the leader sends.
+
+Rules enforced here:
+
+* Entries are applied in order, once, and only if they are committed.
+* All applied entries belong to one history. The replica checks that the store still has it.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.records import Batch, Checkpoint, Head, Term
+from conclave.cluster.replica import StateMachine
+from conclave.cluster.replication.snapshot_install import READER_POLL_SECONDS
+from conclave.cluster.waiting import to_the_end
+from conclave.storage.errors import Corrupt
+from conclave.storage.snapshot.stream import Progress, advance
+from conclave.storage.state.store import Applied, StateInstaller, StateStore
+
+log = logging.getLogger(__name__)
+
+EARLY_BATCHES_MAX: Final = 32
+"""Batches from the leader that wait while earlier ones are read from the store."""
+LOADED_BYTES: Final = 8 << 20
+"""Records of a checkpoint that are written to the state at once."""
+
+
+class Outdated(Exception):
+    """The store has changed while it was read; start again with its head."""
+
+
+class Cache:
+    """The applied state of one node.
+
+    Args:
+        applied: called after entries were applied.
+
+    Attributes:
+        cluster_id: of the applied entries; empty without any.
+        term: of the last one; None if that is unknown.
+    """
+
+    def __init__(
+        self, stored: StoredLog, machine: StateMachine, state: StateStore, applied: Callable[[], None]
+    ) -> None:
+        self.cluster_id = ""
+        self.term: Term | None = None
+        self._stored = stored
+        self._machine = machine
+        self._state = state
+        self._applied = applied
+        self._early: deque[tuple[Head, Batch]] = deque(maxlen=EARLY_BATCHES_MAX)
+        self._is_loading = False
+
+    @property
+    def index(self) -> int:
+        """The index of the last applied entry."""
+        return self._machine.applied[0]
+
+    def offer(self, head: Head, batch: Batch) -> None:
+        """Apply a batch that was committed with a head, at once or when the entries before it have been applied."""
+        if batch.entries:
+            self._early.append((head, batch))
+            self._apply_early()
+
+    async def catch_up(self, head: Head, index: int) -> None:
+        """Apply the entries of a head's history up to a committed index.
+
+        Raises:
+            Outdated: the store has moved on.
+            StoreError: it has failed.
+            StorageError: its records are damaged, or the state cannot be written.
+        """
+        if self.index < head.trimmed_index or self.index == 0 < head.checkpoint.index:
+            await self._replace(head)
+        if self.index < index:
+            async for batch in self._stored.batches(self.index + 1, index):
+                if batch.first_index > self.index + 1 or not head.includes(batch.last_index, batch.term):
+                    break
+                self.apply(head, batch)
+                await asyncio.sleep(0)  # A long log must not block requests.
+        self._apply_early()
+        if self.index < index:
+            await self._missing(head, f"entry {self.index + 1} of the log")
+
+    async def clear(self) -> None:
+        """Drop the state."""
+        await self._replace(Head("", 0, b""))
+
+    def _apply_early(self) -> None:
+        while self._early and not self._is_loading and self._early[0][1].first_index <= self.index + 1:
+            head, batch = self._early.popleft()
+            if head.includes(self.index, self.term):
+                self.apply(head, batch)
+
+    def apply(self, head: Head, batch: Batch) -> None:
+        """Apply those entries of a committed batch that are new."""
+        assert batch.first_index <= self.index + 1, "entries are applied in order"
+        if batch.last_index <= self.index:
+            return
+        self.cluster_id, self.term = head.cluster_id, batch.term
+        apply, term, first = self._machine.apply, batch.term.number, self.index + 1
+        for index, data in enumerate(batch.entries[first - batch.first_index :], first):
+            apply(index, term, data)
+        self._applied()
+
+    async def _missing(self, head: Head, what: str) -> None:
+        """Raise the error for a record that a head names, and the store did not have."""
+        now = await self._stored.head()
+        if now is None or now.cluster_id != head.cluster_id or not now.includes(head.index, head.term_at(head.index)):
+            raise Outdated
+        if now.checkpoint != head.checkpoint or now.trimmed_index != head.trimmed_index:
+            raise Outdated
+        raise Corrupt(f"the store lacks {what}")
+
+    # -- checkpoints --
+
+    async def _replace(self, head: Head) -> None:
+        """Replace the state by a head's checkpoint."""
+        checkpoint = head.checkpoint
+        log.info("loading the state", extra={"index": checkpoint.index, "size_bytes": checkpoint.size_bytes})
+        self._is_loading = True
+        try:
+            with contextlib.closing(self._state.open_installer()) as installer:
+                is_complete = await self._fetch(checkpoint, installer)
+            if not is_complete:
+                await self._missing(head, "a part of its checkpoint")
+            await self._install()
+        finally:
+            self._is_loading = False
+        self.cluster_id, self.term = head.cluster_id, head.term_at(checkpoint.index)
+        self._applied()
+
+    async def _fetch(self, checkpoint: Checkpoint, installer: StateInstaller) -> bool:
+        """Give a checkpoint's records to an installer; return False if chunks are missing."""
+        await _in_thread(installer.start, b"")
+        if not checkpoint.index:
+            await _in_thread(installer.complete, Applied(), b"")
+            return True
+        progress, records, size_bytes = Progress(), [], 0
+        async for number, chunk in self._stored.chunks(checkpoint.first_chunk, checkpoint.end_chunk):
+            if number != checkpoint.first_chunk + progress.position.sequence:
+                return False
+            progress, pairs = advance(progress, chunk)
+            records += pairs
+            size_bytes += len(chunk)
+            if size_bytes >= LOADED_BYTES or progress.is_complete:
+                await _in_thread(installer.put, records, b"")
+                records, size_bytes = [], 0
+        if not progress.is_complete or progress.manifest is None or progress.manifest.applied.index != checkpoint.index:
+            return False
+        await _in_thread(installer.complete, progress.manifest.applied, b"")
+        return True
+
+    async def _install(self) -> None:
+        await self._machine.prepare_replacement()
+        while self._state.has_readers:  # noqa: ASYNC110  # readers live in other threads, and have no event
+            await asyncio.sleep(READER_POLL_SECONDS)
+        try:
+            self._state.install()
+        finally:
+            self._machine.state_replaced()
+
+
+async def _in_thread(work: Callable[..., None], *arguments: object) -> None:
+    await to_the_end(asyncio.to_thread(work, *arguments))

@@ -1,0 +1,126 @@
+"""Keeps the store as small as the live data: the leader writes its state as a checkpoint, and deletes the log before it.
+
+Rules enforced here:
+
+* A checkpoint is due when the log has half the size of the last one. So the work for each write stays constant, and the
+  store holds at most about 2.5 times the state.
+* The state comes from this node's cache, and replaces the only other copy. So each record is authenticated first.
+* The head names a checkpoint only when it is complete. The next attempt overwrites the chunks of an interrupted one.
+* Every step is a small write of the term, so it is fenced, and delays entries only briefly.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final
+
+from msgspec import structs
+
+from conclave.cluster.errors import NotLeader
+from conclave.cluster.external.leadership import Amendment, Leadership
+from conclave.cluster.external.records import NUMBER_MAX, Checkpoint, Head, batch_key, chunk_key
+from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.replica import StateMachine
+from conclave.cluster.runtime import NodeRuntime
+from conclave.cluster.waiting import to_the_end
+from conclave.storage.errors import StorageError
+from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs, Progress, Stream, advance
+from conclave.storage.state.store import StateReader, StateStore
+
+log = logging.getLogger(__name__)
+
+LOG_BYTES_MIN: Final = 4 << 20
+"""A shorter log is not worth a checkpoint."""
+TRIMMED_ENTRIES_MAX: Final = 1024
+TRIMMED_CHUNKS_MAX: Final = 32
+"""What one write deletes."""
+
+RecordCheck = Callable[[int, Pairs], bool]
+"""Tells whether records of the state at an index are authentic."""
+
+
+class Compaction:
+    """The compaction during one term."""
+
+    def __init__(
+        self,
+        leadership: Leadership,
+        machine: StateMachine,
+        state: StateStore,
+        check: RecordCheck,
+        timing: StoreTiming,
+        runtime: NodeRuntime,
+    ) -> None:
+        self._leadership = leadership
+        self._machine = machine
+        self._state = state
+        self._check = check
+        self._timing = timing
+        self._runtime = runtime
+        self._attempted_at = runtime.clock()
+
+    async def run(self) -> None:
+        """Work until the term is over."""
+        with contextlib.suppress(NotLeader):
+            while True:
+                await asyncio.sleep(self._timing.retention_seconds)
+                await self._trim()
+                if self._is_due(self._leadership.head):
+                    self._attempted_at = self._runtime.clock()
+                    try:
+                        await self._write_checkpoint()
+                    except StorageError as error:
+                        log.warning("cannot write a checkpoint", extra={"reason": str(error)})
+
+    def _is_due(self, head: Head) -> bool:
+        if head.log_bytes >= max(LOG_BYTES_MIN, head.checkpoint.size_bytes // 2):
+            return True
+        return head.log_bytes > 0 and self._runtime.clock() - self._attempted_at >= self._timing.checkpoint_seconds
+
+    async def _trim(self) -> None:
+        while (head := self._leadership.head).trimmed_index < head.checkpoint.index:
+            index = min(head.checkpoint.index, head.trimmed_index + TRIMMED_ENTRIES_MAX)
+            deleted = batch_key(head.trimmed_index + 1), batch_key(index + 1)
+            await self._leadership.amend(Amendment(partial(structs.replace, trimmed_index=index), (), deleted))
+        while (head := self._leadership.head).trimmed_chunk < head.checkpoint.first_chunk:
+            number = min(head.checkpoint.first_chunk, head.trimmed_chunk + TRIMMED_CHUNKS_MAX)
+            deleted = chunk_key(head.trimmed_chunk), chunk_key(number)
+            await self._leadership.amend(Amendment(partial(structs.replace, trimmed_chunk=number), (), deleted))
+
+    async def _write_checkpoint(self) -> None:
+        before = self._leadership.head
+        while self._machine.durable_index < before.index:  # noqa: ASYNC110  # flushes have no event
+            await asyncio.sleep(self._timing.fast_poll_seconds)
+        with contextlib.closing(self._state.open_reader()) as reader:
+            checkpoint = None if reader.is_staging else await self._write_chunks(reader, before.checkpoint.end_chunk)
+        if checkpoint is None:
+            return
+
+        def published(head: Head) -> Head:
+            return structs.replace(head, checkpoint=checkpoint, log_bytes=head.log_bytes - before.log_bytes)
+
+        leftovers = chunk_key(checkpoint.end_chunk), chunk_key(NUMBER_MAX)
+        await self._leadership.amend(Amendment(published, (), leftovers))
+        log.info("wrote a checkpoint", extra={"index": checkpoint.index, "size_bytes": checkpoint.size_bytes})
+
+    async def _write_chunks(self, reader: StateReader, first: int) -> Checkpoint | None:
+        """Store a state from a chunk number on; return None if its records fail the check."""
+        chunks = _verified(Stream(reader, self._runtime.random_bytes(SNAPSHOT_ID_BYTES)))
+        index, end, size_bytes = reader.applied.index, first, 0
+        while found := await to_the_end(asyncio.to_thread(next, chunks, None)):
+            chunk, pairs = found
+            if not self._check(index, pairs):
+                return None
+            await self._leadership.amend(Amendment(puts=[(chunk_key(end), chunk)]))
+            end, size_bytes = end + 1, size_bytes + len(chunk)
+        return Checkpoint(index, first, end, size_bytes)
+
+
+def _verified(stream: Stream) -> Iterator[tuple[bytes, Pairs]]:
+    """Yield the chunks with their records, after the checks that a loading node will make."""
+    progress = Progress()
+    for chunk in stream.chunks():
+        progress, pairs = advance(progress, chunk)
+        yield chunk, pairs

@@ -1,0 +1,55 @@
+"""Decides when a node may claim leadership. Pure.
+
+A claim is a compare-and-swap of the head, so one node wins, and the old leader can write nothing more. It could still serve
+reads, on the read lease that began when it *sent* its last write. So a node claims only a head that it has known for longer
+than that lease lasts.
+"""
+
+import math
+
+from conclave.cluster.external.records import Head
+from conclave.cluster.external.timing import StoreTiming
+
+
+class Election:
+    """One node's view of the leader. Times are seconds of its monotone clock."""
+
+    def __init__(self, raft_id: int, timing: StoreTiming) -> None:
+        self._raft_id = raft_id
+        self._timing = timing
+        self._head: Head | None = None
+        self._seen_at = 0.0
+        self._lost = (0, -math.inf)  # a peer whose connection broke, and when
+        self._not_before = 0.0
+
+    def observe(self, head: Head, now: float) -> None:
+        """Note a head that has arrived."""
+        if head != self._head:
+            self._head, self._seen_at = head, now
+
+    def forget(self) -> None:
+        """Start to wait again: the store has failed, which is no fault of the leader."""
+        self._head = None
+
+    def leader_lost(self, leader: int, now: float) -> None:
+        """Note a broken connection. A leader that is alive writes often now, because it has lost a peer."""
+        self._lost = (leader, now)
+
+    def hold_off(self, until: float) -> None:
+        """Leave the next term to other nodes for a while."""
+        self._not_before = max(self._not_before, until)
+
+    def suspects(self, head: Head, now: float) -> bool:
+        """Tell whether the connection to the head's leader has just broken."""
+        peer, lost_at = self._lost
+        return peer == head.leader and now - lost_at < self._timing.silence_seconds
+
+    def may_claim(self, head: Head, now: float) -> bool:
+        """Tell whether this node may replace this head by that of its own term."""
+        if head != self._head or now < self._not_before:
+            return False
+        if head.leader in (0, self._raft_id):
+            return True
+        if self.suspects(head, now) and now - max(self._seen_at, self._lost[1]) >= self._timing.lease_seconds:
+            return True
+        return now - self._seen_at >= self._timing.silence_seconds

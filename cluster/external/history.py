@@ -1,0 +1,66 @@
+"""Decides whether a node may follow a store: one that has lost acknowledged writes must not be used without notice.
+
+A store goes back in time when an asynchronous replica is promoted, or a backup is restored. Revoked tokens would work again,
+and deleted secrets return. Only a running node can notice that. It marks the head, so that all nodes stop, also new ones,
+until an operator accepts the loss.
+"""
+
+import logging
+import uuid
+from typing import Final
+
+from msgspec import Struct, structs
+
+from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.records import Head, Term
+from conclave.cluster.features import PROTOCOL
+
+log = logging.getLogger(__name__)
+
+REPLACED: Final = (
+    "the store no longer holds the data that this node has loaded: it was emptied or replaced, or a loss of data was "
+    "accepted; check the store, then restart this node"
+)
+NEWER: Final = "the nodes of this cluster run a newer version; upgrade this node"
+
+
+class Position(Struct, frozen=True):
+    """A node's last applied entry; `cluster_id` is empty without one."""
+
+    cluster_id: str
+    index: int
+    term: Term | None
+
+
+def objection(head: Head | None, applied: Position) -> str:
+    """Return why a node must not follow a head that was read after it had applied an entry; empty if it may. Pure."""
+    if applied.cluster_id and (head is None or head.cluster_id != applied.cluster_id):
+        return REPLACED
+    if head is None:
+        return ""
+    if head.version > PROTOCOL:
+        return NEWER
+    if lost_index := head.lost_index or _lost_index(head, applied):
+        return (
+            f"the store has gone back in time and lacks acknowledged writes, up to entry {lost_index}; bring back its "
+            f"newer data, or set accept_data_loss = {lost_index} in the storage block and restart all nodes"
+        )
+    return ""
+
+
+async def record_loss(stored: StoredLog, head: Head, applied: Position, accepted_index: int) -> bool:
+    """Mark a head that lacks applied entries, or remove a mark that was accepted; return whether there was such a need."""
+    if not head.lost_index and (lost_index := _lost_index(head, applied)):
+        await stored.swap(head, structs.replace(head, lost_index=lost_index))
+        return True
+    if head.lost_index and head.lost_index == accepted_index and not applied.cluster_id:
+        # With a new id, nodes that still have the lost entries stop without marking the head again.
+        if await stored.swap(head, structs.replace(head, lost_index=0, cluster_id=str(uuid.uuid4()))):
+            log.warning("accepted the store's loss of data", extra={"index": head.index, "lost_index": accepted_index})
+        return True
+    return False
+
+
+def _lost_index(head: Head, applied: Position) -> int:
+    is_lost = head.cluster_id == applied.cluster_id and not head.includes(applied.index, applied.term)
+    return applied.index if is_lost else 0

@@ -1,0 +1,185 @@
+"""One term of a leader: its writes to the store, one at a time, and the read lease that they earn.
+
+Rules enforced here:
+
+* Each write replaces the head that the write before has left. If the head is another one, or the outcome is unknown, the term
+  is over. The next leader finds out from the log what was committed.
+* Proposals that arrive during a write form the next batch. A write without entries is a heartbeat.
+* A successful write shows that no other node had claimed leadership when it was sent. That confirms the reads that were
+  waiting, and starts a read lease (`election.py`).
+* Heartbeats are frequent only while they are useful, so that an idle cluster hardly loads its store.
+"""
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from conclave.cluster.errors import NotLeader, Overloaded
+from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.records import Batch, Head
+from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX
+from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.replica import LogPosition
+from conclave.cluster.replication.proposals import UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX
+
+ENTRY_OVERHEAD_BYTES: Final = 5
+BATCH_OVERHEAD_BYTES: Final = 64
+"""Upper bounds for their encoding."""
+ENDED: Final = "this node no longer leads"
+
+
+class Amendment(NamedTuple):
+    """A change of the store other than new entries: of the head, and of further keys."""
+
+    change: Callable[[Head], Head] = lambda head: head
+    puts: Sequence[tuple[str, bytes]] = ()
+    deleted: tuple[str, str] | None = None
+
+
+class Leadership:
+    """A term that this node has claimed.
+
+    Args:
+        head: as the claim has left it.
+        committed: gets each new head with its batch, which may be empty; it applies the entries.
+        clock: seconds, monotone; includes the time that the machine is suspended.
+
+    Attributes:
+        lease_until: the expiry of the read lease; 0.0: none.
+        is_resigning: whether it only writes the earlier proposals.
+    """
+
+    def __init__(
+        self,
+        head: Head,
+        log: StoredLog,
+        committed: Callable[[Head, Batch], None],
+        timing: StoreTiming,
+        clock: Callable[[], float],
+    ) -> None:
+        self.head = head
+        self.lease_until = 0.0
+        self.is_resigning = False
+        self._log = log
+        self._committed = committed
+        self._timing = timing
+        self._clock = clock
+        self._entries: deque[bytes] = deque()
+        self._entries_bytes = 0
+        self._last_index = head.index
+        self._amendments: deque[tuple[Amendment, asyncio.Future[None]]] = deque()
+        self._confirming: list[Callable[[int], object]] = []
+        self._busy_until = clock() + timing.silence_seconds
+        self._is_due = asyncio.Event()
+        self._has_ended = False
+
+    def propose(self, data: bytes) -> LogPosition:
+        """Add an entry to the next batch; see `Replica.propose`."""
+        is_full = self._last_index - self.head.index >= UNCOMMITTED_ENTRIES_MAX
+        if is_full or self._entries_bytes + len(data) > UNCOMMITTED_BYTES_MAX:
+            raise Overloaded("too many writes wait to be committed")
+        self._entries.append(data)
+        self._entries_bytes += len(data)
+        self._last_index += 1
+        self._is_due.set()
+        return LogPosition(self.head.term.number, self._last_index)
+
+    async def amend(self, amendment: Amendment) -> None:
+        """Add a change to one of the next writes, and wait for it.
+
+        Raises:
+            NotLeader: the term is over; the change may have happened.
+        """
+        if self._has_ended:
+            raise NotLeader(ENDED)
+        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._amendments.append((amendment, done))
+        self._is_due.set()
+        await done
+
+    def has_lease(self) -> bool:
+        """Tell whether no other node can lead now. The question keeps the read lease alive for a while."""
+        now = self._clock()
+        if now >= self._busy_until:
+            self._is_due.set()
+        self._busy_until = now + self._timing.silence_seconds
+        return now < self.lease_until
+
+    def confirm(self, confirmed: Callable[[int], object]) -> None:
+        """Call back with an index that includes every acknowledged write; never, if the term ends first."""
+        if self.has_lease():
+            confirmed(self.head.index)
+        else:
+            self._confirming.append(confirmed)
+            self._is_due.set()
+
+    def show_presence(self) -> None:
+        """Write often for a while, because a peer may suspect that this node has ended."""
+        self._busy_until = self._clock() + self._timing.silence_seconds
+        self._is_due.set()
+
+    def resign(self) -> None:
+        """Give up the read lease. The last write tells the others that they need not wait."""
+        self.is_resigning, self.lease_until = True, 0.0
+        self._is_due.set()
+
+    async def run(self) -> None:
+        """Write until the term is over.
+
+        Raises:
+            StoreError: the outcome of a write is unknown.
+        """
+        try:
+            while await self._write():
+                await self._until_due()
+        finally:
+            self._has_ended, self.lease_until = True, 0.0
+            for _, done in self._amendments:
+                if not done.done():
+                    done.set_exception(NotLeader(ENDED))
+
+    async def _until_due(self) -> None:
+        if self._entries or self._amendments or self.is_resigning:
+            await asyncio.sleep(0)  # Requests that have arrived meanwhile join the batch.
+            return
+        timing = self._timing
+        is_busy = self._clock() < self._busy_until or self.head.committed < self.head.index
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timing.busy_heartbeat_seconds if is_busy else timing.idle_heartbeat_seconds):
+                await self._is_due.wait()
+
+    async def _write(self) -> bool:
+        """Perform one write; return whether the term goes on."""
+        self._is_due.clear()
+        amendment, done = self._amendments[0] if self._amendments else (Amendment(), None)
+        is_last = self.is_resigning and not self._entries
+        batch = self._take_batch(CHANGE_BYTES_MAX - sum(len(value) for _, value in amendment.puts))
+        confirming, self._confirming = self._confirming, []
+        wanted = structs.replace(amendment.change(self.head), committed=self.head.index, is_led=not is_last)
+        sent_at = self._clock()
+        head = await self._log.append(self.head, wanted, batch, amendment.puts, amendment.deleted)
+        if head is None:
+            return False
+        self.head = head
+        if not self.is_resigning:
+            self.lease_until = sent_at + self._timing.read_lease_seconds
+        self._committed(head, batch)
+        for confirmed in confirming:
+            confirmed(head.index)
+        if done is not None:
+            self._amendments.popleft()
+            if not done.done():
+                done.set_result(None)
+        return not is_last
+
+    def _take_batch(self, free_bytes: int) -> Batch:
+        entries: list[bytes] = []
+        free_bytes -= BATCH_OVERHEAD_BYTES
+        while self._entries and (free_bytes := free_bytes - len(self._entries[0]) - ENTRY_OVERHEAD_BYTES) >= 0:
+            entries.append(self._entries.popleft())
+        self._entries_bytes -= sum(map(len, entries))
+        return Batch(self.head.term, self.head.index + 1, entries)

@@ -1,0 +1,177 @@
+"""The connections among the nodes on an external store: forwarded requests, read indexes, and the leader's batches.
+
+They carry secrets in clear, so access to the store must not suffice to take part. A node issues its own certificate with the
+authority's key, which is behind the barrier. So it has connections from its first unsealing on.
+"""
+
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final
+
+from typing_extensions import override
+
+from conclave.cluster.errors import JoinRejected, NotLeader
+from conclave.cluster.external import records
+from conclave.cluster.external.records import Batch, Head
+from conclave.cluster.external.replica import Observer, StoreReplica
+from conclave.cluster.external.roster import Roster
+from conclave.cluster.membership.join import check_address
+from conclave.cluster.node.dispatch import Handler
+from conclave.cluster.replica import NodeState
+from conclave.cluster.transport.frames import (
+    Announce,
+    Channel,
+    Committed,
+    Forward,
+    ForwardReply,
+    Frame,
+    ReadIndex,
+    ReadIndexReply,
+    Rejection,
+    Service,
+)
+from conclave.cluster.transport.isolated import IsolatedTransport
+from conclave.cluster.transport.rpc import Rpcs
+from conclave.cluster.transport.tls import Admittance, PeerAddress, Receiver, Reply, Transport
+
+log = logging.getLogger(__name__)
+
+INCARNATION: Final = b""
+"""Nodes have no data directory to tell apart: each process has an id of its own."""
+
+
+class Links(Receiver, Observer):
+    """The connections of one node.
+
+    Args:
+        handlers: the handler of each service.
+        announcement: returns this node's announcement.
+
+    Attributes:
+        replica: must be set before `open`.
+    """
+
+    replica: StoreReplica
+
+    def __init__(
+        self, raft_id: int, roster: Roster, handlers: Mapping[Service, Handler], announcement: Callable[[], Announce]
+    ) -> None:
+        self._raft_id = raft_id
+        self._roster = roster
+        self._handlers = handlers
+        self._announcement = announcement
+        self._transport: Transport = IsolatedTransport()
+        self._rpcs = Rpcs(lambda peer, frame: self._transport.send(peer, Channel.BULK, frame), 0)
+        self._connected: set[int] = set()  # on the control channel
+
+    async def open(self, transport: Transport) -> None:
+        """Use a new transport, after `disconnect`."""
+        self._transport = transport
+        await transport.start(self)
+        self.dial()
+
+    async def disconnect(self) -> None:
+        """Close all connections."""
+        transport, self._transport = self._transport, IsolatedTransport()
+        self._connected.clear()
+        await transport.close()
+
+    async def close(self) -> None:
+        """Stop serving, and disconnect."""
+        await self._rpcs.close()
+        await self.disconnect()
+
+    def dial(self) -> None:
+        """Connect to the nodes of the roster."""
+        peers: dict[int, PeerAddress] = {}
+        for raft_id, address in self._roster.addresses().items():
+            with contextlib.suppress(JoinRejected):  # not an address
+                peers[raft_id] = PeerAddress(*check_address(address), INCARNATION)
+        self._transport.set_peers(peers)
+
+    def announce(self) -> None:
+        """Send this node's announcement to every peer."""
+        frame = self._announcement()
+        self._roster.announced(self._raft_id, frame)
+        for peer in self._connected:
+            self._transport.send(peer, Channel.CONTROL, frame)
+
+    async def call(self, peer: int, term: int, service: Service, body: bytes, timeout_seconds: float) -> bytes:
+        """Call a service of another node; raises as `Peers.call_leader`."""
+        if peer in (0, self._raft_id):
+            raise NotLeader("no other node is known for this request")
+        return await self._rpcs.call(peer, term, service, body, timeout_seconds=timeout_seconds)
+
+    # -- replica.Observer --
+
+    @override
+    def committed(self, head: Head, batch: Batch) -> None:
+        if self._connected:
+            frame = Committed(records.encode(head), records.encode(batch))
+            for peer in self._connected:
+                self._transport.send(peer, Channel.BULK, frame)
+
+    @override
+    def leader_changed(self, leader: int) -> None:
+        if leader:
+            self._rpcs.superseded(leader)
+
+    @override
+    def request_read_index(self, leader: int, context: int) -> None:
+        self._transport.send(leader, Channel.CONTROL, ReadIndex(context))
+
+    # -- transport.Receiver --
+
+    @override
+    def admit(self, raft_id: int, incarnation: bytes) -> Admittance:
+        return Admittance()  # Its certificate shows that it was unsealed.
+
+    @override
+    def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
+        self._roster.heard(peer)
+        match frame:
+            case Committed():
+                self.replica.batch_received(records.decode(frame.head, Head), records.decode(frame.batch, Batch))
+            case ReadIndex(context):
+                self.replica.confirm(lambda index: reply(ReadIndexReply(context, index)))
+            case ReadIndexReply():
+                self.replica.read_index_received(frame.context, frame.index)
+            case Forward():
+                self._rpcs.serve(frame, reply, self._handler_for(peer, frame))
+            case ForwardReply():
+                self._rpcs.response_received(peer, frame)
+            case Announce():
+                if self._roster.announced(peer, frame):
+                    self.dial()
+            case _:
+                log.debug("an unexpected frame", extra={"peer": peer})
+
+    def _handler_for(self, raft_id: int, frame: Forward) -> Callable[[bytes], Awaitable[bytes]] | None:
+        """Return the handler of a request; None if it is for the leader of a term that this node does not lead."""
+        handler, peer, head = self._handlers.get(frame.service), self._roster.peer(raft_id, 0), self.replica.head
+        if handler is None or peer is None or head is None:
+            return None
+        leads = self.replica.node_state is NodeState.LEADER and frame.term == head.term.number
+        if frame.service is not Service.MEMBER and not leads:
+            return None
+        return lambda body: handler(body, peer.node_id)
+
+    @override
+    def peer_connected(self, peer: int, channel: Channel) -> None:
+        if channel is Channel.CONTROL:
+            self._connected.add(peer)
+            self._transport.send(peer, channel, self._announcement())
+        self.replica.peer_connected(peer)
+
+    @override
+    def peer_disconnected(self, peer: int, channel: Channel) -> None:
+        if channel is Channel.BULK:
+            self._rpcs.broken(peer)
+        elif peer in self._connected:  # not for a refused attempt: a firewall would depose every idle leader
+            self._connected.remove(peer)
+            self.replica.peer_lost(peer)
+
+    @override
+    def peer_rejected(self, peer: int, rejection: Rejection, text: str) -> None:
+        log.info("a peer rejects this node", extra={"peer": peer, "rejection": rejection.name, "reason": text})

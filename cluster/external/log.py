@@ -1,0 +1,119 @@
+"""The records of a store, read and written with a time limit. It also knows why the store is not working."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Awaitable, Sequence
+from typing import Final, Literal, TypeVar
+
+from msgspec import structs
+
+from conclave.cluster.external import records
+from conclave.cluster.external.records import HEAD_KEY, NODE_KEYS, ROW_OVERHEAD_BYTES, Batch, Head
+from conclave.cluster.external.stores.store import Change, Store, StoreError
+
+log = logging.getLogger(__name__)
+
+PAGE_KEYS_MIN: Final = 4
+PAGE_KEYS_MAX: Final = 128
+PAGE_BYTES: Final = 4 << 20
+"""A read asks for as many keys as would have this size, judging by the page before."""
+NODES_MAX: Final = 256
+
+T = TypeVar("T")
+
+
+class StoredLog:
+    """Every method raises `StoreError` if the store fails, and `StorageError` if a record does not decode."""
+
+    def __init__(self, store: Store, call_seconds: float) -> None:
+        self._store = store
+        self._call_seconds = call_seconds
+        self._faults = {"read": "", "write": ""}  # apart, because a full store can still be read
+
+    @property
+    def fault(self) -> str:
+        """Why the last read or the last write has failed; empty if neither has."""
+        return self._faults["read"] or self._faults["write"]
+
+    async def head(self) -> Head | None:
+        """Return the head; None in an empty store."""
+        found = await self._call("read", self._store.read(HEAD_KEY, HEAD_KEY + "!", 1))
+        return records.decode(found[0][1], Head) if found else None
+
+    async def swap(
+        self,
+        old: Head | None,
+        new: Head,
+        puts: Sequence[tuple[str, bytes]] = (),
+        deleted: tuple[str, str] | None = None,
+    ) -> Head | None:
+        """Replace the head, together with other changes; return it as stored, or None if it is no longer `old`."""
+        new = structs.replace(new, serial=new.serial + 1)
+        change = Change(HEAD_KEY, None if old is None else records.encode(old), records.encode(new), puts, deleted)
+        return new if await self.change(change) else None
+
+    async def append(
+        self,
+        old: Head,
+        new: Head,
+        batch: Batch,
+        puts: Sequence[tuple[str, bytes]] = (),
+        deleted: tuple[str, str] | None = None,
+    ) -> Head | None:
+        """Do the same as `swap`, and add a batch to the log unless it is empty."""
+        assert batch.first_index == old.index + 1, "the log has no gaps"
+        if batch.entries:
+            stored = records.encode(batch)
+            log_bytes = new.log_bytes + len(stored) + ROW_OVERHEAD_BYTES
+            new = structs.replace(new, index=batch.last_index, log_bytes=log_bytes)
+            puts = [*puts, (records.batch_key(batch.last_index), stored)]
+        return await self.swap(old, new, puts, deleted)
+
+    async def change(self, change: Change) -> bool:
+        """Perform a change; see `Store.swap`."""
+        return await self._call("write", self._store.swap(change))
+
+    async def batches(self, first_index: int, last_index: int) -> AsyncIterator[Batch]:
+        """Yield the stored batches that end within these indexes."""
+        async for _, stored in self._scan(records.batch_key(first_index), records.batch_key(last_index + 1)):
+            yield records.decode(stored, Batch)
+
+    async def chunks(self, first: int, end: int) -> AsyncIterator[tuple[int, bytes]]:
+        """Yield the stored chunks from one number up to, and without, another; each with its number."""
+        async for key, chunk in self._scan(records.chunk_key(first), records.chunk_key(end)):
+            yield records.number_in(key), chunk
+
+    async def registrations(self) -> dict[str, bytes]:
+        """Return the nodes' records by key."""
+        return dict(await self._call("read", self._store.read(*NODE_KEYS, NODES_MAX)))
+
+    async def _scan(self, start: str, end: str) -> AsyncIterator[tuple[str, bytes]]:
+        limit = PAGE_KEYS_MIN
+        while True:
+            page = await self._call("read", self._store.read(start, end, limit))
+            for pair in page:
+                yield pair
+            if len(page) < limit:
+                return
+            largest_bytes = max(len(value) for _, value in page) or 1
+            start, limit = page[-1][0] + "!", max(PAGE_KEYS_MIN, min(PAGE_KEYS_MAX, PAGE_BYTES // largest_bytes))
+
+    async def _call(self, kind: Literal["read", "write"], call: Awaitable[T]) -> T:
+        try:
+            async with asyncio.timeout(self._call_seconds):
+                result = await call
+        except TimeoutError:
+            self._note(kind, f"cannot {kind} the store: no response within {self._call_seconds:g} s")
+            raise StoreError(self._faults[kind]) from None
+        except StoreError as error:
+            self._note(kind, f"cannot {kind} the store: {error}")
+            raise
+        self._note(kind, "")
+        return result
+
+    def _note(self, kind: str, fault: str) -> None:
+        before, self._faults[kind] = self.fault, fault
+        if self.fault and not before:
+            log.error("the store is unavailable", extra={"reason": fault})
+        elif before and not self.fault:
+            log.info("the store is available again")

@@ -1,0 +1,375 @@
+"""A node on an external store, as other packages see it: `Replica`, `Peers` and `Membership` in one object.
+
+It connects the replica, the roster and the links, and does their housekeeping once a second. There are no votes and no
+joins: every node with access to the store is a member while it runs.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct, structs
+from typing_extensions import override
+
+from conclave.cluster.errors import CannotListen, ClusterError, JoinRejected, NotLeader, RemovalRejected
+from conclave.cluster.external.compaction import RecordCheck
+from conclave.cluster.external.links import INCARNATION, Links
+from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.replica import StoreReplica
+from conclave.cluster.external.roster import Roster
+from conclave.cluster.external.stores.store import Store
+from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.features import PROTOCOL
+from conclave.cluster.membership.records import RECORD_VERSION, Identity
+from conclave.cluster.node.dispatch import Handler
+from conclave.cluster.node.member_changes import new_raft_id
+from conclave.cluster.node.node import UNSEALING_BYTES, TransportFactory
+from conclave.cluster.replica import (
+    AutopilotRules,
+    ClusterNode,
+    JoinRequest,
+    JoinTicket,
+    LogPosition,
+    NewMember,
+    NodeState,
+    Peer,
+    SnapshotStatus,
+    StateMachine,
+)
+from conclave.cluster.runtime import REAL, NodeRuntime
+from conclave.cluster.transport import certificates
+from conclave.cluster.transport.frames import Announce, Service
+from conclave.storage.errors import StorageError
+from conclave.storage.state.store import StateStore
+
+log = logging.getLogger(__name__)
+
+NO_JOINS: Final = "nodes on an external store do not join; give them the same storage block, and unseal them"
+NO_VOTES: Final = "nodes on an external store have no votes; a node is a member until it stops"
+
+
+class StoreSettings(Struct, frozen=True):
+    """The settings for operators.
+
+    Attributes:
+        accepted_index: the loss of data that an operator accepts; see `history.py`.
+    """
+
+    timing: StoreTiming = StoreTiming()
+    accepted_index: int = 0
+
+
+class ExternalNode(ClusterNode):
+    """A node. Every method runs on the event loop.
+
+    Args:
+        node_id: its name, unique among the running nodes.
+        cluster_address: its address for peers, "host:port".
+        store: closed with the node.
+        state: empty; not closed with the node.
+        machine: receives committed entries.
+        connect: creates the transport; None for a node without peers.
+    """
+
+    def __init__(
+        self,
+        *,
+        node_id: str,
+        cluster_address: str,
+        store: Store,
+        state: StateStore,
+        machine: StateMachine,
+        connect: TransportFactory | None,
+        settings: StoreSettings = StoreSettings(),  # noqa: B008  # frozen
+        runtime: NodeRuntime = REAL,
+    ) -> None:
+        self.on_read_lease: Callable[[float, int], None] | None = None
+        self._raft_id = new_raft_id(runtime.random_bytes)
+        self._store = store
+        self._machine = machine
+        self._connect = connect
+        self._timing = settings.timing
+        self._runtime = runtime
+        self._announce = Announce(node_id, cluster_address, "", "", "", True, 0, 0, 0, protocol=PROTOCOL)
+        self._handlers: dict[Service, Handler] = {}
+        self._authority_key: Callable[[], bytes | None] = lambda: None
+        self._identity: Identity | None = None  # while it listens
+        self._fault = ""
+        self._is_due = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+        stored = StoredLog(store, self._timing.call_seconds)
+        self._roster = Roster(self._raft_id, stored, self._timing, runtime.clock)
+        self._links = Links(self._raft_id, self._roster, self._handlers, self._announcement)
+        self._replica = self._links.replica = StoreReplica(
+            self._raft_id,
+            stored,
+            machine,
+            state,
+            self._links,
+            accepted_index=settings.accepted_index,
+            timing=self._timing,
+            runtime=runtime,
+        )
+
+    def set_record_check(self, check: RecordCheck) -> None:
+        """Set the check for the records of a checkpoint. Without one, none is written."""
+        self._replica.check_records = check
+
+    @override
+    async def start(self) -> None:
+        """Start to follow the store. If that is unreachable, `fault` says so.
+
+        Raises:
+            StoreMisconfigured: the store rejects this node.
+        """
+        if self.on_read_lease is not None:
+            self._replica.on_read_lease = self.on_read_lease
+        await self._replica.start()
+        self._links.announce()
+        self._task = asyncio.get_running_loop().create_task(self._keep_house(), name="housekeeping")
+
+    @override
+    async def stop(self, *, hand_over: bool = True) -> None:
+        """Resign, leave the roster, and close all connections. The store hands leadership over."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+        await self._replica.stop()
+        await self._links.close()
+        with contextlib.suppress(ClusterError):  # The registration expires by itself.
+            await self._roster.leave()
+        await self._store.close()
+
+    # -- housekeeping --
+
+    async def _keep_house(self) -> None:
+        while True:
+            self._is_due.clear()
+            try:
+                await self._keep_certificate()
+                self._links.announce()
+                await self._keep_roster()
+            except (ClusterError, StorageError) as error:  # `fault` shows those that last
+                log.debug("housekeeping has failed", extra={"reason": str(error)})
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self._timing.round_seconds):
+                    await self._is_due.wait()
+
+    async def _keep_roster(self) -> None:
+        head = self._replica.head
+        if head is None:
+            return
+        leads = self.node_state is NodeState.LEADER
+        await self._roster.refresh(self._announcement(), is_listening=self._identity is not None, removes_expired=leads)
+        self._links.dial()
+        version = min(peer.protocol or 0 for peer in self.peers())
+        if leads and version > head.version:
+            await self._replica.amend(version=version)
+
+    async def _keep_certificate(self) -> None:
+        """Listen with a certificate of the cluster's current authority, once this node has its key."""
+        key_pem, head, now = self._authority_key(), self._replica.head, self._runtime.utc_now()
+        if self._connect is None or key_pem is None or head is None:
+            return
+        if (
+            self._identity is not None
+            and certificates.is_authority_key(self._identity.authority_pem, key_pem)
+            and not certificates.is_due(self._identity.certificate_pem, certificates.MEMBER_VALIDITY, now)
+        ):
+            return
+        self._identity = None
+        await self._links.disconnect()
+        identity = self._new_identity(head.cluster_id, key_pem)
+        try:
+            transport = self._connect(identity)
+        except OSError as error:
+            self._fault = f"cannot listen for the other nodes: {error.strerror}"
+            raise CannotListen(self._fault) from error
+        self._identity, self._fault = identity, ""
+        await self._links.open(transport)
+
+    def _new_identity(self, cluster_id: str, authority_key_pem: bytes) -> Identity:
+        node_id, now, key_pem = self._announce.node_id, self._runtime.utc_now(), certificates.new_private_key()
+        authority_pem = certificates.authority_with(authority_key_pem, cluster_id, now)
+        certificate_pem = certificates.sign_request(
+            certificates.new_request(key_pem, node_id),
+            cluster_id=cluster_id,
+            raft_id=self._raft_id,
+            node_id=node_id,
+            authority_pem=authority_pem,
+            authority_key_pem=authority_key_pem,
+            now=now,
+        )
+        return Identity(
+            RECORD_VERSION, INCARNATION, node_id, cluster_id, self._raft_id, certificate_pem, authority_pem, key_pem
+        )
+
+    def _announcement(self) -> Announce:
+        index, term = self._machine.applied
+        return structs.replace(self._announce, applied_index=index, last_index=index, last_term=term)
+
+    # -- Replica --
+
+    @property
+    @override
+    def node_state(self) -> NodeState:
+        return self._replica.node_state
+
+    @property
+    @override
+    def leader(self) -> Peer | None:
+        return self._roster.peer(self._replica.leader, self._replica.leader)
+
+    @property
+    @override
+    def term(self) -> int:
+        return 0 if self._replica.head is None else self._replica.head.term.number
+
+    @override
+    def propose(self, data: bytes) -> LogPosition:
+        return self._replica.propose(data)
+
+    @override
+    def has_read_lease(self) -> bool:
+        return self._replica.has_read_lease()
+
+    @override
+    async def read_barrier(self) -> int:
+        return await self._replica.read_barrier()
+
+    # -- Peers --
+
+    @override
+    async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
+        return await self._links.call(self._replica.leader, self.term, Service.APPLICATION, body, timeout_seconds)
+
+    @override
+    def serve(self, handler: Handler) -> None:
+        self._handlers[Service.APPLICATION] = handler
+
+    @override
+    async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
+        named = [peer for peer in self.peers() if peer.node_id == node_id]
+        if not named:
+            raise NotLeader("no running node has this id")
+        newest = min(named, key=lambda peer: peer.last_contact_seconds or 0.0)
+        return await self._links.call(newest.raft_id, self.term, Service.MEMBER, body, timeout_seconds)
+
+    @override
+    def serve_members(self, handler: Handler) -> None:
+        self._handlers[Service.MEMBER] = handler
+
+    @override
+    def announce(
+        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
+    ) -> None:
+        before = self._announce
+        unsealing = before.unsealing
+        if before.is_sealed and not is_sealed:
+            unsealing = int.from_bytes(self._runtime.random_bytes(UNSEALING_BYTES)) | 1  # never 0
+        self._announce = structs.replace(
+            before,
+            is_sealed=is_sealed,
+            api_address=api_address,
+            version=version,
+            hostname=hostname,
+            is_corrupt=is_corrupt,
+            unsealing=unsealing,
+        )
+        self._links.announce()
+        self._replica.set_sealed(is_sealed)
+        if is_corrupt and self._roster.has_successor():
+            self._replica.resign(self._timing.silence_seconds)
+        self._is_due.set()
+
+    @override
+    def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
+        self._announce = structs.replace(self._announce, snapshots=snapshots)
+
+    # -- Membership --
+
+    @override
+    def cluster_version(self) -> int:
+        return PROTOCOL if self._replica.head is None else self._replica.head.version
+
+    @override
+    def peers(self) -> Sequence[Peer]:
+        return self._roster.peers(self._replica.leader)
+
+    @property
+    @override
+    def fault(self) -> str:
+        return self._replica.fault or self._fault
+
+    @property
+    @override
+    def discovery(self) -> None:
+        return None
+
+    @property
+    @override
+    def committed_index(self) -> int:
+        head = self._replica.head
+        return max(self._machine.applied[0], 0 if head is None else head.committed)
+
+    @override
+    async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
+        key_pem = certificates.new_private_key()
+        await self._replica.bootstrap(cluster_id, _fingerprint(key_pem))
+        return {"authority_key": key_pem}
+
+    @override
+    async def finish_bootstrap(self) -> None:
+        await self._replica.amend(is_founded=True)
+        self._is_due.set()
+
+    @override
+    def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
+        self._authority_key = key_pem
+
+    @override
+    async def own_authority(self, key_pem: bytes) -> bytes:
+        head = self._replica.head
+        if head is None or head.authority != _fingerprint(key_pem):
+            key_pem = certificates.new_private_key()
+            await self._replica.amend(authority=_fingerprint(key_pem))
+        return key_pem
+
+    @override
+    async def step_down(self) -> None:
+        await self._replica.step_down(self._timing.round_seconds if self._roster.has_successor() else 0.0)
+
+    @override
+    def set_autopilot_rules(self, rules: AutopilotRules) -> None:
+        """Do nothing: there are no votes to give or take."""
+
+    @override
+    async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
+        raise JoinRejected(NO_JOINS)
+
+    @override
+    def join_request(self) -> JoinRequest:
+        raise JoinRejected(NO_JOINS)
+
+    @override
+    async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
+        raise JoinRejected(NO_JOINS)
+
+    @override
+    async def remove(self, node_id: str) -> bool:
+        raise RemovalRejected(NO_VOTES)
+
+    @override
+    async def promote(self, node_id: str) -> bool:
+        raise RemovalRejected(NO_VOTES)
+
+    @override
+    async def demote(self, node_id: str) -> bool:
+        raise RemovalRejected(NO_VOTES)
+
+
+def _fingerprint(key_pem: bytes) -> bytes:
+    return hashlib.sha256(key_pem).digest()[:16]

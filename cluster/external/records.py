@@ -1,0 +1,167 @@
+"""What an external store holds, and under which keys. Pure.
+
+    head                  the `Head`
+    data/log/INDEX        a `Batch`, by the index of its last entry
+    data/state/NUMBER     a chunk of a checkpoint (`storage/snapshot/stream.py`)
+    node/ADDRESS          a running node's `Registration`
+
+A record is a version byte, its CRC-32C and a msgpack array. New fields go last, with defaults. Those of the head keep their
+default until the cluster version allows them, because older nodes must encode it to the same bytes.
+"""
+
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec import Struct, structs
+
+from conclave.cluster.transport.frames import Announce
+from conclave.storage.checksums import checksum
+from conclave.storage.errors import Corrupt, UnsupportedFormat
+
+VERSION: Final = 1
+HEAD_KEY: Final = "head"
+DATA_KEYS: Final = ("data/", "data0")
+NODE_KEYS: Final = ("node/", "node0")
+NUMBER_MAX: Final = 2**64 - 1
+TERMS_MAX: Final = 8
+"""Terms that the head remembers, so that nodes can compare their histories with it."""
+ROW_OVERHEAD_BYTES: Final = 100
+"""What a store needs for a key besides its value."""
+
+R = TypeVar("R", bound=Struct)
+
+
+class Term(Struct, array_like=True, frozen=True):
+    """One leadership. `leader` is the random id of a process, so equal terms have equal entries."""
+
+    number: int = 0
+    leader: int = 0
+    first_index: int = 0
+
+
+class Checkpoint(Struct, array_like=True, frozen=True):
+    """The state at an index, in the chunks from `first_chunk` up to, and without, `end_chunk`."""
+
+    index: int = 0
+    first_chunk: int = 0
+    end_chunk: int = 0
+    size_bytes: int = 0
+
+
+class Batch(Struct, array_like=True, frozen=True):
+    """The entries of one write to the store."""
+
+    term: Term
+    first_index: int
+    entries: list[bytes]
+
+    @property
+    def last_index(self) -> int:
+        return self.first_index + len(self.entries) - 1
+
+
+class Head(Struct, array_like=True, frozen=True, omit_defaults=True):
+    """The record that every write compares and replaces.
+
+    Attributes:
+        cluster_id: identifies one history; accepting a loss of data starts another.
+        version: the cluster version.
+        authority: a hash of the key that signs the nodes' certificates.
+        is_founded: whether the first records are complete. Until then, only the founder uses the store.
+        serial: counts the writes, so that each head differs from the one before.
+        terms: the latest ones, oldest first.
+        is_led: False if the last term's leader has resigned.
+        index: of the last entry.
+        committed: of the last entry that the store had acknowledged before this write. PostgreSQL can show a transaction
+            that its standby lacks, so nodes apply nothing beyond this.
+        log_bytes: the size of the log after the checkpoint.
+        trimmed_index, trimmed_chunk: batches up to this index, and chunks below this number, are deleted.
+        lost_index: an applied entry that the store has lost; no node works until an operator accepts that.
+    """
+
+    cluster_id: str
+    version: int
+    authority: bytes
+    is_founded: bool = False
+    serial: int = 0
+    terms: tuple[Term, ...] = ()
+    is_led: bool = False
+    index: int = 0
+    committed: int = 0
+    checkpoint: Checkpoint = Checkpoint()
+    log_bytes: int = 0
+    trimmed_index: int = 0
+    trimmed_chunk: int = 0
+    lost_index: int = 0
+
+    @property
+    def term(self) -> Term:
+        return self.terms[-1] if self.terms else Term()
+
+    @property
+    def leader(self) -> int:
+        """The id of the leader; 0 if it has resigned."""
+        return self.term.leader if self.is_led else 0
+
+    def claimed_by(self, leader: int) -> "Head":
+        """Return the head of a new term, before its first entry."""
+        term = Term(self.term.number + 1, leader, self.index + 1)
+        return structs.replace(self, terms=(*self.terms, term)[-TERMS_MAX:], is_led=True)
+
+    def term_at(self, index: int) -> Term | None:
+        """Return the term of an entry; None if it is older than the remembered ones."""
+        return next((term for term in reversed(self.terms) if term.first_index <= index), None)
+
+    def includes(self, index: int, term: Term | None) -> bool:
+        """Tell whether this history has an entry of a term at an index, as far as both terms are known."""
+        return index <= self.index and (term is None or self.term_at(index) in (term, None))
+
+
+class Registration(Struct, array_like=True, frozen=True):
+    """A running node, for the others to find it. Anybody with access to the store could have written it."""
+
+    raft_id: int
+    announce: Announce
+    is_listening: bool
+    serial: int = 0  # counts the writes; a node whose record stays the same has ended
+
+
+def batch_key(last_index: int) -> str:
+    return f"data/log/{last_index:016x}"
+
+
+def chunk_key(number: int) -> str:
+    return f"data/state/{number:016x}"
+
+
+def number_in(key: str) -> int:
+    """Return the number in the key of a batch or chunk."""
+    return int(key.rpartition("/")[2], 16)
+
+
+def node_key(cluster_address: str) -> str:
+    """Return the key of a node. A process replaces its predecessor at the same address."""
+    return NODE_KEYS[0] + cluster_address.encode("ascii", "backslashreplace").decode()
+
+
+def encode(record: Head | Batch | Registration) -> bytes:
+    body = msgspec.msgpack.encode(record)
+    return b"".join((bytes([VERSION]), checksum(body).to_bytes(4), body))
+
+
+def decode(stored: bytes, kind: type[R]) -> R:
+    """Return the record that `encode` wrote.
+
+    Raises:
+        Corrupt: it is damaged, or of another program.
+        UnsupportedFormat: a newer version wrote it.
+    """
+    body = stored[5:]
+    if not body or checksum(body).to_bytes(4) != stored[1:5]:
+        raise Corrupt(f"a {kind.__name__.lower()} in the store has a wrong checksum")
+    if stored[0] != VERSION:
+        raise UnsupportedFormat("a newer version has written the store; upgrade this node")
+    try:
+        return msgspec.msgpack.decode(body, type=kind)
+    except msgspec.DecodeError:
+        raise Corrupt(f"a {kind.__name__.lower()} in the store does not decode") from None

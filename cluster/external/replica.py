@@ -1,0 +1,435 @@
+"""One node's part in a log that an external store keeps.
+
+    read the head ▸ check its history ▸ catch up ▸ claim it, if its leader is gone ▸ lead until the term is over
+
+Rules enforced here:
+
+* A node leads only after it has applied everything up to the first entry of its term.
+* Sealed nodes do not lead, with two exceptions. The founder writes the first records. And a dead leader's last batch counts
+  as committed only after another write; it may hold the keys for unsealing, so a sealed node claims and resigns.
+* A read needs the read lease, or an index that the leader has confirmed. A sealed node reads the head instead.
+* No fault is final. The loop goes on, and the node resumes when the store is right again.
+
+`election.py`, `leadership.py`, `cache.py` and `history.py` do the work. This module knows no addresses or connections.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Protocol
+
+from msgspec import structs
+
+from conclave.cluster.errors import JoinRejected, NoQuorum, NotLeader
+from conclave.cluster.external import history
+from conclave.cluster.external.cache import Cache, Outdated
+from conclave.cluster.external.compaction import Compaction, RecordCheck
+from conclave.cluster.external.election import Election
+from conclave.cluster.external.leadership import Amendment, Leadership
+from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.records import DATA_KEYS, Batch, Head
+from conclave.cluster.external.stores.store import StoreError, StoreMisconfigured
+from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.features import PROTOCOL
+from conclave.cluster.replica import LogPosition, NodeState, StateMachine
+from conclave.cluster.replication.reads import ReadRounds
+from conclave.cluster.runtime import NodeRuntime
+from conclave.cluster.waiting import Watch
+from conclave.storage.errors import StorageError
+from conclave.storage.state.store import StateStore
+
+log = logging.getLogger(__name__)
+
+LOADING: Final = "this node has not loaded the state from the store yet"
+FOUNDED: Final = "the store holds a cluster already, or another node is initializing it"
+
+
+class Observer(Protocol):
+    """The replica's way to the other nodes."""
+
+    def committed(self, head: Head, batch: Batch) -> None:
+        """Send the followers a write of this leader."""
+
+    def leader_changed(self, leader: int) -> None:
+        """Handle a new leader; 0: none."""
+
+    def request_read_index(self, leader: int, context: int) -> None:
+        """Ask the leader for a read index; the response goes to `read_index_received`."""
+
+
+class StoreReplica:
+    """The replica. Every method runs on the event loop.
+
+    Args:
+        raft_id: random, and new for each process.
+        state: empty.
+        accepted_index: see `history.record_loss`.
+
+    Attributes:
+        head: the newest one that this node follows; None while it has no cluster.
+        is_sealed: set by `set_sealed`.
+        check_records: see `Compaction`.
+        on_read_lease: as in `ClusterNode`.
+    """
+
+    def __init__(
+        self,
+        raft_id: int,
+        stored: StoredLog,
+        machine: StateMachine,
+        state: StateStore,
+        observer: Observer,
+        *,
+        accepted_index: int,
+        timing: StoreTiming,
+        runtime: NodeRuntime,
+    ) -> None:
+        self.head: Head | None = None
+        self.node_state = NodeState.DETACHED
+        self.is_sealed = True
+        self.check_records: RecordCheck = lambda _index, _pairs: False
+        self.on_read_lease: Callable[[float, int], None] = lambda _until, _index: None
+        self._raft_id = raft_id
+        self._stored = stored
+        self._machine = machine
+        self._state = state
+        self._observer = observer
+        self._accepted_index = accepted_index
+        self._timing = timing
+        self._runtime = runtime
+        self._clock = runtime.clock
+        self._election = Election(raft_id, timing)
+        self._cache = Cache(stored, machine, state, self._applied)
+        self._rounds = ReadRounds(self._request_read_index, runtime.clock, 0)
+        self._watch = Watch()
+        self._leadership: Leadership | None = None
+        self._objection = LOADING
+        self._founding_id = ""  # of a cluster that this node is founding
+        self._heard_at = 0.0  # of the last batch from a leader
+        self._stepping = asyncio.Lock()
+        self._is_due = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Start, and wait briefly for the state.
+
+        Raises:
+            StoreMisconfigured: the store rejects this node.
+        """
+        try:
+            await self._stored.head()
+        except StoreMisconfigured:
+            raise
+        except (StoreError, StorageError):
+            pass  # The loop tries again, and `fault` has the reason.
+        self._task = asyncio.get_running_loop().create_task(self._run(), name="replica")
+        await self._watch.until(
+            lambda: self._objection != LOADING or bool(self._stored.fault), timeout_seconds=self._timing.read_seconds
+        )
+
+    async def stop(self) -> None:
+        """Resign if this node leads, and fail all waits."""
+        await self.step_down(float("inf"))
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+        self._rounds.close(NoQuorum("this node is stopping"))
+        self._watch.close(NoQuorum("this node is stopping"))
+
+    # -- queries --
+
+    @property
+    def fault(self) -> str:
+        """Why this node does not work; empty if it does."""
+        return self._stored.fault or self._objection
+
+    @property
+    def leader(self) -> int:
+        """The id of the leader; 0: unknown."""
+        if self.head is None or self._objection:
+            return 0
+        is_former = self.head.leader == self._raft_id and self.node_state is not NodeState.LEADER
+        return 0 if is_former else self.head.leader
+
+    # -- writing --
+
+    def propose(self, data: bytes) -> LogPosition:
+        """See `Replica.propose`."""
+        return self._leading().propose(data)
+
+    async def amend(self, **fields: object) -> None:
+        """Change fields of the head.
+
+        Raises:
+            NotLeader: this node does not lead; the change may have happened.
+        """
+        await self._leading().amend(Amendment(partial(structs.replace, **fields)))
+
+    def _leading(self) -> Leadership:
+        if self._leadership is None or self.node_state is not NodeState.LEADER:
+            raise NotLeader("this node does not lead")
+        return self._leadership
+
+    # -- reading --
+
+    def has_read_lease(self) -> bool:
+        """See `Replica.has_read_lease`."""
+        return self._leadership is not None and self._leadership.has_lease()
+
+    async def read_barrier(self) -> int:
+        """See `Replica.read_barrier`."""
+        if self.has_read_lease():
+            return self._cache.index
+        if self._objection or self.head is None:
+            raise NoQuorum(self.fault or "this node is not part of a cluster")
+        with contextlib.suppress(TimeoutError, StoreError, StorageError):
+            async with asyncio.timeout(self._timing.read_seconds):
+                index = await self._read_index()
+                if await self._watch.until(
+                    lambda: self._cache.index >= index, timeout_seconds=self._timing.read_seconds
+                ):
+                    return self._cache.index
+        raise NoQuorum(self.fault or "no leader has confirmed in time")
+
+    async def _read_index(self) -> int:
+        if self.is_sealed:
+            head = await self._stored.head()
+            self._is_due.set()
+            return 0 if head is None else head.index
+        response = self._rounds.join()
+        self._rounds.advance()
+        return await response
+
+    def _request_read_index(self, context: int) -> None:
+        if self._leadership is not None:  # later, because the round is not complete yet
+            loop = asyncio.get_running_loop()
+            self.confirm(lambda index: loop.call_soon(self.read_index_received, context, index))
+        elif self.leader:
+            self._observer.request_read_index(self.leader, context)
+
+    def confirm(self, confirmed: Callable[[int], object]) -> None:
+        """Call back with a read index; never, if this node does not lead."""
+        if self._leadership is not None:
+            self._leadership.confirm(confirmed)
+
+    def read_index_received(self, context: int, index: int) -> None:
+        """Handle a leader's response."""
+        self._rounds.response_received(context, index)
+
+    # -- events --
+
+    def batch_received(self, head: Head, batch: Batch) -> None:
+        """Handle a write of another node."""
+        known = self.head
+        if known is None or self._objection or head.cluster_id != known.cluster_id:
+            return
+        if head.term.number < known.term.number or not head.includes(self._cache.index, self._cache.term):
+            return  # it is late, or the next read of the head will object
+        if self._leadership is not None:
+            self._leadership.show_presence()  # This write fails, and ends the term.
+            return
+        self._heard_at = self._clock()
+        self._follow(head)
+        self._cache.offer(head, batch)
+        if self._cache.index < head.index or not head.leader:
+            self._is_due.set()
+
+    def peer_connected(self, peer: int) -> None:
+        """Handle a new connection."""
+        if self._leadership is not None:
+            self._leadership.show_presence()
+        elif peer == self.leader:
+            self._rounds.retry(at_once=True)
+
+    def peer_lost(self, peer: int) -> None:
+        """Handle a broken connection: the peer's process may have ended."""
+        if self._leadership is not None:
+            self._leadership.show_presence()
+        elif peer == self.leader:
+            self._election.leader_lost(peer, self._clock())
+            self._is_due.set()
+
+    def set_sealed(self, is_sealed: bool) -> None:
+        """Handle sealing or unsealing."""
+        self.is_sealed = is_sealed
+        self._resign_if_sealed()
+        self._is_due.set()
+
+    def resign(self, pause_seconds: float) -> None:
+        """End this node's term, if it leads, and claim no other for a while."""
+        self._election.hold_off(self._clock() + pause_seconds)
+        if self._leadership is not None:
+            self._leadership.resign()
+            self._change_node_state(NodeState.FOLLOWER)
+
+    async def step_down(self, pause_seconds: float) -> None:
+        """Resign, and wait until the store knows it."""
+        leadership = self._leadership
+        self.resign(pause_seconds)
+        if leadership is not None:
+            await self._watch.until(
+                lambda: self._leadership is not leadership, timeout_seconds=self._timing.call_seconds
+            )
+
+    def _resign_if_sealed(self) -> None:
+        if self.is_sealed and self.head is not None and self.head.is_founded:
+            self.resign(0)
+
+    # -- founding --
+
+    async def bootstrap(self, cluster_id: str, authority: bytes) -> None:
+        """Take an empty store, or one whose founder has ended, and lead it.
+
+        Raises:
+            JoinRejected: the store holds a cluster.
+            NoQuorum: it has failed.
+        """
+        try:
+            async with self._stepping:
+                old = await self._stored.head()
+                if old is not None and old.is_founded:
+                    raise JoinRejected(FOUNDED)
+                if old is not None and old.leader != self._raft_id:
+                    await asyncio.sleep(self._timing.silence_seconds)  # A founder that is alive changes the head.
+                if not await self._stored.swap(old, Head(cluster_id, PROTOCOL, authority), deleted=DATA_KEYS):
+                    raise JoinRejected(FOUNDED)
+                self._founding_id = cluster_id
+        except (StoreError, StorageError) as error:
+            raise NoQuorum(self._stored.fault or str(error)) from error
+        self._is_due.set()
+        seconds = 3 * self._timing.call_seconds
+        if not await self._watch.until(lambda: self.node_state is NodeState.LEADER, timeout_seconds=seconds):
+            self._founding_id = ""
+            raise NoQuorum(self.fault or "this node did not become the leader of the new cluster; see its log")
+
+    # -- the loop --
+
+    async def _run(self) -> None:
+        while True:
+            self._is_due.clear()
+            try:
+                await self._step()
+                if self._leadership is not None:
+                    await self._lead(self._leadership)
+            except Outdated:
+                self._is_due.set()
+            except StoreError:
+                self._election.forget()
+            except StorageError as error:
+                self._object(f"cannot load the state: {error}")
+            except Exception as error:  # the edge of the loop: a node that cannot continue must report it, not hang
+                if not self._objection:
+                    log.exception("this node cannot continue")
+                self._object(f"cannot continue: {type(error).__name__}")
+            self._rounds.retry(at_once=False)
+            self._applied()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self._pause_seconds()):
+                    await self._is_due.wait()
+
+    def _pause_seconds(self) -> float:
+        timing, now = self._timing, self._clock()
+        if self.head is None or self.is_sealed or self.fault:
+            return timing.poll_seconds
+        is_informed = now - self._heard_at < timing.idle_heartbeat_seconds + timing.poll_seconds
+        is_settled = self.leader and is_informed and not self._election.suspects(self.head, now)
+        return timing.poll_seconds if is_settled else timing.fast_poll_seconds
+
+    async def _step(self) -> None:
+        """Read the head, catch up with it, and claim it if it is time."""
+        async with self._stepping:
+            known, cache = self.head, self._cache
+            applied = history.Position(cache.cluster_id, cache.index, cache.term)
+            head = await self._stored.head()
+            if await self._drop_failed_founding(head):
+                return
+            if objection := history.objection(head, applied):
+                self._object(objection)
+                if head is not None and await history.record_loss(self._stored, head, applied, self._accepted_index):
+                    self._is_due.set()
+                return
+            if head is None or not (head.is_founded or head.cluster_id == self._founding_id):
+                self._object("")
+                return
+            if self.head is known:  # otherwise, the leader has sent a newer one
+                self._follow(head)
+            await cache.catch_up(head, head.committed)
+            self._object("")
+            is_wanted = not self.is_sealed or not head.is_founded or head.committed < head.index
+            if is_wanted and self._election.may_claim(head, self._clock()):
+                await self._claim(head)
+
+    async def _drop_failed_founding(self, head: Head | None) -> bool:
+        """Become detached again if this node's term as the founder has ended too early; return whether it has."""
+        known = self.head
+        if known is None or known.is_founded:
+            return False
+        is_same = head is not None and head.cluster_id == known.cluster_id
+        if head is not None and is_same and (head.is_founded or (self._founding_id and not known.terms)):
+            return False
+        await self._cache.clear()
+        self.head, self._founding_id = None, ""
+        self._change_node_state(NodeState.DETACHED)
+        self._is_due.set()
+        return True
+
+    def _follow(self, head: Head) -> None:
+        before, self.head = self.head, head
+        self._election.observe(head, self._clock())
+        if self.node_state is NodeState.DETACHED:
+            self._change_node_state(NodeState.FOLLOWER)
+        if before is None or (before.term, before.leader) != (head.term, head.leader):
+            self._observer.leader_changed(head.leader)
+            self._rounds.retry(at_once=True)
+
+    def _object(self, objection: str) -> None:
+        if objection and objection != self._objection:
+            log.critical("this node has stopped", extra={"reason": objection})
+        self._objection = objection
+
+    def _applied(self) -> None:
+        leadership = self._leadership
+        self.on_read_lease(0.0 if leadership is None else leadership.lease_until, self._cache.index)
+        self._watch.notify()
+
+    # -- leading --
+
+    async def _claim(self, old: Head) -> None:
+        wanted = old.claimed_by(self._raft_id)
+        head = await self._stored.append(old, wanted, Batch(wanted.term, old.index + 1, [b""]))
+        if head is not None:
+            self._follow(head)
+            await self._cache.catch_up(head, head.index)
+            self._leadership = Leadership(head, self._stored, self._committed, self._timing, self._clock)
+
+    async def _lead(self, leadership: Leadership) -> None:
+        log.info("leads", extra={"raft_term": leadership.head.term.number})
+        compaction = Compaction(leadership, self._machine, self._state, self.check_records, self._timing, self._runtime)
+        compacting = asyncio.get_running_loop().create_task(compaction.run(), name="compaction")
+        try:
+            self._change_node_state(NodeState.LEADER)
+            self._resign_if_sealed()
+            self._rounds.retry(at_once=True)
+            await leadership.run()
+        finally:
+            self._leadership = None
+            self._change_node_state(NodeState.FOLLOWER)
+            self._is_due.set()
+            compacting.cancel()
+            await asyncio.gather(compacting, return_exceptions=True)
+
+    def _committed(self, head: Head, batch: Batch) -> None:
+        assert self._leadership is not None, "only a leader commits"
+        self._follow(head)
+        self.on_read_lease(self._leadership.lease_until, head.index)  # before any response depends on it
+        self._cache.apply(head, batch)
+        self._observer.committed(head, batch)
+        self._resign_if_sealed()
+
+    def _change_node_state(self, node_state: NodeState) -> None:
+        if node_state is not self.node_state:
+            self.node_state = node_state
+            self._machine.node_state_changed(node_state, self.head.term.number if self.head is not None else 0)
+        self._applied()

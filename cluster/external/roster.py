@@ -1,0 +1,151 @@
+"""The running nodes of a cluster on an external store. Nodes do not join: each registers itself in the store.
+
+A registration only tells where to dial. What a node has announced over an authenticated connection takes precedence.
+"""
+
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import structs
+
+from conclave.cluster.external import records
+from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.records import Registration
+from conclave.cluster.external.stores.store import Change
+from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.replica import Peer
+from conclave.cluster.transport.frames import Announce
+from conclave.storage.errors import StorageError
+
+EXPIRY_INTERVALS: Final = 3
+"""A registration expires after this many missed writes."""
+
+
+class _Known:
+    """What is known of one node. Times are seconds of the monotone clock."""
+
+    __slots__ = ("announce", "heard_at", "is_authentic", "registration", "seen_at")
+
+    def __init__(self, announce: Announce, now: float) -> None:
+        self.announce = announce
+        self.is_authentic = False
+        self.registration: Registration | None = None
+        self.seen_at = now  # its last sign of life
+        self.heard_at = 0.0  # its last frame
+
+
+class Roster:
+    """The nodes as seen by one of them."""
+
+    def __init__(self, raft_id: int, stored: StoredLog, timing: StoreTiming, clock: Callable[[], float]) -> None:
+        self._raft_id = raft_id
+        self._stored = stored
+        self._timing = timing
+        self._clock = clock
+        self._known: dict[int, _Known] = {}
+        self._own: Registration | None = None
+        self._registered_at = 0.0
+
+    def announced(self, raft_id: int, announce: Announce) -> bool:
+        """Store a node's announcement; return whether the node is new, or was not known to listen."""
+        known = self._known.setdefault(raft_id, _Known(announce, self._clock()))
+        is_new, known.announce, known.is_authentic = not known.is_authentic, announce, True
+        self.heard(raft_id)
+        return is_new
+
+    def heard(self, raft_id: int) -> None:
+        """Note a frame of a node."""
+        if known := self._known.get(raft_id):
+            known.seen_at = known.heard_at = self._clock()
+
+    def peer(self, raft_id: int, leader: int) -> Peer | None:
+        """Return a node; None if it is unknown."""
+        known = self._known.get(raft_id)
+        if known is None:
+            return None
+        said = known.announce
+        silent_seconds = 0.0 if raft_id == self._raft_id else self._clock() - known.seen_at
+        return Peer(
+            node_id=said.node_id,
+            raft_id=raft_id,
+            cluster_address=said.cluster_address,
+            api_address=said.api_address,
+            is_voter=True,
+            is_leader=raft_id == leader,
+            is_sealed=said.is_sealed if known.is_authentic else said.is_sealed or None,
+            version=said.version,
+            hostname=said.hostname,
+            last_index=said.last_index,
+            last_term=said.last_term,
+            last_contact_seconds=silent_seconds,
+            is_healthy=silent_seconds <= 2 * self._timing.registration_seconds,
+            protocol=said.protocol,
+            unsealing=said.unsealing if known.is_authentic else 0,
+            snapshots=said.snapshots,
+        )
+
+    def peers(self, leader: int) -> list[Peer]:
+        """Return all nodes, in order of their node ids."""
+        return sorted(filter(None, (self.peer(each, leader) for each in self._known)), key=lambda peer: peer.node_id)
+
+    def addresses(self) -> dict[int, str]:
+        """Return the cluster addresses of the other nodes that accept connections."""
+        return {
+            raft_id: known.announce.cluster_address
+            for raft_id, known in self._known.items()
+            if raft_id != self._raft_id
+            and (known.is_authentic or (known.registration is not None and known.registration.is_listening))
+        }
+
+    def has_successor(self) -> bool:
+        """Tell whether another node could lead: it is unsealed, intact and was just heard."""
+        since = self._clock() - self._timing.silence_seconds
+        return any(
+            known.heard_at > since and known.announce.is_sealed is False and not known.announce.is_corrupt
+            for raft_id, known in self._known.items()
+            if raft_id != self._raft_id
+        )
+
+    # -- the store; these raise `StoreError` --
+
+    async def refresh(self, announce: Announce, *, is_listening: bool, removes_expired: bool) -> None:
+        """Read the registrations, and renew that of this node if it is time."""
+        stored = await self._stored.registrations()
+        expired = self._take(stored)
+        public = structs.replace(announce, unsealing=0)
+        key, own = records.node_key(announce.cluster_address), self._own
+        is_current = (
+            own is not None
+            and stored.get(key) == records.encode(own)
+            and (own.announce.is_sealed, own.is_listening) == (public.is_sealed, is_listening)
+            and self._clock() - self._registered_at < self._timing.registration_seconds
+        )
+        if not is_current or self._stored.fault:  # A successful write ends the fault of an earlier one.
+            self._own = Registration(self._raft_id, public, is_listening, own.serial + 1 if own else 0)
+            self._registered_at = self._clock()
+            await self._stored.change(Change(key, stored.get(key), records.encode(self._own)))
+        for each in expired if removes_expired else ():
+            await self._stored.change(Change(each, stored[each], None))
+
+    async def leave(self) -> None:
+        """Remove the registration of this node."""
+        if own := self._own:
+            await self._stored.change(Change(records.node_key(own.announce.cluster_address), records.encode(own), None))
+
+    def _take(self, stored: dict[str, bytes]) -> list[str]:
+        """Note the registrations, and forget nodes without one; return the keys of the expired ones."""
+        now, listed, expired = self._clock(), {self._raft_id}, []
+        for key, value in stored.items():
+            with contextlib.suppress(StorageError):  # Its node writes it again.
+                registration = records.decode(value, Registration)
+                known = self._known.setdefault(registration.raft_id, _Known(registration.announce, now))
+                if registration != known.registration:
+                    known.registration, known.seen_at = registration, now
+                    known.announce = known.announce if known.is_authentic else registration.announce
+                listed.add(registration.raft_id)
+                if now - known.seen_at > EXPIRY_INTERVALS * self._timing.registration_seconds:
+                    expired.append(key)
+        since = now - self._timing.silence_seconds
+        self._known = {each: known for each, known in self._known.items() if each in listed or known.heard_at > since}
+        return expired

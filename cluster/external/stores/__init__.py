@@ -1,0 +1,1 @@
+"""The drivers of external stores. `store.py` is their interface; each imports its client library, which is an extra."""

@@ -1,0 +1,46 @@
+"""The durations of leadership on an external store."""
+
+from msgspec import Struct, structs
+
+from conclave.cluster.timing import READ_LEASE_FRACTION
+
+
+class StoreTiming(Struct, frozen=True):
+    """All in seconds.
+
+    Attributes:
+        lease_seconds: no node takes over before the head has been the same for this long.
+        silence_seconds: the same, unless the connection to the leader has just broken.
+        busy_heartbeat_seconds: between a leader's writes while it serves reads, or while a peer may suspect it.
+        idle_heartbeat_seconds: between its writes at other times.
+        fast_poll_seconds: between a follower's reads of the head while it expects a change.
+        poll_seconds: between these reads at other times.
+        call_seconds: the time limit of one call to the store.
+        read_seconds: the time limit of a read barrier.
+        round_seconds: between two rounds of housekeeping.
+        registration_seconds: between two writes of a node's registration; it expires after three of these.
+        retention_seconds: how long entries stay after a checkpoint includes them, for nodes that are reading them.
+        checkpoint_seconds: the longest time until a checkpoint drops overwritten and deleted records.
+    """
+
+    lease_seconds: float = 0.4
+    silence_seconds: float = 2.5
+    busy_heartbeat_seconds: float = 0.1
+    idle_heartbeat_seconds: float = 1.0
+    fast_poll_seconds: float = 0.05
+    poll_seconds: float = 0.5
+    call_seconds: float = 3.0
+    read_seconds: float = 2.0
+    round_seconds: float = 1.0
+    registration_seconds: float = 5.0
+    retention_seconds: float = 5.0
+    checkpoint_seconds: float = 6 * 3600.0
+
+    @property
+    def read_lease_seconds(self) -> float:
+        """How long a leader is alone after it has sent a successful write; clocks may differ by a tenth."""
+        return READ_LEASE_FRACTION * self.lease_seconds
+
+    def scaled(self, multiplier: float) -> "StoreTiming":
+        """Return all durations stretched, as by `performance_multiplier`."""
+        return StoreTiming(*(seconds * multiplier for seconds in structs.astuple(self)))

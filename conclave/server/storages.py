@@ -1,0 +1,184 @@
+"""Opens a node's storage, and builds its part in the cluster. Nothing else in a server depends on the kind of storage."""
+
+import contextlib
+import logging
+import tempfile
+import uuid
+from pathlib import Path
+from typing import Protocol
+
+from typing_extensions import override
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.external.compaction import RecordCheck
+from conclave.cluster.external.node import ExternalNode, StoreSettings
+from conclave.cluster.external.stores.store import Store
+from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.membership.records import decode_identity
+from conclave.cluster.node.node import Node, TransportFactory, tls_transport_factory
+from conclave.cluster.replica import ClusterNode, StateMachine
+from conclave.cluster.transport.isolated import IsolatedTransport
+from conclave.config.addresses import Addresses
+from conclave.config.schema import ExternalStorage, InmemStorage, PostgreSqlStorage, RaftStorage, ServerConfig
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
+from conclave.server.options import StartFailed
+from conclave.server.recover import use_peers_file
+from conclave.server.settings import node_settings
+from conclave.storage.environment import make_directory
+from conclave.storage.errors import StorageError, is_corruption
+from conclave.storage.state.memory import MemoryState
+from conclave.storage.state.store import LmdbState, StateStore
+from conclave.storage.wal.file_log import FileLog
+from conclave.storage.wal.memory import MemoryLog
+from conclave.storage.wal.store import LogStore
+
+log = logging.getLogger(__name__)
+
+
+class NodeStorage(Protocol):
+    """The open storage of one node."""
+
+    node_id: str
+    state: StateStore
+
+    def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
+        """Return the node's part in the cluster; `check` authenticates records before they replace the only copy."""
+
+    def close(self) -> None:
+        """Close it, after the node has stopped."""
+
+
+def open_node_storage(config: ServerConfig, where: Addresses) -> NodeStorage:
+    """Open the storage of a configuration.
+
+    Raises:
+        StartFailed: it cannot be opened.
+    """
+    if isinstance(config.storage, ExternalStorage):
+        return _External(config.storage, where)
+    return _Raft(config, where)
+
+
+class _Raft(NodeStorage):
+    """A log and a state of its own."""
+
+    def __init__(self, config: ServerConfig, where: Addresses) -> None:
+        self._config = config
+        self._where = where
+        self._log, self.state = open_storage(config)
+        _use_peers_file(config, self._log, self.state)
+        self.node_id = _node_id(config, self._log)
+
+    @override
+    def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
+        return Node(
+            node_id=self.node_id,
+            cluster_address=self._where.cluster,
+            log=self._log,
+            state=self.state,
+            machine=machine,
+            connect=_transport_factory(self._config, self._where),
+            settings=node_settings(self._config),
+            use_threads=not isinstance(self._config.storage, InmemStorage),
+        )
+
+    @override
+    def close(self) -> None:
+        self.state.close()
+        self._log.close()
+
+
+class _External(NodeStorage):
+    """A connection to a store, and a state that starts empty."""
+
+    def __init__(self, settings: ExternalStorage, where: Addresses) -> None:
+        self._settings = settings
+        self._where = where
+        self._store = _driver(settings)
+        self._files = contextlib.ExitStack()
+        self.node_id = settings.node_id or where.cluster
+        directory = self._files.enter_context(tempfile.TemporaryDirectory(dir=settings.cache_path or None))
+        self.state = self._files.enter_context(contextlib.closing(LmdbState(Path(directory) / "state")))
+
+    @override
+    def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
+        settings = self._settings
+        timing = StoreTiming().scaled(settings.performance_multiplier or 1)
+        node = ExternalNode(
+            node_id=self.node_id,
+            cluster_address=self._where.cluster,
+            store=self._store,
+            state=self.state,
+            machine=machine,
+            connect=tls_transport_factory(self._where.cluster_listen) if settings.ha_enabled else None,
+            settings=StoreSettings(timing, settings.accept_data_loss),
+        )
+        node.set_record_check(check)
+        return node
+
+    @override
+    def close(self) -> None:
+        self._files.close()
+
+
+def _driver(settings: ExternalStorage) -> Store:
+    assert isinstance(settings, PostgreSqlStorage), "there is no other store"
+    from conclave.cluster.external.stores.postgresql import PostgreSqlStore  # noqa: PLC0415  (an extra)
+
+    return PostgreSqlStore(settings.connection_url)
+
+
+def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
+    """Open the log and the state of a node, creating them if they are missing.
+
+    Raises:
+        StartFailed: they are corrupt, open in another process, or the directory cannot be created.
+    """
+    if not isinstance(config.storage, RaftStorage):
+        return MemoryLog(), MemoryState()
+    directory = Path(config.storage.path)
+    try:
+        make_directory(directory)
+        log_store = FileLog(directory / "log")
+    except (OSError, StorageError) as error:
+        raise StartFailed(f"the log in {directory} cannot be opened: {error}{_advice(error)}") from error
+    try:
+        return log_store, LmdbState(directory / "state")
+    except (OSError, StorageError) as error:
+        log_store.close()
+        raise StartFailed(f"the state in {directory} cannot be opened: {error}{_advice(error)}") from error
+
+
+def _advice(error: Exception) -> str:
+    return f"; {WHAT_TO_DO_ABOUT_CORRUPTION}" if is_corruption(error) else ""
+
+
+def _use_peers_file(config: ServerConfig, log_store: LogStore, state_store: StateStore) -> None:
+    """Make this node the only member if a peers.json in its data directory says so."""
+    if not isinstance(config.storage, RaftStorage):
+        return
+    try:
+        if use_peers_file(Path(config.storage.path), log_store, state_store):
+            log.warning("peers.json was used: this node is the only member of its cluster now")
+    except (OSError, ValueError, StorageError, ClusterError) as error:
+        state_store.close()
+        log_store.close()
+        raise StartFailed(str(error)) from error
+
+
+def _node_id(config: ServerConfig, log_store: LogStore) -> str:
+    """Return this node's id: the stored one, else the configured one, else a new one."""
+    stored = log_store.get_identity()
+    wanted = config.storage.node_id if isinstance(config.storage, RaftStorage) else ""
+    if not stored:
+        return wanted or str(uuid.uuid4())
+    known = decode_identity(stored).node_id
+    if wanted and wanted != known:
+        raise StartFailed(f"the data directory belongs to node_id {known!r}, the configuration says {wanted!r}")
+    return known
+
+
+def _transport_factory(config: ServerConfig, where: Addresses) -> TransportFactory:
+    if isinstance(config.storage, RaftStorage):
+        return tls_transport_factory(where.cluster_listen)
+    return lambda _: IsolatedTransport()

@@ -1,0 +1,1 @@
+"""Real external stores that tests start for themselves."""

@@ -102,7 +102,7 @@ fuzz-import: tools ## damage snapshots of Vault at each layer, and read them (MI
 	$(BIN)/python -m tests.migration.fuzz --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 ##@ Test with other programs
-.PHONY: test-vault test-import test-terraform test-acme test-kubernetes replay pki-roles
+.PHONY: test-vault test-import test-terraform test-acme test-kubernetes test-stores replay pki-roles
 
 test-vault: tools ## test with Vault's client, agent and proxy
 	tests/e2e/vault/run
@@ -118,6 +118,9 @@ test-acme: tools ## test with ACME clients
 
 test-kubernetes: tools ## test with a Kubernetes API server
 	tests/e2e/kubernetes/run
+
+test-stores: tools ## test nodes on PostgreSQL and etcd
+	tests/e2e/stores/run
 
 replay: tools ## compare responses with Vault's and OpenBao's
 	$(BIN)/python -m tests.compat.replay --vault "$$(scripts/programs vault vault=2.0.1)/vault"

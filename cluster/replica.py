@@ -260,6 +260,13 @@ class Membership(Protocol):
         """Why this node takes no part, or does not lead: a faulty disk, an old copy of its data; empty without a fault."""
 
     @property
+    def store_fault(self) -> str:
+        """The fault, if it is that an external store is unreachable, has gone back in time, or is not loaded yet.
+
+        A detached node with such a fault cannot know whether there is a cluster.
+        """
+
+    @property
     def discovery(self) -> Discovery | None:
         """The means to find peers that have moved; None if this node is not in a cluster."""
 

@@ -306,6 +306,11 @@ class ExternalNode(ClusterNode):
 
     @property
     @override
+    def store_fault(self) -> str:
+        return self._replica.fault
+
+    @property
+    @override
     def discovery(self) -> None:
         return None
 

@@ -278,6 +278,11 @@ class Node(ClusterNode):
         """Why this node takes no part, or does not lead; empty if nothing is wrong."""
         return self._fault or (self._part.driver.fault if self._part is not None else "")
 
+    @property
+    @override
+    def store_fault(self) -> str:
+        return ""
+
     # -- Replica --
 
     @property

@@ -217,6 +217,8 @@ class Lifecycle:
         """The condition of this node, for `sys/health`."""
         if self.vault.replica.node_state is NodeState.REMOVED:
             return "removed"
+        if self.vault.membership.store_fault:
+            return "unavailable"
         if not self.is_initialized:
             return "uninitialized"
         if self.vault.is_sealed:

@@ -46,6 +46,7 @@ _CODES: Final = {
     "uninitialized": _Code(501, "uninitcode"),
     "removed": _Code(530, "removedcode"),
     "unhealthy": _Code(474, "haunhealthycode"),
+    "unavailable": _Code(503, "haunhealthycode"),  # its external store
 }
 
 

@@ -10,12 +10,12 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from conclave.config.schema import WORKERS_MAX, RaftStorage, ServerConfig
+from conclave.config.schema import WORKERS_MAX, ServerConfig
 
 
 def worker_count(config: ServerConfig) -> int:
     """Return the number of processes that serve clients. Storage in memory cannot be shared, so it has one."""
-    if not isinstance(config.storage, RaftStorage):
+    if not config.storage.is_durable:
         return 1
     if config.workers == "auto":
         return min(WORKERS_MAX, len(os.sched_getaffinity(0)), *cpu_limits(Path("/")))

@@ -9,15 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from conclave.config.addresses import Addresses
-from conclave.config.schema import (
-    CEREMONIES,
-    InmemStorage,
-    PostgreSqlStorage,
-    RaftStorage,
-    ServerConfig,
-    UnixListener,
-    is_open,
-)
+from conclave.config.schema import CEREMONIES, ServerConfig, UnixListener, is_open
 from conclave.config.seals import ShamirSeal
 
 LABEL_CHARACTERS: Final = 24
@@ -40,20 +32,13 @@ def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str
         else:
             tls = "disabled" if listener.tls_disable else "enabled"
             rows[f"Listener {number}"] = f'tcp (addr: "{listener.address}", tls: "{tls}")'
-    rows |= {"Log Level": config.log_level, "Storage": storage_name(config)}
-    if isinstance(config.storage, RaftStorage):
-        rows["Data Directory"] = config.storage.path
+    rows |= {"Log Level": config.log_level, "Storage": config.storage.name}
+    if config.storage.data_directory is not None:
+        rows["Data Directory"] = str(config.storage.data_directory)
     rows |= {"Old Seal" if seal.disabled else "Seal": seal.type for seal in config.seal}
     rows |= environment
     lines = [f"{label:>{LABEL_CHARACTERS}}: {value}" for label, value in sorted(rows.items())]
     return "==> Conclave server configuration:\n\n" + "\n".join(lines) + "\n"
-
-
-def storage_name(config: ServerConfig) -> str:
-    """Return the type of storage for sys/seal-status."""
-    if isinstance(config.storage, PostgreSqlStorage):
-        return "postgresql"
-    return "inmem" if isinstance(config.storage, InmemStorage) else "raft"
 
 
 def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
@@ -73,7 +58,7 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     ]
     plain["seal"] = {"type": next((seal.type for seal in config.seal if not seal.disabled), "shamir")}
     plain["seals"] = [{"type": seal.type, "disabled": seal.disabled} for seal in config.seal or (ShamirSeal(),)]
-    kind = storage_name(config)
+    kind = config.storage.name
     return {
         **plain,
         "api_addr": where.api,

@@ -377,11 +377,10 @@ def _check(config: ServerConfig) -> None:
         problem = _problem(listener)
         if problem:
             raise ConfigError(f"{listener_name(listener)}: {problem}")
-    if isinstance(config.storage, RaftStorage):
-        for target in config.storage.retry_join:
-            for name in ("leader_ca_cert", "leader_client_cert", "leader_client_key"):
-                if getattr(target, name) and getattr(target, f"{name}_file"):
-                    raise ConfigError(f"retry_join {target.leader_api_addr}: give {name} or {name}_file, not both")
+    for target in config.storage.join_through:
+        for name in ("leader_ca_cert", "leader_client_cert", "leader_client_key"):
+            if getattr(target, name) and getattr(target, f"{name}_file"):
+                raise ConfigError(f"retry_join {target.leader_api_addr}: give {name} or {name}_file, not both")
 
 
 def _problem(listener: Listener | UnixListener) -> str:

@@ -14,9 +14,11 @@ the field's name ends in it (`default_lease_ttl_seconds` holds the key `default_
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Final, Literal, TypeAlias
+from pathlib import Path
+from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct, field
+from typing_extensions import override
 
 from conclave.config.seals import Seal
 
@@ -65,8 +67,37 @@ class RetryJoin(Struct, frozen=True):
     leader_tls_servername: Annotated[str, Meta(description="The name to expect in the node's certificate.")] = ""
 
 
-class RaftStorage(Struct, frozen=True):
+class Storage(Struct, frozen=True):
+    """A `storage` block. Ask it these questions instead of testing its class.
+
+    Attributes:
+        name: its label, also shown by sys/seal-status.
+        is_durable: its data outlasts the process; its state is in LMDB, which workers can share.
+    """
+
+    name: ClassVar[str]
+    is_durable: ClassVar[bool] = True
+
+    @property
+    def data_directory(self) -> Path | None:
+        """The directory with this node's own log and state; None if it keeps none."""
+        return None
+
+    @property
+    def has_peers(self) -> bool:
+        """Whether this node connects to others, and so needs a cluster port."""
+        return False
+
+    @property
+    def join_through(self) -> tuple[RetryJoin, ...]:
+        """The nodes that this one contacts by itself."""
+        return ()
+
+
+class RaftStorage(Storage, frozen=True):
     """`storage "raft"`: this node's part of the replicated log and state, in a directory of its own."""
+
+    name: ClassVar[str] = "raft"
 
     path: Annotated[str, Meta(description="The data directory: created with mode 0700, files 0600.")]
     node_id: Annotated[str, Meta(description="This node's name in the cluster; generated once if not given.")] = ""
@@ -81,8 +112,23 @@ class RaftStorage(Struct, frozen=True):
     ] = ()
     retry_join_as_non_voter: Annotated[bool, Meta(description="Join without a vote.")] = False
 
+    @property
+    @override
+    def data_directory(self) -> Path:
+        return Path(self.path)
 
-class ExternalStorage(Struct, frozen=True, kw_only=True):
+    @property
+    @override
+    def has_peers(self) -> bool:
+        return True
+
+    @property
+    @override
+    def join_through(self) -> tuple[RetryJoin, ...]:
+        return self.retry_join
+
+
+class ExternalStorage(Storage, frozen=True, kw_only=True):
     """The keys that every external store has."""
 
     ha_enabled: Annotated[bool, Meta(description="Connect to the other nodes; needed for more than one.")] = False
@@ -97,15 +143,25 @@ class ExternalStorage(Struct, frozen=True, kw_only=True):
         int, Meta(ge=0, description="Go on with a store that has gone back in time: the number in the nodes' message.")
     ] = 0
 
+    @property
+    @override
+    def has_peers(self) -> bool:
+        return self.ha_enabled
+
 
 class PostgreSqlStorage(ExternalStorage, frozen=True, kw_only=True):
     """`storage "postgresql"`: a PostgreSQL database orders and keeps the writes."""
 
+    name: ClassVar[str] = "postgresql"
+
     connection_url: Annotated[str, Meta(description="The database, as a URL of libpq.")]
 
 
-class InmemStorage(Struct, frozen=True):
+class InmemStorage(Storage, frozen=True):
     """`storage "inmem"`: one node without a disk; all data is lost when it stops. For trials only."""
+
+    name: ClassVar[str] = "inmem"
+    is_durable: ClassVar[bool] = False
 
 
 class ListenerTelemetry(Struct, frozen=True):

@@ -105,7 +105,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
     process = {"Version": version, "Python": platform.python_version(), "Workers": str(worker_count(config))}
     show(banner(config, where, process | commit))
     if fork_server is None and config.workers not in ("1", "auto"):
-        log.warning("configuration", extra={"problem": 'several workers need storage "raft"; this node has one'})
+        log.warning("configuration", extra={"problem": 'storage "inmem" allows only one worker'})
     for warning in loaded.warnings:
         log.warning("configuration", extra={"problem": warning})
     interpreter.warn_if_unoptimised()

@@ -8,7 +8,6 @@ import conclave
 from conclave import revision
 from conclave.cluster.node.node import NodeSettings
 from conclave.config.addresses import Addresses
-from conclave.config.display import storage_name
 from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.login.lockout import Lockouts
@@ -20,12 +19,13 @@ from conclave.system.routes.inspection import Diagnostics
 
 def private_directories(config: ServerConfig) -> tuple[Path, ...]:
     """Return the directories of this node's own data, where requests must not place audit logs."""
-    return (Path(config.storage.path).resolve(),) if isinstance(config.storage, RaftStorage) else ()
+    directory = config.storage.data_directory
+    return () if directory is None else (directory.resolve(),)
 
 
 def spool_directory(config: ServerConfig) -> Path | None:
     """Return the directory for uploaded snapshots, on the disk that also has space for the state."""
-    return Path(config.storage.path) if isinstance(config.storage, RaftStorage) else None
+    return config.storage.data_directory
 
 
 def node_settings(config: ServerConfig) -> NodeSettings:
@@ -65,7 +65,7 @@ def node_info(config: ServerConfig, where: Addresses, node_id: str) -> NodeInfo:
         hostname=socket.gethostname(),
         version=conclave.SERVED_VERSION,
         cluster_name=config.cluster_name,
-        storage_type=storage_name(config),
+        storage_type=config.storage.name,
         commit_date=conclave.BUILD_DATE if found is None else found.date,
     )
 

@@ -16,16 +16,7 @@ from conclave.api.sockets.listening import UnixSocket
 from conclave.api.sockets.tls import TlsSettings
 from conclave.config.addresses import Addresses, addresses, join
 from conclave.config.interfaces import interface_addresses, own_address
-from conclave.config.schema import (
-    InmemStorage,
-    Listener,
-    RaftStorage,
-    RetryJoin,
-    ServerConfig,
-    UnixListener,
-    is_open,
-    listener_name,
-)
+from conclave.config.schema import Listener, RetryJoin, ServerConfig, UnixListener, is_open, listener_name
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import read_file
 from conclave.server.options import StartFailed
@@ -157,7 +148,7 @@ def node_addresses(config: ServerConfig) -> Addresses:
 
     def host() -> str:
         found = own_host()
-        if not found and isinstance(config.storage, InmemStorage):
+        if not found and not config.storage.has_peers:
             return "127.0.0.1"  # no other node has to reach it
         if not found:
             raise StartFailed("this machine has only loopback addresses: set api_addr and cluster_addr")
@@ -188,7 +179,7 @@ def require_free_addresses(config: ServerConfig, where: Addresses) -> None:
     Raises:
         StartFailed: it is not; the message names it.
     """
-    if isinstance(config.storage, RaftStorage):
+    if config.storage.has_peers:
         require_free(*where.cluster_listen)
 
 
@@ -217,9 +208,7 @@ def join_targets(config: ServerConfig) -> list[JoinTarget]:
     Raises:
         OSError: a file cannot be read.
     """
-    if not isinstance(config.storage, RaftStorage):
-        return []
-    return [_join_target(each) for each in config.storage.retry_join]
+    return [_join_target(each) for each in config.storage.join_through]
 
 
 def _join_target(retry: RetryJoin) -> JoinTarget:

@@ -19,7 +19,7 @@ from conclave.cluster.node.node import Node, TransportFactory, tls_transport_fac
 from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
-from conclave.config.schema import ExternalStorage, InmemStorage, PostgreSqlStorage, RaftStorage, ServerConfig
+from conclave.config.schema import ExternalStorage, PostgreSqlStorage, RaftStorage, ServerConfig
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
 from conclave.server.options import StartFailed
 from conclave.server.recover import use_peers_file
@@ -79,7 +79,7 @@ class _Raft(NodeStorage):
             machine=machine,
             connect=_transport_factory(self._config, self._where),
             settings=node_settings(self._config),
-            use_threads=not isinstance(self._config.storage, InmemStorage),
+            use_threads=self._config.storage.is_durable,
         )
 
     @override
@@ -94,7 +94,7 @@ class _External(NodeStorage):
     def __init__(self, settings: ExternalStorage, where: Addresses) -> None:
         self._settings = settings
         self._where = where
-        self._store = _driver(settings)
+        self._store = open_store(settings)
         self._files = contextlib.ExitStack()
         self.node_id = settings.node_id or where.cluster
         directory = self._files.enter_context(tempfile.TemporaryDirectory(dir=settings.cache_path or None))
@@ -110,7 +110,7 @@ class _External(NodeStorage):
             store=self._store,
             state=self.state,
             machine=machine,
-            connect=tls_transport_factory(self._where.cluster_listen) if settings.ha_enabled else None,
+            connect=tls_transport_factory(self._where.cluster_listen) if settings.has_peers else None,
             settings=StoreSettings(timing, settings.accept_data_loss),
         )
         node.set_record_check(check)
@@ -119,6 +119,22 @@ class _External(NodeStorage):
     @override
     def close(self) -> None:
         self._files.close()
+
+
+def open_store(settings: ExternalStorage) -> Store:
+    """Return the driver of a store, which connects at its first call.
+
+    Raises:
+        StartFailed: its extra is not installed.
+    """
+    try:
+        return _driver(settings)
+    except ImportError as error:
+        name = settings.name
+        raise StartFailed(
+            f'storage "{name}" needs the module {error.name}; '
+            f"install Conclave with the extra '{name}', from its source: pip install '.[{name}]'"
+        ) from error
 
 
 def _driver(settings: ExternalStorage) -> Store:
@@ -134,9 +150,9 @@ def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
     Raises:
         StartFailed: they are corrupt, open in another process, or the directory cannot be created.
     """
-    if not isinstance(config.storage, RaftStorage):
+    directory = config.storage.data_directory
+    if directory is None:
         return MemoryLog(), MemoryState()
-    directory = Path(config.storage.path)
     try:
         make_directory(directory)
         log_store = FileLog(directory / "log")
@@ -155,10 +171,11 @@ def _advice(error: Exception) -> str:
 
 def _use_peers_file(config: ServerConfig, log_store: LogStore, state_store: StateStore) -> None:
     """Make this node the only member if a peers.json in its data directory says so."""
-    if not isinstance(config.storage, RaftStorage):
+    directory = config.storage.data_directory
+    if directory is None:
         return
     try:
-        if use_peers_file(Path(config.storage.path), log_store, state_store):
+        if use_peers_file(directory, log_store, state_store):
             log.warning("peers.json was used: this node is the only member of its cluster now")
     except (OSError, ValueError, StorageError, ClusterError) as error:
         state_store.close()
@@ -179,6 +196,6 @@ def _node_id(config: ServerConfig, log_store: LogStore) -> str:
 
 
 def _transport_factory(config: ServerConfig, where: Addresses) -> TransportFactory:
-    if isinstance(config.storage, RaftStorage):
+    if config.storage.has_peers:
         return tls_transport_factory(where.cluster_listen)
     return lambda _: IsolatedTransport()

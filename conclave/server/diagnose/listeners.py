@@ -16,7 +16,7 @@ from conclave.api.listener import ListenerSettings
 from conclave.api.sockets.listening import remove_socket, tcp_sockets, unix_socket
 from conclave.api.sockets.tls import TlsSettings, new_context, read_files
 from conclave.config.addresses import join, split
-from conclave.config.schema import RaftStorage, ServerConfig
+from conclave.config.schema import ServerConfig
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.options import StartFailed
 from conclave.server.sockets import listener_settings, node_addresses
@@ -42,7 +42,7 @@ def own_addresses(config: ServerConfig, name: str) -> Iterator[Result]:
 def sockets(config: ServerConfig, name: str) -> Iterator[Result]:
     """Listen on all addresses at once, for a moment."""
     wanted = listener_settings(config)
-    if isinstance(config.storage, RaftStorage):
+    if config.storage.has_peers:
         with contextlib.suppress(StartFailed):  # `own_addresses` reports it
             address = join(*node_addresses(config).cluster_listen)
             wanted.append(ListenerSettings(name=f"the cluster port at {address}", address=address))

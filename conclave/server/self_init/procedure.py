@@ -22,7 +22,7 @@ import msgspec
 
 from conclave.api.handler import Handler, new_request_id, outcome_of
 from conclave.api.protocol import envelope, translate
-from conclave.config.schema import Initialize, RaftStorage, ServerConfig
+from conclave.config.schema import Initialize, ServerConfig
 from conclave.sdk.engine import Request
 from conclave.sdk.errors import RequestError
 from conclave.server.options import StartFailed
@@ -211,7 +211,8 @@ def _method(fields: Mapping[str, Any]) -> bytes:
 
 def incomplete_marker(config: ServerConfig) -> Path | None:
     """Return the file that exists while the requests run; None without a data directory."""
-    return Path(config.storage.path) / MARKER_FILE if isinstance(config.storage, RaftStorage) else None
+    directory = config.storage.data_directory
+    return None if directory is None else directory / MARKER_FILE
 
 
 def _mark(marker: Path | None, *, is_incomplete: bool) -> None:

@@ -99,6 +99,7 @@ class FakeReplica:
         self.admitted: list[str] = []
         self.non_voters: set[str] = set()
         self.fault = ""
+        self.store_fault = ""
         self.rules = AutopilotRules()
         self.authority_key: Callable[[], bytes | None] = lambda: None
         self.authority = b"authority key"

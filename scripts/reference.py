@@ -44,6 +44,7 @@ CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("Top level", schema.ServerConfig),
     ('storage "raft"', schema.RaftStorage),
     ("retry_join, in storage", schema.RetryJoin),
+    ('storage "etcd"', schema.EtcdStorage),
     ('listener "tcp" and "unix"', schema.AnyListener),
     ('listener "tcp"', schema.Listener),
     ('listener "unix"', schema.UnixListener),

@@ -45,6 +45,7 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     """Return the configuration for sys/config/state/sanitized, in Vault's form."""
     plain: dict[str, Any] = msgspec.to_builtins(config)
     storage = plain.pop("storage")
+    storage.pop("password", None)
     plain["initialize"] = [block.name for block in config.initialize]
     for target in storage.get("retry_join", ()):
         for name in _PEM_KEYS & target.keys():

@@ -15,10 +15,12 @@ from typing import Any, Final, TypeAlias, get_args, get_origin
 
 from msgspec import NODEFAULT, Struct, structs
 
+from conclave.config.etcd_rules import complete_etcd
 from conclave.config.schema import (
     ENVIRONMENT,
     AuditDevice,
     ConsulRegistration,
+    EtcdStorage,
     HeaderTable,
     Initialize,
     InmemStorage,
@@ -27,6 +29,7 @@ from conclave.config.schema import (
     PostgreSqlStorage,
     RaftStorage,
     ServerConfig,
+    Storage,
     UnixListener,
     UserLockout,
     listener_name,
@@ -56,7 +59,7 @@ WARNINGS_MAX: Final = 50
 _Kinds: TypeAlias = Mapping[str, type[Struct]]
 _BLOCKS: Final[Mapping[str, _Kinds]] = {
     "service_registration": {"kubernetes": KubernetesRegistration, "consul": ConsulRegistration},
-    "storage": {"raft": RaftStorage, "postgresql": PostgreSqlStorage, "inmem": InmemStorage},
+    "storage": {"raft": RaftStorage, "postgresql": PostgreSqlStorage, "etcd": EtcdStorage, "inmem": InmemStorage},
     "listener": {"tcp": Listener, "unix": UnixListener},
     "seal": SEALS,
     "user_lockout": dict.fromkeys(("all", "approle", "ldap", "userpass"), UserLockout),
@@ -214,9 +217,18 @@ class _Reader:
             values["seal"] = complete_seals(values.get("seal", ()), environment)
         except WrongValue as error:
             raise ConfigError(str(error)) from error
+        values["storage"] = self._complete_storage(values["storage"], environment)
         config = ServerConfig(**values)
         _check(config)
         return config
+
+    def _complete_storage(self, storage: Storage, environment: Mapping[str, str]) -> Storage:
+        if not isinstance(storage, EtcdStorage):
+            return storage
+        try:
+            return complete_etcd(storage, environment, partial(self._warn_at, 'storage "etcd"'))
+        except WrongValue as error:
+            raise ConfigError(f'storage "etcd": {error}') from error
 
     def warnings(self) -> Iterator[str]:
         """Yield the warnings in order."""

@@ -157,6 +157,48 @@ class PostgreSqlStorage(ExternalStorage, frozen=True, kw_only=True):
     connection_url: Annotated[str, Meta(description="The database, as a URL of libpq.")]
 
 
+class EtcdStorage(ExternalStorage, frozen=True, kw_only=True):
+    """`storage "etcd"`: an etcd cluster orders and keeps the writes."""
+
+    name: ClassVar[str] = "etcd"
+
+    endpoints: Annotated[
+        tuple[str, ...],
+        Meta(description="URLs of its members, with commas; by default http://127.0.0.1:2379. `ETCD_ADDR`."),
+    ] = field(default=(), name="address")
+    discovery_srv: Annotated[
+        str, Meta(description="A domain whose SRV records list the members instead. `ETCD_DISCOVERY_SRV`.")
+    ] = ""
+    discovery_srv_name: Annotated[
+        str, Meta(description="The suffix of these records' service name. `ETCD_DISCOVERY_SRV_NAME`.")
+    ] = ""
+    sync: Annotated[bool, Meta(description="Also use the addresses that the members advertise.")] = True
+    etcd_api: Annotated[
+        Literal["", "v3", "3", "etcd3"], Meta(description="The version of the API; there is only v3. `ETCD_API`.")
+    ] = ""
+    key_prefix: Annotated[str, Meta(description="All keys begin with this path, followed by `//conclave/`.")] = field(
+        default="/vault", name="path"
+    )
+    username: Annotated[str, Meta(description="A user with readwrite on these keys. `ETCD_USERNAME`.")] = ""
+    password: Annotated[str, Meta(description="Its password. `ETCD_PASSWORD`.")] = ""
+    tls_ca_file: Annotated[str, Meta(description="PEM file of the members' CAs; by default the system's.")] = ""
+    tls_cert_file: Annotated[str, Meta(description="PEM file of a client certificate.")] = ""
+    tls_key_file: Annotated[str, Meta(description="PEM file of its private key.")] = ""
+    request_timeout_seconds: Annotated[
+        float, Meta(le=SECONDS_MAX, description="The time limit of a call; by default 3s times performance_multiplier.")
+    ] = field(default=0.0, name="request_timeout")
+    compaction_interval_seconds: Annotated[
+        float, Meta(ge=0, le=SECONDS_MAX, description="How often etcd's history is compacted; 0: never.")
+    ] = field(default=300.0, name="compaction_interval")
+    compaction_size_bytes: Annotated[
+        int, Meta(ge=1 << 20, description="It is compacted earlier when this node has written this many bytes.")
+    ] = field(default=16 << 20, name="compaction_size")
+
+    def __repr__(self) -> str:
+        """Leave out the password."""
+        return f'storage "{self.name}"'
+
+
 class InmemStorage(Storage, frozen=True):
     """`storage "inmem"`: one node without a disk; all data is lost when it stops. For trials only."""
 
@@ -372,7 +414,7 @@ class ServerConfig(Struct, frozen=True):
     """The whole configuration of one node."""
 
     storage: Annotated[
-        RaftStorage | PostgreSqlStorage | InmemStorage,
+        RaftStorage | PostgreSqlStorage | EtcdStorage | InmemStorage,
         Meta(description='Where data is kept: "raft" or "inmem"; `backend` is another name.'),
     ]
     listener: Annotated[
@@ -499,3 +541,13 @@ ENVIRONMENT: Final[Mapping[str, str]] = {
     "WORKERS": "workers",
 }
 """Variables behind `BAO_` or `VAULT_`, and the key that each overrides."""
+ETCD_ENVIRONMENT: Final[Mapping[str, str]] = {
+    "ETCD_ADDR": "address",
+    "ETCD_API": "etcd_api",
+    "ETCD_DISCOVERY_SRV": "discovery_srv",
+    "ETCD_DISCOVERY_SRV_NAME": "discovery_srv_name",
+    "ETCD_HA_ENABLED": "ha_enabled",
+    "ETCD_PASSWORD": "password",
+    "ETCD_USERNAME": "username",
+}
+"""Variables for `storage "etcd"`, and the key that each sets."""

@@ -96,6 +96,12 @@ UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     "storage.raft_wal": UnsupportedKey("there is one kind of log", NO),
     "storage.raft_log_verifier_enabled": UnsupportedKey("every entry has a checksum that is always verified", YES),
     "storage.retry_join.auto_join*": UnsupportedKey(_DISCOVERY),
+    # storage "etcd"
+    "storage.lock_timeout": UnsupportedKey(
+        "there is no lock; performance_multiplier delays the replacement of a leader"
+    ),
+    "storage.max_receive_size": UnsupportedKey("data is read in pages, and a response of any size is accepted"),
+    "storage.max_send_size": UnsupportedKey("no request is larger than etcd's default limit of 1.5 MiB"),
     # seal
     "seal.name": UnsupportedKey("there is one enabled seal"),
     "seal.priority": UnsupportedKey("there is one enabled seal"),

@@ -7,6 +7,7 @@ import uuid
 from pathlib import Path
 from typing import Protocol
 
+from msgspec import structs
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
@@ -19,7 +20,7 @@ from conclave.cluster.node.node import Node, TransportFactory, tls_transport_fac
 from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
-from conclave.config.schema import ExternalStorage, PostgreSqlStorage, RaftStorage, ServerConfig
+from conclave.config.schema import EtcdStorage, ExternalStorage, PostgreSqlStorage, RaftStorage, ServerConfig
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
 from conclave.server.options import StartFailed
 from conclave.server.recover import use_peers_file
@@ -103,7 +104,6 @@ class _External(NodeStorage):
     @override
     def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
         settings = self._settings
-        timing = StoreTiming().scaled(settings.performance_multiplier or 1)
         node = ExternalNode(
             node_id=self.node_id,
             cluster_address=self._where.cluster,
@@ -111,7 +111,7 @@ class _External(NodeStorage):
             state=self.state,
             machine=machine,
             connect=tls_transport_factory(self._where.cluster_listen) if settings.has_peers else None,
-            settings=StoreSettings(timing, settings.accept_data_loss),
+            settings=StoreSettings(_timing(settings), settings.accept_data_loss),
         )
         node.set_record_check(check)
         return node
@@ -137,7 +137,37 @@ def open_store(settings: ExternalStorage) -> Store:
         ) from error
 
 
+def _timing(settings: ExternalStorage) -> StoreTiming:
+    timing = StoreTiming().scaled(settings.performance_multiplier or 1)
+    if isinstance(settings, EtcdStorage) and settings.request_timeout_seconds:
+        return structs.replace(timing, call_seconds=settings.request_timeout_seconds)
+    return timing
+
+
+def _etcd_driver(settings: EtcdStorage) -> Store:
+    from conclave.cluster.external.stores.etcd import EtcdSettings, EtcdStore  # noqa: PLC0415  (an extra)
+
+    return EtcdStore(
+        EtcdSettings(
+            endpoints=settings.endpoints,
+            discovery_srv=settings.discovery_srv,
+            discovery_srv_name=settings.discovery_srv_name,
+            sync=settings.sync,
+            path=settings.key_prefix,
+            username=settings.username,
+            password=settings.password,
+            tls_ca_file=settings.tls_ca_file,
+            tls_cert_file=settings.tls_cert_file,
+            tls_key_file=settings.tls_key_file,
+            compaction_seconds=settings.compaction_interval_seconds,
+            compaction_bytes=settings.compaction_size_bytes,
+        )
+    )
+
+
 def _driver(settings: ExternalStorage) -> Store:
+    if isinstance(settings, EtcdStorage):
+        return _etcd_driver(settings)
     assert isinstance(settings, PostgreSqlStorage), "there is no other store"
     from conclave.cluster.external.stores.postgresql import PostgreSqlStore  # noqa: PLC0415  (an extra)
 

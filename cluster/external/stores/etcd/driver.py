@@ -1,0 +1,101 @@
+"""A store in etcd: a read is a linearizable range, and a change is one transaction.
+
+It uses no watch, lease or past revision, so compaction by others does not affect it.
+"""
+
+import contextlib
+import logging
+from typing import Final
+
+from aetcd import rpc
+from typing_extensions import override
+
+from conclave.cluster.external.stores.etcd.compactor import Compactor
+from conclave.cluster.external.stores.etcd.connection import RANGE, TXN, Connection
+from conclave.cluster.external.stores.etcd.faults import Denied
+from conclave.cluster.external.stores.etcd.members import Members
+from conclave.cluster.external.stores.etcd.settings import EtcdSettings
+from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX, Change, Store
+
+log = logging.getLogger(__name__)
+
+REQUEST_BYTES_MAX: Final = CHANGE_BYTES_MAX + (16 << 10)
+"""The largest change, with its keys, and the head before and after it."""
+OPERATIONS_MAX: Final = 4
+"""The head, a batch, a chunk, and a range to delete."""
+REVISION_OVERHEAD_BYTES: Final = 200
+"""What etcd needs for a revision of a key besides its value."""
+
+
+class EtcdStore(Store):
+    """The driver. It connects at its first call."""
+
+    def __init__(self, settings: EtcdSettings) -> None:
+        self._settings = settings
+        self._prefix = settings.prefix
+        self._members = Members(settings, self._check_server)
+        self._compactor = Compactor(self._members, settings.compaction_seconds, settings.compaction_bytes)
+
+    @override
+    async def read(self, start: str, end: str, limit: int) -> list[tuple[str, bytes]]:
+        if limit <= 0 or start >= end:  # For etcd, 0 is no limit.
+            return []
+        request = rpc.RangeRequest(key=self._key(start), range_end=self._key(end), limit=limit)
+        response = await self._members.call(RANGE, request)
+        skipped = len(self._prefix)
+        return [(pair.key[skipped:].decode("ascii", "backslashreplace"), pair.value) for pair in response.kvs]
+
+    @override
+    async def swap(self, change: Change) -> bool:
+        response = await self._members.call(TXN, self._transaction(change))
+        if response.succeeded:
+            values = [change.new or b"", *(value for _, value in change.puts)]
+            size_bytes = sum(len(value) + REVISION_OVERHEAD_BYTES for value in values)
+            self._compactor.written(response.header.revision, size_bytes)
+        return bool(response.succeeded)
+
+    @override
+    async def close(self) -> None:
+        await self._compactor.stop()
+        await self._members.close()
+
+    def _key(self, name: str) -> bytes:
+        return self._prefix + name.encode()
+
+    def _transaction(self, change: Change) -> rpc.TxnRequest:
+        request, key = rpc.TxnRequest(), self._key(change.key)
+        if change.old is None:
+            request.compare.add(key=key, target=rpc.Compare.VERSION, result=rpc.Compare.EQUAL, version=0)
+        else:
+            request.compare.add(key=key, target=rpc.Compare.VALUE, result=rpc.Compare.EQUAL, value=change.old)
+        if change.new is None:
+            request.success.add().request_delete_range.key = key
+        for name, value in change.puts if change.new is None else (*change.puts, (change.key, change.new)):
+            put = request.success.add().request_put
+            put.key, put.value = self._key(name), value
+        if change.deleted is not None and change.deleted[0] < change.deleted[1]:
+            deleted = request.success.add().request_delete_range
+            deleted.key, deleted.range_end = map(self._key, change.deleted)
+        return request
+
+    async def _check_server(self, connection: Connection) -> None:
+        """Find out at the start what would otherwise fail under load: the permission to write, and the limits."""
+        for size_bytes in (0, REQUEST_BYTES_MAX):  # etcd logs a request before it checks the permission.
+            await connection.call(TXN, self._idle_transaction(size_bytes))
+        keyring = rpc.RangeRequest(key=self._settings.vault_prefix + b"core/keyring", count_only=True)
+        with contextlib.suppress(Denied):  # The role may cover only our own keys.
+            if (await connection.call(RANGE, keyring)).count:
+                log.warning(
+                    "etcd holds a Vault's data under this path; Conclave neither reads nor changes it. "
+                    "To copy it, see `conclave operator import`",
+                    extra={"path": self._settings.path},
+                )
+
+    def _idle_transaction(self, size_bytes: int) -> rpc.TxnRequest:
+        """Return one without effect: no version is negative. It has no put, so a full etcd accepts it, too."""
+        request = rpc.TxnRequest()
+        request.compare.add(key=self._prefix, target=rpc.Compare.VERSION, result=rpc.Compare.LESS, version=0)
+        request.compare.add(key=self._prefix, target=rpc.Compare.VALUE, value=bytes(size_bytes))
+        for _ in range(OPERATIONS_MAX):
+            request.success.add().request_delete_range.key = self._prefix
+        return request

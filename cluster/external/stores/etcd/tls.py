@@ -1,0 +1,100 @@
+"""The TLS files of a connection, and the reason why a handshake fails."""
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from conclave.cluster.external.stores.etcd.settings import EtcdSettings
+from conclave.cluster.external.stores.store import StoreMisconfigured
+from conclave.formats import pem
+from conclave.formats.text import TextError, read_file
+
+HANDSHAKE_SECONDS_MAX: Final = 1.0
+_REJECTIONS: Final = ("CERTIFICATE", "UNKNOWN_CA", "HANDSHAKE_FAILURE")
+"""Parts of OpenSSL's names for the alerts about a client's certificate."""
+
+
+class TlsFiles(NamedTuple):
+    """PEM texts; empty if there is none."""
+
+    authorities: str = ""
+    chain: str = ""
+    key: str = ""
+
+    def context(self) -> ssl.SSLContext:
+        """Return a context that verifies and presents the same certificates as gRPC."""
+        context = ssl.create_default_context(cadata=self.authorities or None)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        context.set_alpn_protocols(["h2"])
+        if self.chain:
+            with pem.as_file(self.chain + self.key) as file:
+                context.load_cert_chain(file)
+        return context
+
+
+def read_files(settings: EtcdSettings) -> TlsFiles:
+    """Read and check the files. Without `tls_ca_file`, the system's authorities are used instead of gRPC's own list.
+
+    Raises:
+        StoreMisconfigured: one cannot be used.
+    """
+    authorities = settings.tls_ca_file or ssl.get_default_verify_paths().cafile or ""
+    files = TlsFiles(
+        _read("tls_ca_file", authorities, pem.certificates),
+        _read("tls_cert_file", settings.tls_cert_file, pem.certificates),
+        _read("tls_key_file", settings.tls_key_file or settings.tls_cert_file, pem.private_key),
+    )
+    try:
+        files.context()
+    except ssl.SSLError as error:
+        if error.reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+            raise StoreMisconfigured("tls_key_file: the key belongs to another certificate") from None
+        raise StoreMisconfigured("tls_ca_file, tls_cert_file or tls_key_file is damaged") from None
+    return files
+
+
+def _read(key: str, path: str, parse: Callable[[bytes, str], str]) -> str:
+    try:
+        return parse(read_file(Path(path)), key) if path else ""
+    except TextError as error:
+        raise StoreMisconfigured(f"{key}: {error.problem}") from None
+
+
+async def handshake_problem(url: str, files: TlsFiles) -> str:
+    """Return the TLS setting that keeps this node from a member; empty if there is none.
+
+    gRPC reports most of them as a closed socket, like a member that restarts. So this makes a handshake of its own.
+    """
+    is_secure = url.startswith("https://")
+    try:
+        await _handshake(url, files.context())
+    except ssl.SSLCertVerificationError as error:
+        cause = "it is for another host" if "mismatch" in error.verify_message else error.verify_message
+        problem = f"etcd's certificate is not trusted: {cause}; check tls_ca_file and the address"
+    except ssl.SSLError as error:
+        if error.reason == "WRONG_VERSION_NUMBER":
+            return "etcd does not use TLS; write its address with http://" if is_secure else ""
+        if not any(part in (error.reason or "") for part in _REJECTIONS):
+            return ""
+        problem = "etcd requires a client certificate that it trusts; check tls_cert_file and tls_key_file"
+    except OSError:
+        return ""
+    else:
+        problem = ""
+    return problem if is_secure else "etcd uses TLS; write its address with https://"
+
+
+async def _handshake(url: str, context: ssl.SSLContext) -> None:
+    parts = urlsplit(url)
+    async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
+        reader, writer = await asyncio.open_connection(parts.hostname, parts.port, ssl=context)
+    try:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(HANDSHAKE_SECONDS_MAX / 4):
+                await reader.read(1)  # In TLS 1.3, a client's certificate is rejected after the handshake.
+    finally:
+        writer.transport.abort()

@@ -18,7 +18,7 @@ from conclave.cluster.external.records import Batch, Checkpoint, Head, Term
 from conclave.cluster.replica import StateMachine
 from conclave.cluster.replication.snapshot_install import READER_POLL_SECONDS
 from conclave.cluster.waiting import to_the_end
-from conclave.storage.errors import Corrupt
+from conclave.storage.errors import Corrupt, SnapshotMismatch
 from conclave.storage.snapshot.stream import Progress, advance
 from conclave.storage.state.store import Applied, StateInstaller, StateStore
 
@@ -28,6 +28,10 @@ EARLY_BATCHES_MAX: Final = 32
 """Batches from the leader that wait while earlier ones are read from the store."""
 LOADED_BYTES: Final = 8 << 20
 """Records of a checkpoint that are written to the state at once."""
+REPLAYED_BYTES: Final = 32 << 20
+"""Applied entries stay in memory until they are flushed. So a replay is at most twice this far ahead of the flush."""
+FLUSH_SECONDS_MAX: Final = 5.0
+"""How long it waits for that. A node whose disk is full goes on, and reports the fault."""
 
 
 class Outdated(Exception):
@@ -79,18 +83,35 @@ class Cache:
         if self.index < head.trimmed_index or self.index == 0 < head.checkpoint.index:
             await self._replace(head)
         if self.index < index:
-            async for batch in self._stored.batches(self.index + 1, index):
-                if batch.first_index > self.index + 1 or not head.includes(batch.last_index, batch.term):
-                    break
-                self.apply(head, batch)
-                await asyncio.sleep(0)  # A long log must not block requests.
+            await self._replay(head, index)
         self._apply_early()
         if self.index < index:
-            await self._missing(head, f"entry {self.index + 1} of the log")
+            missing = self.index + 1
+            await self._check_current(head)
+            raise Corrupt(f"the store lacks entry {missing} of the log")
 
     async def clear(self) -> None:
         """Drop the state."""
         await self._replace(Head("", 0, b""))
+
+    async def _replay(self, head: Head, index: int) -> None:
+        """Apply the stored batches up to an index, or to the first gap."""
+        size_bytes, flushing_index = 0, 0
+        async for batch in self._stored.batches(self.index + 1, index):
+            if batch.first_index > self.index + 1 or not head.includes(batch.last_index, batch.term):
+                return
+            self.apply(head, batch)
+            size_bytes += sum(map(len, batch.entries))
+            if size_bytes >= REPLAYED_BYTES:
+                await self._until_flushed(flushing_index)
+                size_bytes, flushing_index = 0, self.index
+            await asyncio.sleep(0)  # A long log must not block requests.
+
+    async def _until_flushed(self, index: int) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(FLUSH_SECONDS_MAX):
+                while self._state.applied[0] < index:  # noqa: ASYNC110  # flushes have no event
+                    await asyncio.sleep(READER_POLL_SECONDS)
 
     def _apply_early(self) -> None:
         while self._early and not self._is_loading and self._early[0][1].first_index <= self.index + 1:
@@ -103,20 +124,22 @@ class Cache:
         assert batch.first_index <= self.index + 1, "entries are applied in order"
         if batch.last_index <= self.index:
             return
-        self.cluster_id, self.term = head.cluster_id, batch.term
         apply, term, first = self._machine.apply, batch.term.number, self.index + 1
-        for index, data in enumerate(batch.entries[first - batch.first_index :], first):
-            apply(index, term, data)
+        try:
+            for index, data in enumerate(batch.entries[first - batch.first_index :], first):
+                apply(index, term, data)
+        finally:
+            if self.index >= first:  # The wrong term for an entry would look like a loss of data.
+                self.cluster_id, self.term = head.cluster_id, batch.term
         self._applied()
 
-    async def _missing(self, head: Head, what: str) -> None:
-        """Raise the error for a record that a head names, and the store did not have."""
+    async def _check_current(self, head: Head) -> None:
+        """Raise `Outdated` unless the store must still have the records that a head names."""
         now = await self._stored.head()
         if now is None or now.cluster_id != head.cluster_id or not now.includes(head.index, head.term_at(head.index)):
             raise Outdated
         if now.checkpoint != head.checkpoint or now.trimmed_index != head.trimmed_index:
             raise Outdated
-        raise Corrupt(f"the store lacks {what}")
 
     # -- checkpoints --
 
@@ -127,25 +150,27 @@ class Cache:
         self._is_loading = True
         try:
             with contextlib.closing(self._state.open_installer()) as installer:
-                is_complete = await self._fetch(checkpoint, installer)
-            if not is_complete:
-                await self._missing(head, "a part of its checkpoint")
+                await self._fetch(checkpoint, installer)
+            self.term = None  # A failed installation may leave either state.
             await self._install()
+        except (Corrupt, SnapshotMismatch):
+            await self._check_current(head)  # Chunks are deleted, and overwritten if their head was never committed.
+            raise
         finally:
             self._is_loading = False
         self.cluster_id, self.term = head.cluster_id, head.term_at(checkpoint.index)
         self._applied()
 
-    async def _fetch(self, checkpoint: Checkpoint, installer: StateInstaller) -> bool:
-        """Give a checkpoint's records to an installer; return False if chunks are missing."""
+    async def _fetch(self, checkpoint: Checkpoint, installer: StateInstaller) -> None:
+        """Give a checkpoint's records to an installer; raise `Corrupt` if chunks are missing or damaged."""
         await _in_thread(installer.start, b"")
         if not checkpoint.index:
             await _in_thread(installer.complete, Applied(), b"")
-            return True
+            return
         progress, records, size_bytes = Progress(), [], 0
         async for number, chunk in self._stored.chunks(checkpoint.first_chunk, checkpoint.end_chunk):
             if number != checkpoint.first_chunk + progress.position.sequence:
-                return False
+                break
             progress, pairs = advance(progress, chunk)
             records += pairs
             size_bytes += len(chunk)
@@ -153,9 +178,8 @@ class Cache:
                 await _in_thread(installer.put, records, b"")
                 records, size_bytes = [], 0
         if not progress.is_complete or progress.manifest is None or progress.manifest.applied.index != checkpoint.index:
-            return False
+            raise Corrupt("the store lacks a part of its checkpoint")
         await _in_thread(installer.complete, progress.manifest.applied, b"")
-        return True
 
     async def _install(self) -> None:
         await self._machine.prepare_replacement()

@@ -39,6 +39,10 @@ class Election:
         """Leave the next term to other nodes for a while."""
         self._not_before = max(self._not_before, until)
 
+    def holds_off(self, now: float) -> bool:
+        """Tell whether the next term is left to other nodes."""
+        return now < self._not_before
+
     def suspects(self, head: Head, now: float) -> bool:
         """Tell whether the connection to the head's leader has just broken."""
         peer, lost_at = self._lost
@@ -46,7 +50,7 @@ class Election:
 
     def may_claim(self, head: Head, now: float) -> bool:
         """Tell whether this node may replace this head by that of its own term."""
-        if head != self._head or now < self._not_before:
+        if head != self._head or self.holds_off(now):
             return False
         if head.leader in (0, self._raft_id):
             return True

@@ -3,6 +3,8 @@
 A store goes back in time when an asynchronous replica is promoted, or a backup is restored. Revoked tokens would work again,
 and deleted secrets return. Only a running node can notice that. It marks the head, so that all nodes stop, also new ones,
 until an operator accepts the loss.
+
+A deposed primary also shows an old head, but it cannot commit the mark. So without a mark, a node only waits.
 """
 
 import logging
@@ -21,6 +23,7 @@ REPLACED: Final = (
     "the store no longer holds the data that this node has loaded: it was emptied or replaced, or a loss of data was "
     "accepted; check the store, then restart this node"
 )
+BEHIND: Final = "the store lacks acknowledged writes; it may be a former primary, or have gone back in time"
 NEWER: Final = "the nodes of this cluster run a newer version; upgrade this node"
 
 
@@ -40,16 +43,18 @@ def objection(head: Head | None, applied: Position) -> str:
         return ""
     if head.version > PROTOCOL:
         return NEWER
-    if lost_index := head.lost_index or _lost_index(head, applied):
+    if lost_index := head.lost_index:
         return (
             f"the store has gone back in time and lacks acknowledged writes, up to entry {lost_index}; bring back its "
             f"newer data, or set accept_data_loss = {lost_index} in the storage block and restart all nodes"
         )
-    return ""
+    return BEHIND if _lost_index(head, applied) else ""
 
 
 async def record_loss(stored: StoredLog, head: Head, applied: Position, accepted_index: int) -> bool:
     """Mark a head that lacks applied entries, or remove a mark that was accepted; return whether there was such a need."""
+    if head.version > PROTOCOL:  # It may have fields that this node would drop.
+        return False
     if not head.lost_index and (lost_index := _lost_index(head, applied)):
         await stored.swap(head, structs.replace(head, lost_index=lost_index))
         return True

@@ -29,6 +29,7 @@ from conclave.cluster.replication.proposals import UNCOMMITTED_BYTES_MAX, UNCOMM
 ENTRY_OVERHEAD_BYTES: Final = 5
 BATCH_OVERHEAD_BYTES: Final = 64
 """Upper bounds for their encoding."""
+ENTRY_BYTES_MAX: Final = CHANGE_BYTES_MAX - BATCH_OVERHEAD_BYTES - ENTRY_OVERHEAD_BYTES
 ENDED: Final = "this node no longer leads"
 
 
@@ -79,6 +80,7 @@ class Leadership:
 
     def propose(self, data: bytes) -> LogPosition:
         """Add an entry to the next batch; see `Replica.propose`."""
+        assert len(data) <= ENTRY_BYTES_MAX, "it would fit in no batch, and block all later entries"
         is_full = self._last_index - self.head.index >= UNCOMMITTED_ENTRIES_MAX
         if is_full or self._entries_bytes + len(data) > UNCOMMITTED_BYTES_MAX:
             raise Overloaded("too many writes wait to be committed")

@@ -8,7 +8,7 @@ from typing import Final, Literal, TypeVar
 from msgspec import structs
 
 from conclave.cluster.external import records
-from conclave.cluster.external.records import HEAD_KEY, NODE_KEYS, ROW_OVERHEAD_BYTES, Batch, Head
+from conclave.cluster.external.records import DATA_KEYS, HEAD_KEY, NODE_KEYS, ROW_OVERHEAD_BYTES, Batch, Head
 from conclave.cluster.external.stores.store import Change, Store, StoreError
 
 log = logging.getLogger(__name__)
@@ -34,6 +34,14 @@ class StoredLog:
     def fault(self) -> str:
         """Why the last read or the last write has failed; empty if neither has."""
         return self._faults["read"] or self._faults["write"]
+
+    def forget_failed_write(self) -> None:
+        """End the fault of the last write."""
+        self._note("write", "")
+
+    async def has_data(self) -> bool:
+        """Tell whether there is any batch or chunk."""
+        return bool(await self._call("read", self._store.read(*DATA_KEYS, 1)))
 
     async def head(self) -> Head | None:
         """Return the head; None in an empty store."""

@@ -44,6 +44,7 @@ log = logging.getLogger(__name__)
 
 LOADING: Final = "this node has not loaded the state from the store yet"
 FOUNDED: Final = "the store holds a cluster already, or another node is initializing it"
+HEADLESS: Final = "the store holds a cluster's data without its head record; restore a backup of the store, or empty it"
 
 
 class Observer(Protocol):
@@ -105,6 +106,7 @@ class StoreReplica:
         self._rounds = ReadRounds(self._request_read_index, runtime.clock, 0)
         self._watch = Watch()
         self._leadership: Leadership | None = None
+        self._is_claiming = False
         self._objection = LOADING
         self._founding_id = ""  # of a cluster that this node is founding
         self._heard_at = 0.0  # of the last batch from a leader
@@ -231,8 +233,10 @@ class StoreReplica:
             self._leadership.show_presence()  # This write fails, and ends the term.
             return
         self._heard_at = self._clock()
-        self._follow(head)
+        if head.serial >= known.serial:
+            self._follow(head)
         self._cache.offer(head, batch)
+        self._rounds.retry(at_once=False)  # A new leader ignores requests until it has caught up.
         if self._cache.index < head.index or not head.leader:
             self._is_due.set()
 
@@ -265,7 +269,9 @@ class StoreReplica:
             self._change_node_state(NodeState.FOLLOWER)
 
     async def step_down(self, pause_seconds: float) -> None:
-        """Resign, and wait until the store knows it."""
+        """Resign, also from a term that is being claimed, and wait until the store knows it."""
+        self._election.hold_off(self._clock() + pause_seconds)
+        await self._watch.until(lambda: not self._is_claiming, timeout_seconds=self._timing.call_seconds)
         leadership = self._leadership
         self.resign(pause_seconds)
         if leadership is not None:
@@ -288,9 +294,11 @@ class StoreReplica:
         """
         try:
             async with self._stepping:
-                old = await self._stored.head()
-                if old is not None and old.is_founded:
+                has_data, old = await self._stored.has_data(), await self._stored.head()
+                if self.head is not None or self._founding_id or (old is not None and old.is_founded):
                     raise JoinRejected(FOUNDED)
+                if old is None and has_data:
+                    raise JoinRejected(HEADLESS)
                 if old is not None and old.leader != self._raft_id:
                     await asyncio.sleep(self._timing.silence_seconds)  # A founder that is alive changes the head.
                 if not await self._stored.swap(old, Head(cluster_id, PROTOCOL, authority), deleted=DATA_KEYS):
@@ -300,9 +308,12 @@ class StoreReplica:
             raise NoQuorum(self._stored.fault or str(error)) from error
         self._is_due.set()
         seconds = 3 * self._timing.call_seconds
-        if not await self._watch.until(lambda: self.node_state is NodeState.LEADER, timeout_seconds=seconds):
+        if not await self._watch.until(lambda: self._leads(cluster_id), timeout_seconds=seconds):
             self._founding_id = ""
             raise NoQuorum(self.fault or "this node did not become the leader of the new cluster; see its log")
+
+    def _leads(self, cluster_id: str) -> bool:
+        return self.node_state is NodeState.LEADER and self.head is not None and self.head.cluster_id == cluster_id
 
     # -- the loop --
 
@@ -318,16 +329,24 @@ class StoreReplica:
             except StoreError:
                 self._election.forget()
             except StorageError as error:
-                self._object(f"cannot load the state: {error}")
+                await self._back_off(f"cannot load the state: {error}")
             except Exception as error:  # the edge of the loop: a node that cannot continue must report it, not hang
-                if not self._objection:
+                objection = f"cannot continue: {type(error).__name__}"
+                if objection != self._objection:
                     log.exception("this node cannot continue")
-                self._object(f"cannot continue: {type(error).__name__}")
+                await self._back_off(objection)
             self._rounds.retry(at_once=False)
             self._applied()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self._pause_seconds()):
                     await self._is_due.wait()
+
+    async def _back_off(self, objection: str) -> None:
+        """Pause, because the next attempt may load the whole state again, and leave the next term to a healthy node."""
+        self._object(objection)
+        self._election.hold_off(self._clock() + 2 * self._timing.silence_seconds)
+        self._applied()
+        await asyncio.sleep(self._timing.silence_seconds)
 
     def _pause_seconds(self) -> float:
         timing, now = self._timing, self._clock()
@@ -348,9 +367,11 @@ class StoreReplica:
             if objection := history.objection(head, applied):
                 self._object(objection)
                 if head is not None and await history.record_loss(self._stored, head, applied, self._accepted_index):
+                    await asyncio.sleep(self._timing.fast_poll_seconds)  # The write may fail each time.
                     self._is_due.set()
                 return
             if head is None or not (head.is_founded or head.cluster_id == self._founding_id):
+                self._stored.forget_failed_write()  # of a founding; no further write would end that fault
                 self._object("")
                 return
             if self.head is known:  # otherwise, the leader has sent a newer one
@@ -385,7 +406,9 @@ class StoreReplica:
             self._rounds.retry(at_once=True)
 
     def _object(self, objection: str) -> None:
-        if objection and objection != self._objection:
+        if objection == history.BEHIND != self._objection:
+            log.warning("this node waits", extra={"reason": objection})
+        elif objection and objection != self._objection:
             log.critical("this node has stopped", extra={"reason": objection})
         self._objection = objection
 
@@ -398,10 +421,16 @@ class StoreReplica:
 
     async def _claim(self, old: Head) -> None:
         wanted = old.claimed_by(self._raft_id)
-        head = await self._stored.append(old, wanted, Batch(wanted.term, old.index + 1, [b""]))
-        if head is not None:
+        self._is_claiming = True
+        try:
+            head = await self._stored.append(old, wanted, Batch(wanted.term, old.index + 1, [b""]))
+            if head is None:
+                return
             self._follow(head)
             await self._cache.catch_up(head, head.index)
+        finally:
+            self._is_claiming = False
+        if self.head is head and self._cache.index == head.index:  # otherwise, a later leader has sent its batches
             self._leadership = Leadership(head, self._stored, self._committed, self._timing, self._clock)
 
     async def _lead(self, leadership: Leadership) -> None:
@@ -409,8 +438,10 @@ class StoreReplica:
         compaction = Compaction(leadership, self._machine, self._state, self.check_records, self._timing, self._runtime)
         compacting = asyncio.get_running_loop().create_task(compaction.run(), name="compaction")
         try:
-            self._change_node_state(NodeState.LEADER)
             self._resign_if_sealed()
+            if self._election.holds_off(self._clock()):  # It was told to resign during the claim.
+                leadership.resign()
+            self._change_node_state(NodeState.FOLLOWER if leadership.is_resigning else NodeState.LEADER)
             self._rounds.retry(at_once=True)
             await leadership.run()
         finally:

@@ -25,7 +25,7 @@ from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.replica import StateMachine
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.waiting import to_the_end
-from conclave.storage.errors import StorageError
+from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs, Progress, Stream, advance
 from conclave.storage.state.store import StateReader, StateStore
 
@@ -36,6 +36,8 @@ LOG_BYTES_MIN: Final = 4 << 20
 TRIMMED_ENTRIES_MAX: Final = 1024
 TRIMMED_CHUNKS_MAX: Final = 32
 """What one write deletes."""
+RETRY_ROUNDS_MAX: Final = 128
+"""The pause after a failed checkpoint doubles up to this many rounds, because an attempt may write the whole state."""
 
 RecordCheck = Callable[[int, Pairs], bool]
 """Tells whether records of the state at an index are authentic."""
@@ -59,25 +61,30 @@ class Compaction:
         self._check = check
         self._timing = timing
         self._runtime = runtime
-        self._attempted_at = runtime.clock()
+        self._written_at = runtime.clock()
 
     async def run(self) -> None:
         """Work until the term is over."""
-        with contextlib.suppress(NotLeader):
-            while True:
-                await asyncio.sleep(self._timing.retention_seconds)
+        rounds = 1
+        while True:
+            await asyncio.sleep(rounds * self._timing.retention_seconds)
+            rounds = min(2 * rounds, RETRY_ROUNDS_MAX)
+            try:
                 await self._trim()
                 if self._is_due(self._leadership.head):
-                    self._attempted_at = self._runtime.clock()
-                    try:
-                        await self._write_checkpoint()
-                    except StorageError as error:
-                        log.warning("cannot write a checkpoint", extra={"reason": str(error)})
+                    await self._write_checkpoint()
+                rounds = 1
+            except NotLeader:
+                return
+            except StorageError as error:
+                log.warning("cannot write a checkpoint", extra={"reason": str(error)})
+            except Exception:  # the edge of the loop: without it, the store would grow unnoticed
+                log.exception("cannot write a checkpoint")
 
     def _is_due(self, head: Head) -> bool:
         if head.log_bytes >= max(LOG_BYTES_MIN, head.checkpoint.size_bytes // 2):
             return True
-        return head.log_bytes > 0 and self._runtime.clock() - self._attempted_at >= self._timing.checkpoint_seconds
+        return head.log_bytes > 0 and self._runtime.clock() - self._written_at >= self._timing.checkpoint_seconds
 
     async def _trim(self) -> None:
         while (head := self._leadership.head).trimmed_index < head.checkpoint.index:
@@ -94,25 +101,26 @@ class Compaction:
         while self._machine.durable_index < before.index:  # noqa: ASYNC110  # flushes have no event
             await asyncio.sleep(self._timing.fast_poll_seconds)
         with contextlib.closing(self._state.open_reader()) as reader:
-            checkpoint = None if reader.is_staging else await self._write_chunks(reader, before.checkpoint.end_chunk)
-        if checkpoint is None:
-            return
+            if reader.is_staging:
+                return
+            checkpoint = await self._write_chunks(reader, before.checkpoint.end_chunk)
 
         def published(head: Head) -> Head:
             return structs.replace(head, checkpoint=checkpoint, log_bytes=head.log_bytes - before.log_bytes)
 
         leftovers = chunk_key(checkpoint.end_chunk), chunk_key(NUMBER_MAX)
         await self._leadership.amend(Amendment(published, (), leftovers))
+        self._written_at = self._runtime.clock()
         log.info("wrote a checkpoint", extra={"index": checkpoint.index, "size_bytes": checkpoint.size_bytes})
 
-    async def _write_chunks(self, reader: StateReader, first: int) -> Checkpoint | None:
-        """Store a state from a chunk number on; return None if its records fail the check."""
+    async def _write_chunks(self, reader: StateReader, first: int) -> Checkpoint:
+        """Store a state from a chunk number on; raise `Corrupt` if its records fail the check."""
         chunks = _verified(Stream(reader, self._runtime.random_bytes(SNAPSHOT_ID_BYTES)))
         index, end, size_bytes = reader.applied.index, first, 0
         while found := await to_the_end(asyncio.to_thread(next, chunks, None)):
             chunk, pairs = found
             if not self._check(index, pairs):
-                return None
+                raise Corrupt("this node cannot authenticate the records of its state")
             await self._leadership.amend(Amendment(puts=[(chunk_key(end), chunk)]))
             end, size_bytes = end + 1, size_bytes + len(chunk)
         return Checkpoint(index, first, end, size_bytes)

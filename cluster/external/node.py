@@ -154,6 +154,8 @@ class ExternalNode(ClusterNode):
                 await self._keep_roster()
             except (ClusterError, StorageError) as error:  # `fault` shows those that last
                 log.debug("housekeeping has failed", extra={"reason": str(error)})
+            except Exception:  # the edge of the loop: without it, the node would drop out of the roster unnoticed
+                log.exception("housekeeping has failed")
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self._timing.round_seconds):
                     await self._is_due.wait()

@@ -3,7 +3,6 @@
 A registration only tells where to dial. What a node has announced over an authenticated connection takes precedence.
 """
 
-import contextlib
 from collections.abc import Callable
 from typing import Final
 
@@ -16,7 +15,7 @@ from conclave.cluster.external.stores.store import Change
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.replica import Peer
 from conclave.cluster.transport.frames import Announce
-from conclave.storage.errors import StorageError
+from conclave.storage.errors import Corrupt, UnsupportedFormat
 
 EXPIRY_INTERVALS: Final = 3
 """A registration expires after this many missed writes."""
@@ -137,8 +136,13 @@ class Roster:
         """Note the registrations, and forget nodes without one; return the keys of the expired ones."""
         now, listed, expired = self._clock(), {self._raft_id}, []
         for key, value in stored.items():
-            with contextlib.suppress(StorageError):  # Its node writes it again.
+            try:
                 registration = records.decode(value, Registration)
+            except UnsupportedFormat:
+                continue
+            except Corrupt:
+                expired.append(key)  # If its node runs, that writes it again.
+            else:
                 known = self._known.setdefault(registration.raft_id, _Known(registration.announce, now))
                 if registration != known.registration:
                     known.registration, known.seen_at = registration, now

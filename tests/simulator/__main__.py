@@ -19,6 +19,8 @@ from tests.simulator.nodes.with_workers import play as play_workers
 from tests.simulator.nodes.worker_mutations import judge_all as judge_workers
 from tests.simulator.nodes.world import faults_of as faults_of_nodes
 from tests.simulator.play import Outcome, play, summary
+from tests.simulator.stores.mutations import judge_all as judge_stores
+from tests.simulator.stores.play import play as play_stores
 from tests.simulator.vaults import play as play_vaults
 from tests.simulator.world import World
 
@@ -47,6 +49,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--trace", action="store_true", help="with --seed: print everything that happens")
     parser.add_argument("--nodes", action="store_true", help="play whole nodes instead of cores")
     parser.add_argument("--workers", action="store_true", help="play whole nodes with lagging workers")
+    parser.add_argument("--stores", action="store_true", help="play whole nodes on an external store")
     parser.add_argument("--vaults", action="store_true", help="play whole vaults whose key shares are changed")
     parser.add_argument("--accounts", action="store_true", help="play whole vaults that manage accounts elsewhere")
     parser.add_argument(
@@ -63,9 +66,16 @@ def main(arguments: list[str] | None = None) -> int:
             "accounts": judge_accounts,
             "workers": judge_workers,
             "nodes": judge_nodes,
+            "stores": judge_stores,
         }
         return next((judge for name, judge in judges.items() if getattr(chosen, name)), judge_all)()
-    kinds = {"accounts": play_accounts, "vaults": play_vaults, "workers": play_workers, "nodes": play_nodes}
+    kinds = {
+        "accounts": play_accounts,
+        "vaults": play_vaults,
+        "workers": play_workers,
+        "nodes": play_nodes,
+        "stores": play_stores,
+    }
     playing = next((kind for name, kind in kinds.items() if getattr(chosen, name)), play)
     if chosen.seed is not None:
         return _play_one(chosen.seed, playing, is_traced=chosen.trace)

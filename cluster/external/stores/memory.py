@@ -16,12 +16,20 @@ class MemoryStore(Store):
     @override
     async def read(self, start: str, end: str, limit: int) -> list[tuple[str, bytes]]:
         await asyncio.sleep(0)
+        return self.find(start, end, limit)
+
+    def find(self, start: str, end: str, limit: int) -> list[tuple[str, bytes]]:
+        """Do the same as `read`, at once."""
         return sorted(pair for pair in self.values.items() if start <= pair[0] < end)[:limit]
 
     @override
     async def swap(self, change: Change) -> bool:
-        assert sum(len(value) for _, value in change.puts) <= CHANGE_BYTES_MAX, "a real store would reject it"
         await asyncio.sleep(0)
+        return self.perform(change)
+
+    def perform(self, change: Change) -> bool:
+        """Do the same as `swap`, at once."""
+        assert sum(len(value) for _, value in change.puts) <= CHANGE_BYTES_MAX, "a real store would reject it"
         if self.values.get(change.key) != change.old:
             return False
         if change.deleted is not None:

@@ -6,7 +6,7 @@
   waits, and follows in its order when it goes on; what belongs to a dead process waits for ever.
 * Within a process `time()` is its own monotone clock, which may run faster or slower than the world's.
 
-There are no sockets and no threads.
+There are no sockets. Work for a thread runs on the loop, a little later.
 """
 
 import asyncio
@@ -17,6 +17,8 @@ from typing import Any, TypeVar, TypeVarTuple
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
+
+THREAD_SECONDS = 0.005
 
 
 class Stuck(Exception):
@@ -171,6 +173,18 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         handle = super().call_at(moment, self._run_in, process, cell, callback, args, context, context=context)
         cell.append(handle)
         return handle
+
+    def run_in_executor(  # type: ignore[override]  # as in asyncio, with the arguments' types left open
+        self, executor: object, func: Callable[..., T], *args: Any
+    ) -> asyncio.Future[T]:
+        """See `asyncio.loop`."""
+        del executor
+
+        async def work() -> T:
+            await asyncio.sleep(THREAD_SECONDS)
+            return func(*args)
+
+        return self.create_task(work(), name="thread")
 
     def _run_in(
         self,

@@ -1,7 +1,7 @@
 """Playing seeds of whole nodes from beginning to end."""
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
 
 from tests.simulator.linearizability import NotLinearizable, SearchTooLong, check
 from tests.simulator.nodes.clients import Client
@@ -25,9 +25,14 @@ def play(
 ) -> Outcome:
     """Play one seed: faults first, then healing."""
     world = kind(seed, trace=trace)
+    return outcome_of(seed, world, _story(world, play_seconds))
+
+
+def outcome_of(seed: int, world: World, story: Coroutine[Any, Any, None]) -> Outcome:
+    """Run a story in a seed's world, and judge it."""
     failure = ""
     try:
-        world.run(_story(world, play_seconds))
+        world.run(story)
     except (Broken, Stuck) as error:
         failure = str(error)
     if not failure:
@@ -56,10 +61,11 @@ async def _story(world: World, play_seconds: float) -> None:
     if world.faults.is_quiet and len(world.checkers.leaders) != 1:
         raise Broken(f"{len(world.checkers.leaders)} leaders without any fault")
     await world.heal()
-    await _must_live(world)
+    await must_live(world)
 
 
-async def _must_live(world: World) -> None:
+async def must_live(world: World) -> None:
+    """Raise `Broken` unless a write commits soon, and all members hold the same."""
     deadline = world.loop.time() + LIVE_SECONDS_MAX
     probe, has_written = Client(CLIENTS + 1, world), False
     while world.loop.time() < deadline:

@@ -109,7 +109,9 @@ class World:
     def _end(self) -> None:
         self._trace = None
         self.loop.set_exception_handler(lambda *_: None)
+        before = self.hash, self.happened.copy()  # Tasks end in no particular order.
         self.loop.end([life for server in self.servers for life in server.lives])
+        self.hash, self.happened = before
 
     def keep(self, task: Coroutine[Any, Any, Any], name: str) -> None:
         """Run something beside everything else."""

@@ -221,6 +221,7 @@ def _notes(declared: Declaration) -> str:
             ("any token", declared.is_granted),
             ("sudo", declared.sudo),
             ("while sealed, too", declared.while_sealed),
+            ("no token before initialization", bool(declared.before_init)),
             ("this node", declared.is_local),
         )
         if holds

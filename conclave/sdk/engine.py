@@ -394,6 +394,7 @@ class Declaration(Struct, frozen=True):
     is_granted: bool = False  # every valid token may use it, unless a rule denies that
     sudo: bool = False
     while_sealed: bool = False  # also available on a sealed or detached node; the addressed node always handles it
+    before_init: str = ""  # the handler on a node without any state; it needs no token
     is_local: bool = False  # about the addressed node: never forwarded
     needs_quorum: bool = True
     applies_locally: bool = False
@@ -422,6 +423,7 @@ def operation(
     is_granted: bool = False,
     sudo: bool = False,
     while_sealed: bool = False,
+    before_init: str = "",
     is_local: bool = False,
     needs_quorum: bool = True,
     applies_locally: bool = False,
@@ -448,6 +450,7 @@ def operation(
         is_granted: whether a token needs no rule for it. `deny` and the conditions of a matching rule still apply.
         sudo: whether the policy must also grant `sudo`.
         while_sealed: whether a sealed node serves it, too.
+        before_init: the name of another method, which serves it without a token on a node that has no state yet.
         is_local: whether it concerns the addressed node (seal, health), so that it is never forwarded.
         needs_quorum: False if a node that is cut off serves this local operation from its last known state.
         applies_locally: whether a standby applies this write before it responds. That is for settings that a node uses
@@ -486,6 +489,7 @@ def operation(
                 is_granted=is_granted,
                 sudo=sudo,
                 while_sealed=while_sealed,
+                before_init=before_init,
                 is_local=is_local,
                 needs_quorum=needs_quorum,
                 applies_locally=applies_locally,

@@ -15,7 +15,7 @@ import contextlib
 import logging
 import os
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from msgspec import Struct, structs
@@ -75,6 +75,11 @@ AUTHORITY_SECONDS_MAX: Final = 3.0
 """How long a joining node waits until the leader has checked that it has its own authority's key."""
 NOT_INITIALIZED: Final = "Vault is not initialized"
 ALREADY_INITIALIZED: Final = "Vault is already initialized"
+BEING_INITIALIZED: Final = "this node is being initialized; try again"
+NOT_FOUNDED: Final = (
+    "an initialization, restore or migration was interrupted, and this node has no data; "
+    "stop it, wipe its data directory, and do that again"
+)
 
 AUTHORITY_KEY: Final = "authority-key"
 NO_PUBLIC_KEY: Final = (
@@ -268,7 +273,7 @@ class Lifecycle:
         info = self.cluster_info()
         if info is not None:
             status |= {"cluster_name": info.name, "cluster_id": info.id}
-        warning = self._unsealer.warning
+        warning = NOT_FOUNDED if self._is_half_founded else self._unsealer.warning
         status |= {"storage_type": self.node.storage_type, "removed_from_cluster": self.condition == "removed"}
         return status | ({"warnings": [warning]} if warning else {})
 
@@ -311,15 +316,35 @@ class Lifecycle:
             config.validate()
         except InvalidSealConfig as error:
             raise InvalidRequest(str(error)) from error
-        if self.is_initialized or self._is_initializing:
-            raise InvalidRequest(ALREADY_INITIALIZED)
-        self._is_initializing = True
-        try:
+        with self.founding():
             created = await self._create(config, pgp_keys, root_token_pgp_key)
-        finally:
-            self._is_initializing = False
         log.info("initialized", extra={"secret_shares": secret_shares, "secret_threshold": secret_threshold})
         return created
+
+    def require_new(self) -> None:
+        """Check that this node may found a cluster.
+
+        Raises:
+            InvalidRequest: it has one, or is founding or joining one.
+        """
+        if self.is_initialized or self._is_initializing:
+            raise InvalidRequest(NOT_FOUNDED if self._is_half_founded else ALREADY_INITIALIZED)
+
+    @contextlib.contextmanager
+    def founding(self) -> Iterator[None]:
+        """Keep joins and other foundings away during the block; raises like `require_new`."""
+        self.require_new()
+        self._is_initializing = True
+        try:
+            yield
+        finally:
+            self._is_initializing = False
+
+    @property
+    def _is_half_founded(self) -> bool:
+        """Whether this node leads a cluster whose first records were never committed."""
+        is_leader = self.vault.replica.node_state is NodeState.LEADER
+        return is_leader and not self._is_initializing and self.seal_config() is None
 
     async def _create(self, numbers: SealConfig, pgp_keys: Sequence[str], root_token_pgp_key: str) -> Initialized:
         created = new_shares(numbers, os.urandom)
@@ -381,6 +406,8 @@ class Lifecycle:
             raise InvalidRequest(NOT_INITIALIZED)
         if self.vault.replica.node_state is NodeState.REMOVED:
             raise Unavailable(REMOVED)
+        if self._is_initializing:
+            raise Unavailable(BEING_INITIALIZED)
         await self._unsealer.enter(key, is_migration=is_migration)
 
     def _clear_record_changed(self, _index: int, key: bytes) -> None:

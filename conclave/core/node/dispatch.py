@@ -18,8 +18,9 @@ from conclave.core.node.writes import Writes
 from conclave.core.quotas.rate_limits import RateLimiter
 from conclave.core.request.outcomes import Done, with_headers
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Request
+from conclave.sdk.engine import Match, Request
 from conclave.sdk.errors import TooManyRequests
+from conclave.storage.barrier.seal import KEYRING_KEY
 
 
 class Dispatcher:
@@ -40,6 +41,8 @@ class Dispatcher:
     def _dispatch(self, request: Request, done: Done) -> None:
         node, planner = self._node, self._node.pipeline.planner
         match = planner.plan_sealed(request)
+        if match is None and node.keys is None:
+            match = self._plan_before_init(request)
         if match is not None:
             self._local.serve_sealed(match, request, done)
             return
@@ -52,6 +55,11 @@ class Dispatcher:
             self._writes.pace(plan, request, done)
         else:
             self._reads.serve(plan, routed, view, request, done)
+
+    def _plan_before_init(self, request: Request) -> Match | None:
+        match = self._node.pipeline.planner.plan_before_init(request)
+        is_blank = match is not None and self._node.store.overlay.get(KEYRING_KEY, uncommitted=False) is None
+        return match if is_blank else None
 
     def count(self, request: Request) -> Mapping[str, str]:
         """Count a request that a worker serves; see `_within_limits`."""

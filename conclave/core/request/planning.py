@@ -37,6 +37,7 @@ class Planner:
         self._caches = caches
         self._metrics = metrics
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
+        self._before_init: dict[tuple[str, Operation], Declaration] = {}
 
     def route(self, request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
         """Return the plan of a request, the request with its path within its namespace, and that namespace's records."""
@@ -159,6 +160,14 @@ class Planner:
         for declared in declarations:
             if declared.pattern in patterns:
                 self._while_sealed.setdefault(SYSTEM_PATH + declared.pattern, {})[declared.operation] = declared
+            if declared.before_init:
+                instead = structs.replace(declared, handler_name=declared.before_init)
+                self._before_init[SYSTEM_PATH + declared.pattern, declared.operation] = instead
+
+    def plan_before_init(self, request: Request) -> Match | None:
+        """Return the operation if a node without any state serves it; otherwise None."""
+        declared = self._before_init.get((request.path, request.operation))
+        return None if declared is None or request.namespace else Match(declared, {})
 
     def plan_sealed(self, request: Request) -> Match | None:
         """Return the operation if it works in any state of the node; otherwise None.

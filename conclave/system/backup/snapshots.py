@@ -2,6 +2,7 @@
 
     save      read barrier ▸ flush ▸ one read transaction, streamed during further writes; on any node
     restore   spool ▸ check everything ▸ freeze ▸ stage through the log ▸ swap; on the leader
+    found     spool ▸ check everything ▸ found a cluster with it (`founding.py`); on a node that is not initialised
 
 Rules it enforces:
 
@@ -39,6 +40,7 @@ from typing import IO, TYPE_CHECKING, Final, TypeVar
 
 from msgspec import structs
 
+from conclave.cluster.errors import ClusterError, JoinRejected
 from conclave.cluster.features import Feature
 from conclave.cluster.replica import SnapshotStatus
 from conclave.core.seal.join_proofs import JOIN_KEY
@@ -48,7 +50,7 @@ from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
 from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.errors import InternalError, InvalidRequest, TooLarge, Unavailable
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, TooLarge, Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring, wrap_keyring
 from conclave.storage.barrier.seal import (
@@ -65,8 +67,9 @@ from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
 from conclave.storage.state.store import StateReader
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import KEY_BYTES_MIN
+from conclave.system.backup.founding import bounded, found_with
 from conclave.system.backup.staging import portions_of, replacing_state
-from conclave.system.lifecycle import AUTHORITY_KEY
+from conclave.system.lifecycle import AUTHORITY_KEY, Lifecycle
 from conclave.system.unseal.pgp_keys import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
 from conclave.system.unseal.root_key_rotation import ROOT_KEYS, earlier_root_keys
 
@@ -85,6 +88,8 @@ DOWNLOADS_MAX: Final = 4
 """Simultaneous downloads: each prevents the reuse of its pages."""
 KEY_BYTES_MAX: Final = 511
 """The longest key in the state."""
+FIRST_MEMBER_BYTES: Final = 512
+"""The position in a file before which only its compression has been checked."""
 
 FOREIGN: Final = (
     "the snapshot was taken from a cluster with other keys, so it cannot be read here; restore it into a node of its "
@@ -97,6 +102,11 @@ NOT_ALONE: Final = (
 )
 CORRUPT_HERE: Final = "the state of this node is corrupt: save a snapshot on another node"
 NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
+MAYBE_OF_VAULT: Final = "a snapshot of Vault or OpenBao needs `conclave operator import` instead"
+INTERRUPTED: Final = (
+    "the restore was interrupted; run `conclave status`: if the node is not initialized, restore again; if it shows a "
+    "warning, follow that; otherwise the restore is complete. The cause: {cause}"
+)
 
 OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT)
 """The cluster's own records, which a restore does not replace."""
@@ -192,25 +202,57 @@ class Snapshots:
             Unavailable: another restore is in progress, or leadership was lost; the message tells the outcome.
             NotLeader: this node does not lead; nothing has changed.
         """
-        if self._is_receiving:
-            raise Unavailable(RESTORING)
-        self._is_receiving = True
-        store = self._vault.store
-        spool = new_spool(self.spool_directory)
         try:
-            await self._receive(upload, spool)
-            keys = self._vault.serving_keys()
-            count, keyring = await self._verify(spool, keys, is_forced=is_forced)
-            await self._bring_in(spool, keys, keyring)
+            async with self._spooled(upload) as spool:
+                keys = self._vault.serving_keys()
+                count, keyring = await self._verify(spool, keys, is_forced=is_forced)
+                await self._bring_in(spool, keys, keyring)
         except (Corrupt, SnapshotMismatch) as error:
             raise InvalidRequest(str(error)) from error
         except WrongKey as error:
             log.warning("rejected a snapshot", extra={"reason": str(error)})
             raise InvalidRequest(str(error) if is_forced else FOREIGN) from error
+        log.info("restored a snapshot", extra={"records": count, "other_keys": keyring is None})
+
+    async def found(self, upload: AsyncIterator[bytes], lifecycle: Lifecycle) -> None:
+        """Initialise this node with an uploaded file. Until that is checked, an init or a join may come first, and wins.
+
+        Raises:
+            InvalidRequest: the node is initialised, the file is not a valid snapshot, or it arrives too slowly; nothing has
+                changed.
+            TooLarge: there is not enough space; nothing has changed.
+            Unavailable: another restore is in progress, or this one was interrupted; the message tells what to do.
+        """
+        lifecycle.require_new()
+        async with self._spooled(bounded(upload, lifecycle.require_new)) as spool:
+            try:
+                count, _ = await self._verify(spool, None, is_forced=True)
+            except (Corrupt, SnapshotMismatch, WrongKey) as error:
+                is_foreign = spool.tell() < FIRST_MEMBER_BYTES  # The check has failed at the start of the file.
+                raise InvalidRequest(f"{error}; {MAYBE_OF_VAULT}" if is_foreign else str(error)) from error
+            with lifecycle.founding():
+                try:
+                    await found_with(self._vault.store, self._vault.membership, self._records(spool, Checking(spool)))
+                except JoinRejected as error:
+                    raise InvalidRequest(str(error)) from error
+                except (ClusterError, RequestError, StorageError) as error:
+                    raise Unavailable(INTERRUPTED.format(cause=error)) from error
+        await self._keep_now()
+        log.info("initialized from a snapshot", extra={"records": count})
+
+    @contextlib.asynccontextmanager
+    async def _spooled(self, upload: AsyncIterator[bytes]) -> AsyncIterator[IO[bytes]]:
+        """Yield an upload as a file; one at a time."""
+        if self._is_receiving:
+            raise Unavailable(RESTORING)
+        spool = new_spool(self.spool_directory)
+        self._is_receiving = True
+        try:
+            await self._receive(upload, spool)
+            yield spool
         finally:
             self._is_receiving = False
-            store.in_thread_later(spool.close)
-        log.info("restored a snapshot", extra={"records": count, "other_keys": keyring is None})
+            self._vault.store.in_thread_later(spool.close)
 
     async def _receive(self, upload: AsyncIterator[bytes], spool: IO[bytes]) -> None:
         """Store an upload until it can be checked completely."""
@@ -243,7 +285,9 @@ class Snapshots:
         count, _ = await self._verify(file, self._vault.serving_keys())
         return count
 
-    async def _verify(self, spool: IO[bytes], keys: Keys, *, is_forced: bool = False) -> tuple[int, Keyring | None]:
+    async def _verify(
+        self, spool: IO[bytes], keys: Keys | None, *, is_forced: bool = False
+    ) -> tuple[int, Keyring | None]:
         """Verify a spooled file; return its number of records, and the keyring that opens them.
 
         The keyring is None if the file was forced and has another cluster's keys.
@@ -253,7 +297,7 @@ class Snapshots:
             WrongKey: its keys are not those of this cluster, or its seal does not match them.
         """
         store = self._vault.store
-        earlier = earlier_root_keys(self._vault.view(keys, store.reading()))
+        earlier = () if keys is None else earlier_root_keys(self._vault.view(keys, store.reading()))
         key_check = _KeyCheck(keys, earlier, takes_other_keys=is_forced)
         checking = Checking(spool, key_check.decrypt_sums)
         await store.in_thread(lambda: spool.seek(0))
@@ -371,14 +415,14 @@ class _KeyCheck:
     The snapshot contains its own keyring, wrapped by the root key. Its terms may differ from those of this cluster.
 
     Args:
-        keys: of this cluster.
+        keys: of this cluster; None if there is none yet.
         earlier: its previous root keys.
         takes_other_keys: whether to accept another cluster's keyring, whose seal cannot be checked.
     """
 
-    def __init__(self, keys: Keys, earlier: Sequence[bytes], *, takes_other_keys: bool) -> None:
+    def __init__(self, keys: Keys | None, earlier: Sequence[bytes], *, takes_other_keys: bool) -> None:
         self._keys = keys
-        self._root_keys = (keys.root_key, *reversed(earlier))
+        self._root_keys = () if keys is None else (keys.root_key, *reversed(earlier))
         self._takes_other_keys = takes_other_keys
         self._clear: dict[bytes, bytes] = {}
 
@@ -411,7 +455,7 @@ class _KeyCheck:
         if not wrapped:
             raise WrongKey("the snapshot has no keyring")
         keyring = self._opened(wrapped)
-        if keyring is None:
+        if keyring is None or self._keys is None:
             if not self._takes_other_keys:
                 raise WrongKey("the snapshot's keyring belongs to another root key than those of this cluster")
             check_clear_records(self._clear)

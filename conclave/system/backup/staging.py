@@ -59,13 +59,15 @@ class Staging:
     Args:
         store: where to propose the entries.
         freeze: the exclusive right to propose.
+        in_flight_max: the number of entries at a time.
 
     Attributes:
         before_swap: called after the last staged record; an exception prevents the swap.
     """
 
-    def __init__(self, store: ReplicatedState, freeze: Freeze) -> None:
+    def __init__(self, store: ReplicatedState, freeze: Freeze, in_flight_max: int = IN_FLIGHT_MAX) -> None:
         self._store = store
+        self._in_flight_max = in_flight_max
         self._freeze = freeze
         self.before_swap: Callable[[], None] = lambda: None
         self._in_flight: deque[asyncio.Future[ProposalResult]] = deque()
@@ -81,7 +83,7 @@ class Staging:
         """
         self._stage(Stage.BEGIN, [])
         async for puts in portions:
-            await self._wait(IN_FLIGHT_MAX - 1)
+            await self._wait(self._in_flight_max - 1)
             self._stage(Stage.PUTS, puts)
         await self._wait(0)
         self.before_swap()

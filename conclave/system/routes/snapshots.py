@@ -9,11 +9,13 @@ other operation.
   stream their body mistake a redirect for success (observed with `bao`).
 * `snapshot-force` also accepts a state with other keys, if the node is the only member. The node is sealed before the
   response is sent; afterwards, the shares of the restored state unseal it.
+* A node that is not initialised takes a snapshot at both paths without a token, as it takes `sys/init`.
 
 Source: Vault's API page "sys/storage/raft"; recorded from a real server, which rejects invalid files with 500 instead of 400.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Final
 
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
@@ -21,6 +23,8 @@ from conclave.sdk.engine import Context, Engine, Request, Response, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.lifecycle import Lifecycle
+
+NO_UPLOAD: Final = "the request's body must be a snapshot"
 
 
 class SnapshotOperations(Engine):
@@ -36,15 +40,22 @@ class SnapshotOperations(Engine):
         del ctx
         return Response(download=await self.snapshots.download())
 
-    @operation("storage/raft/snapshot", update=True, is_local=True)
+    @operation("storage/raft/snapshot", update=True, is_local=True, before_init="initialize_from_snapshot")
     async def restore_snapshot(self, ctx: Context) -> Response:
         """Restore the whole state from a file that was saved by this cluster."""
         return await self._restore(ctx, is_forced=False)
 
-    @operation("storage/raft/snapshot-force", update=True, is_local=True)
+    @operation("storage/raft/snapshot-force", update=True, is_local=True, before_init="initialize_from_snapshot")
     async def force_snapshot(self, ctx: Context) -> Response:
         """Restore the whole state from a file, even of a cluster with other keys."""
         return await self._restore(ctx, is_forced=True)
+
+    async def initialize_from_snapshot(self, ctx: Context) -> Response:
+        """Found a cluster with the state of a file."""
+        if ctx.request.upload is None:
+            raise InvalidRequest(NO_UPLOAD)
+        await self.snapshots.found(ctx.request.upload, self.lifecycle)
+        return Response()
 
     async def _restore(self, ctx: Context, *, is_forced: bool) -> Response:
         async def restore(upload: AsyncIterator[bytes]) -> Response:
@@ -59,7 +70,7 @@ async def upload_to_leader(
 ) -> Response:
     """Pass a request's streamed body to a function if this node leads, and else forward the request."""
     if request.upload is None:
-        raise InvalidRequest("the request's body must be a snapshot")
+        raise InvalidRequest(NO_UPLOAD)
     if vault.is_active:
         return await receive(request.upload)
     if request.forwarded_by:

@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 
 HALF_INITIALIZED: Final = (
     "this node has an identity but no keys: its initialization was interrupted, or its state has not arrived yet; "
-    "if it founded its cluster, wipe its data directory and initialize again"
+    "if it founded its cluster, wipe its data directory and initialize or restore again"
 )
 NO_MIGRATION: Final = "can't perform a seal migration, no migration seal found"
 MIGRATION_PENDING: Final = "migrate option not provided and seal migration is pending"

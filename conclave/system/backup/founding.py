@@ -1,0 +1,85 @@
+"""Founds a cluster whose first state is that of another one: from a snapshot, or from `operator migrate`.
+
+    bootstrap ▸ stage through the log ▸ swap ▸ finish the bootstrap
+
+It needs no keys, and is the same on every storage. The node stays sealed. When it first becomes active, it replaces the other
+cluster's authority and adds a key term, as after a forced restore (docs/internals/adr/0012-forced-restore.md).
+
+An interruption leaves no partial state. An external store is uninitialised again; a data directory has an identity without
+keys, and must be wiped.
+"""
+
+import asyncio
+import contextlib
+import uuid
+from collections.abc import AsyncIterator, Callable
+from typing import Final
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.replica import Membership
+from conclave.core.state.state_machine import ReplicatedState
+from conclave.sdk.errors import InvalidRequest
+from conclave.storage.snapshot.stream import Pairs
+from conclave.storage.state.overlay import FLUSH_BYTES
+from conclave.system.backup.staging import IN_FLIGHT_MAX, Staging, portions_of
+
+UNFLUSHED_BYTES_MAX: Final = 2 * FLUSH_BYTES
+"""Staging waits for the disk when this much is only in memory."""
+UPLOAD_STEP_BYTES: Final = 1 << 20
+UPLOAD_STEP_SECONDS_MAX: Final = 30.0
+"""The slowest upload without a token. A node takes one at a time, so a stalled one must end."""
+
+TOO_SLOW: Final = "the upload is too slow: less than 1 MiB in 30 seconds; nothing has changed"
+
+
+async def found_with(
+    store: ReplicatedState, membership: Membership, records: AsyncIterator[Pairs], in_flight_max: int = IN_FLIGHT_MAX
+) -> None:
+    """Make a detached node the only member of a new cluster with these records. An exception of `records` prevents that.
+
+    Raises:
+        JoinRejected: the storage holds a cluster; nothing has changed.
+        ClusterError, RequestError, StorageError: it was interrupted.
+    """
+    await membership.bootstrap(str(uuid.uuid4()))
+    try:
+        freeze = store.freeze(changes_keys=True)
+        try:
+            await Staging(store, freeze, in_flight_max).run(portions_of(_flushing(store, records), {}))
+        finally:
+            store.thaw(freeze)
+        await membership.finish_bootstrap()  # at once: an automatic seal is about to let clients write
+    except Exception:
+        with contextlib.suppress(ClusterError):  # A founder that goes on leading would keep others from the store.
+            await membership.step_down()
+        raise
+
+
+async def _flushing(store: ReplicatedState, records: AsyncIterator[Pairs]) -> AsyncIterator[Pairs]:
+    async for pairs in records:
+        if store.overlay.pending_bytes > UNFLUSHED_BYTES_MAX:
+            await store.flush_up_to(store.overlay.applied_index)
+        yield pairs
+
+
+async def bounded(upload: AsyncIterator[bytes], check: Callable[[], None]) -> AsyncIterator[bytes]:
+    """Yield the pieces of an upload for as long as they arrive fast enough, and `check` does not raise.
+
+    Raises:
+        InvalidRequest: it is too slow.
+    """
+    loop = asyncio.get_running_loop()
+    deadline, step_bytes = loop.time() + UPLOAD_STEP_SECONDS_MAX, 0
+    while True:
+        try:
+            async with asyncio.timeout_at(deadline):
+                piece = await anext(upload, None)
+        except TimeoutError:
+            raise InvalidRequest(TOO_SLOW) from None
+        if piece is None:
+            return
+        check()
+        yield piece
+        step_bytes += len(piece)
+        if step_bytes >= UPLOAD_STEP_BYTES:
+            deadline, step_bytes = loop.time() + UPLOAD_STEP_SECONDS_MAX, 0

@@ -96,6 +96,7 @@ REGISTRY: Final = {
     "operator init": _AT + "operator:init",
     "operator key-status": _AT + "operator:key_status",
     "operator members": _AT + "operator:members",
+    "operator migrate": _AT + "migrate:migrate",
     "operator raft autopilot get-config": _AT + "autopilot:get_config",
     "operator raft autopilot set-config": _AT + "autopilot:set_config",
     "operator raft autopilot state": _AT + "autopilot:state",
@@ -167,10 +168,6 @@ ABSENT: Final = {
     ),
     "-autocomplete-uninstall": "remove the line with `conclave completion` from your shell's start file",
     "events": "there is no event stream; follow changes with an audit device, or with templates of `conclave agent`",
-    "operator migrate": (
-        "there is one kind of storage. To move a cluster, use `conclave operator raft snapshot save` and `restore`; "
-        "to move from Vault, copy the data through the API"
-    ),
     "plugin deregister": _BUILT_IN,
     "plugin register": _BUILT_IN,
     "plugin reload-status": "a reload is complete when `conclave plugin reload` returns",

@@ -26,6 +26,7 @@ from conclave.config.schema import (
     InmemStorage,
     KubernetesRegistration,
     Listener,
+    MigrationConfig,
     PostgreSqlStorage,
     RaftStorage,
     ServerConfig,
@@ -68,6 +69,7 @@ _BLOCKS: Final[Mapping[str, _Kinds]] = {
 _ALIASES: Final = {"backend": "storage"}
 _COMBINED: Final = ("listener", "audit", "seal", "initialize")
 """Blocks that are combined from all files."""
+_MIGRATED: Final = ("storage_source", "storage_destination")
 _RESERVED_HEADERS: Final = "x-vault-"
 _SECRETS_OF_INIT: Final = frozenset({"unseal_keys_b64", "keys_base64", "recovery_keys_b64", "root_token"})
 """Keys in the output of `operator init -format=json`, which people save beside the configuration."""
@@ -131,6 +133,21 @@ def load_seal_blocks(path: Path, environment: Mapping[str, str]) -> tuple[tuple[
         raise ConfigError(str(error)) from error
     except OSError as error:  # an unreadable directory
         raise ConfigError(f"{error.filename}: {error.strerror}") from error
+
+
+def load_migration(file: Path, environment: Mapping[str, str]) -> tuple[MigrationConfig, list[str]]:
+    """Return the file of `operator migrate`, and its warnings.
+
+    Raises:
+        ConfigError: it cannot be read, or is invalid.
+    """
+    reader = _Reader({})
+    try:
+        config = reader.migration(file, environment)
+        _check_migration(config)
+    except (ConfigError, HclError, TextError) as error:
+        raise ConfigError("\n  ".join([str(error), *reader.warnings()])) from error
+    return config, list(reader.warnings())
 
 
 def _files(paths: Sequence[Path]) -> Iterator[Path]:
@@ -200,6 +217,26 @@ class _Reader:
         body = parse(_text(file), self._source).body
         seals = Object(tuple(item for item in body.items if item.key == "seal"), body.line)
         return tuple(self._fields(ServerConfig, seals, "").get("seal", ()))
+
+    def migration(self, file: Path, environment: Mapping[str, str]) -> MigrationConfig:
+        """Read the file of `operator migrate`; its two blocks are `storage` blocks by other names."""
+        self._source = str(file)
+        body = parse(_text(file), self._source).body
+        others = Object(tuple(item for item in body.items if item.key not in _MIGRATED), body.line)
+        values = self._fields(MigrationConfig, others, "migration.")
+        for key in _MIGRATED:
+            blocks = self._blocks(body, key, 1)
+            if len(blocks) != 1:
+                raise ConfigError(f"{file}: expected one {key} block, not {len(blocks)}")
+            try:
+                kind = self._kind("storage", blocks[0])
+            except HclError as error:
+                raise ConfigError(
+                    f"{error}; for the data of Vault or OpenBao, use `conclave operator import`"
+                ) from error
+            values[key] = self._block(kind, blocks[0], "storage.")
+            values[key] = self._complete_storage(values[key], environment)
+        return MigrationConfig(**values)
 
     def finish(self, environment: Mapping[str, str]) -> ServerConfig:
         """Return the complete configuration.
@@ -393,6 +430,18 @@ def _check(config: ServerConfig) -> None:
         for name in ("leader_ca_cert", "leader_client_cert", "leader_client_key"):
             if getattr(target, name) and getattr(target, f"{name}_file"):
                 raise ConfigError(f"retry_join {target.leader_api_addr}: give {name} or {name}_file, not both")
+
+
+def _check_migration(config: MigrationConfig) -> None:
+    source, destination = config.storage_source, config.storage_destination
+    for key, storage in zip(_MIGRATED, (source, destination), strict=True):
+        if not storage.is_durable:
+            raise ConfigError(f'{key} "{storage.name}" keeps no data')
+    if directory := destination.data_directory:
+        if source.data_directory and source.data_directory.resolve() == directory.resolve():
+            raise ConfigError("storage_source and storage_destination have the same path")
+        if destination.has_peers and not config.cluster_addr:
+            raise ConfigError(f'storage_destination "{destination.name}" needs the cluster_addr of its first node')
 
 
 def _problem(listener: Listener | UnixListener) -> str:

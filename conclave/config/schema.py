@@ -410,11 +410,22 @@ class Initialize(Struct, frozen=True):
         return f'initialize "{self.name}"'
 
 
+AnyStorage: TypeAlias = RaftStorage | PostgreSqlStorage | EtcdStorage | InmemStorage
+
+
+class MigrationConfig(Struct, frozen=True):
+    """The file of `operator migrate`."""
+
+    storage_source: Annotated[AnyStorage, Meta(description="The storage of the stopped cluster.")]
+    storage_destination: Annotated[AnyStorage, Meta(description="An empty storage.")]
+    cluster_addr: Annotated[str, Meta(description='That of the first node of a destination "raft".')] = ""
+
+
 class ServerConfig(Struct, frozen=True):
     """The whole configuration of one node."""
 
     storage: Annotated[
-        RaftStorage | PostgreSqlStorage | EtcdStorage | InmemStorage,
+        AnyStorage,
         Meta(description='Where data is kept: "raft" or "inmem"; `backend` is another name.'),
     ]
     listener: Annotated[

@@ -92,7 +92,10 @@ def _downloaded(call: Call, target: Path | None) -> Iterator[Path]:
 def restore(call: Call) -> int:
     """Restore the cluster's state from a snapshot.
 
-    $ conclave operator raft snapshot restore backup.snap
+    A node that is not initialized takes a snapshot of any cluster and storage, without a token or -force. The key shares or
+    the automatic seal of the snapshot's cluster then unseal it.
+
+        $ conclave operator raft snapshot restore backup.snap
     """
     source = Path(call.argument(0)).expanduser()
     path = "sys/storage/raft/snapshot-force" if call.flags.boolean("force") else "sys/storage/raft/snapshot"

@@ -1,0 +1,69 @@
+"""Reads a store without being one of its nodes, for `operator migrate`. Nothing here writes to the store."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.external import history
+from conclave.cluster.external.cache import Cache, Outdated
+from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.records import Head
+from conclave.cluster.external.stores.store import Store
+from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.replica import StateMachine
+from conclave.storage.state.store import StateStore
+
+RUNNING: Final = "its nodes are still running; stop all of them first"
+
+
+class Unusable(ClusterError):
+    """The store is in use, or no node could follow it; the message says which."""
+
+
+class OfflineStore:
+    """A store that should have no running node. Every method raises `StoreError` and `StorageError`, as in `StoredLog`."""
+
+    def __init__(self, store: Store, timing: StoreTiming) -> None:
+        self._stored = StoredLog(store, timing.call_seconds)
+        self._timing = timing
+
+    async def founded_head(self) -> Head | None:
+        """Return the head of its cluster; None if it holds none."""
+        head = await self._stored.head()
+        return head if head is not None and head.is_founded else None
+
+    async def require_stopped(self, head: Head) -> None:
+        """Check that no node runs. A killed one leaves its registration, so this may take the time of one renewal.
+
+        Raises:
+            Unusable: one does.
+        """
+        timing, clock = self._timing, asyncio.get_running_loop().time
+        registrations = await self._stored.registrations()
+        if not registrations and not head.leader:
+            return
+        end = clock() + timing.registration_seconds + timing.round_seconds + timing.silence_seconds
+        while clock() < end:
+            await asyncio.sleep(timing.poll_seconds)
+            await self.require_unchanged(head)
+            if await self._stored.registrations() != registrations:
+                raise Unusable(RUNNING)
+
+    async def require_unchanged(self, head: Head) -> None:
+        """Check that no node has led since a head was read; raises like `require_stopped`."""
+        if await self._stored.head() != head:
+            raise Unusable(RUNNING)
+
+    async def load(self, head: Head, machine: StateMachine, state: StateStore, applied: Callable[[], None]) -> None:
+        """Apply all entries to an empty state. That includes the last batch, which a killed leader may have acknowledged.
+
+        Raises:
+            Unusable: a node is running, a newer version wrote the store, or it has gone back in time.
+        """
+        if objection := history.objection(head, history.Position("", 0, None)):
+            raise Unusable(objection)
+        try:
+            await Cache(self._stored, machine, state, applied).catch_up(head, head.index)
+        except Outdated:
+            raise Unusable(RUNNING) from None

@@ -76,6 +76,7 @@ nav:
           - Cluster members: guides/operate/members.md
           - Audit: guides/operate/audit.md
           - Backups: guides/operate/backups.md
+          - Change the storage: guides/operate/changing-storage.md
           - Keys: guides/operate/keys.md
           - Automatic unseal: guides/operate/auto-unseal.md
           - Use all cores: guides/operate/workers.md

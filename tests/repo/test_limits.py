@@ -75,6 +75,7 @@ from conclave.sdk.connectors import http_client
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
 from conclave.system import access
+from conclave.system.backup import founding
 from conclave.system.importing import imports as snapshot_imports
 from conclave.system.importing import marker
 from conclave.system.routes import namespace_seals, search
@@ -99,6 +100,7 @@ FIGURES: dict[str, list[float]] = {
     "connections": [connection.CONNECTIONS_MAX],
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
+    "snapshot for a node that is not initialised": [founding.UPLOAD_STEP_BYTES, founding.UPLOAD_STEP_SECONDS_MAX],
     "`sys/import`": [
         snapshot_imports.SILENCE_SECONDS_MAX,
         snapshot_imports.REPORT_BYTES_MAX,

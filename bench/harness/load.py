@@ -186,7 +186,7 @@ def running(address: str, targets: Sequence[Target], options: LoadOptions, *, to
             stderr=subprocess.PIPE,
             text=True,
         )
-        load = Running(process, f"{targets[0].method} {targets[0].path}")
+        load = Running(process, f"{targets[0].method} {targets[0].path} at {address}")
         try:
             yield load
         finally:

@@ -1,4 +1,4 @@
-"""Clusters of real server processes, Conclave or OpenBao, with the same configuration files.
+"""Clusters of real server processes, Conclave, OpenBao or Vault, with the same configuration files.
 
 A `Cluster` starts its nodes on loopback ports, initialises, joins and unseals them over HTTP, and stops them at the end. Its
 resource usage (`usage`) comes from /proc: CPU seconds, bytes written to disk, resident memory. With TLS, its API uses a
@@ -42,10 +42,7 @@ cluster_addr = "https://127.0.0.1:{cluster}"
 disable_mlock = true
 unsafe_allow_api_audit_creation = true
 
-storage "raft" {{
-  path    = "{data}"
-  node_id = "node-{number}"
-{retry_join}}}
+{storage}
 
 listener "tcp" {{
   address         = "127.0.0.1:{api}"
@@ -53,6 +50,7 @@ listener "tcp" {{
   {tls}
 }}
 """
+_RAFT: Final = 'storage "raft" {{\n  path    = "{data}"\n  node_id = "node-{number}"\n{retry_join}}}'
 _RETRY_JOIN: Final = '  retry_join {{ leader_api_addr = "http://127.0.0.1:{api}" }}\n'
 _NO_TLS: Final = "tls_disable = true"
 _TLS: Final = 'tls_cert_file = "{directory}/certificate.pem"\n  tls_key_file = "{directory}/key.pem"'
@@ -69,6 +67,19 @@ class Program(Struct, frozen=True):
     name: str
     command: tuple[str, ...]
     workers: str = os.environ.get("VAULT_WORKERS", "1")
+
+
+class StoreBlock(Struct, frozen=True):
+    """The `storage` block for an external store."""
+
+    type: str
+    keys: Mapping[str, str]
+
+    def as_hcl(self, cache: Path) -> str:
+        """Return the block of one node. Vault ignores `cache_path`."""
+        keys = {**self.keys, "ha_enabled": "true", "cache_path": str(cache)}
+        lines = "".join(f"  {key} = {json.dumps(value)}\n" for key, value in keys.items())
+        return f'storage "{self.type}" {{\n{lines}}}'
 
 
 def _beside_python(name: str) -> str:
@@ -177,9 +188,17 @@ class NodeProcess:
     """A server process and its ports."""
 
     def __init__(
-        self, program: Program, directory: Path, number: int, base_port: int, *, has_tls: bool = False
+        self,
+        program: Program,
+        directory: Path,
+        number: int,
+        base_port: int,
+        *,
+        has_tls: bool = False,
+        store: StoreBlock | None = None,
     ) -> None:
         self.program = program
+        self.store = store
         self.certificate = directory / "certificate.pem" if has_tls else None
         self.number = number
         self.directory = directory / f"node-{number}"
@@ -194,14 +213,14 @@ class NodeProcess:
         """Use other ports from the next start on; if peers are missing, contact these nodes."""
         self.api_port = base_port + PORTS_OF_A_NODE * self.number
         self.cluster_port = self.api_port + 1
+        retry_join = "".join(_RETRY_JOIN.format(api=base_port + PORTS_OF_A_NODE * number) for number in peers)
+        raft = _RAFT.format(data=self.data, number=self.number, retry_join=retry_join)
         self.config.write_text(
             _CONFIG.format(
                 scheme="http" if self.certificate is None else "https",
                 api=self.api_port,
                 cluster=self.cluster_port,
-                data=self.data,
-                number=self.number,
-                retry_join="".join(_RETRY_JOIN.format(api=base_port + PORTS_OF_A_NODE * number) for number in peers),
+                storage=raft if self.store is None else self.store.as_hcl(self.data),
                 tls=_NO_TLS if self.certificate is None else _TLS.format(directory=self.certificate.parent),
             )
         )
@@ -330,16 +349,27 @@ class Cluster:
         base_port: the first port; each node uses two.
         size: number of nodes.
         has_tls: whether its API uses TLS.
+        store: by default, the nodes use Raft.
     """
 
     def __init__(
-        self, program: Program, directory: Path, *, base_port: int, size: int = 3, has_tls: bool = False
+        self,
+        program: Program,
+        directory: Path,
+        *,
+        base_port: int,
+        size: int = 3,
+        has_tls: bool = False,
+        store: StoreBlock | None = None,
     ) -> None:
         self.program = program
+        self.store = store
         self.directory = directory
         if has_tls:
             _create_certificate(directory)
-        self.nodes = [NodeProcess(program, directory, number, base_port, has_tls=has_tls) for number in range(size)]
+        self.nodes = [
+            NodeProcess(program, directory, number, base_port, has_tls=has_tls, store=store) for number in range(size)
+        ]
         self.unseal_key = ""
         self.root_token = ""
 
@@ -370,15 +400,34 @@ class Cluster:
         self.unseal(first)
         self.wait("a leader", lambda: self.health(first) == 200)
         for node in self.nodes[1:]:
-            target = {"leader_api_addr": first.address}
-            if first.certificate is not None:
-                target["leader_ca_cert"] = first.certificate.read_text()
-            response = node.request("PUT", "sys/storage/raft/join", target)
-            if response.status != 200:
-                raise NotReady(f"node {node.number} cannot join: {response.body!r}")
+            if self.store is None:
+                self._join(node, first)
+            else:
+                self.wait_initialized(node)
             self.unseal(node)
+        self.wait_complete()
+
+    def _join(self, node: NodeProcess, leader: NodeProcess) -> None:
+        target = {"leader_api_addr": leader.address}
+        if leader.certificate is not None:
+            target["leader_ca_cert"] = leader.certificate.read_text()
+        response = node.request("PUT", "sys/storage/raft/join", target)
+        if response.status != 200:
+            raise NotReady(f"node {node.number} cannot join: {response.body!r}")
+
+    def wait_complete(self) -> None:
+        """Wait until all nodes are unsealed and, with Raft, vote."""
         self.wait("all nodes to be unsealed", lambda: all(self.health(node) in (200, 429) for node in self.nodes))
-        self.wait("all nodes to vote", lambda: self.voters() == len(self.nodes))
+        if self.store is None:
+            self.wait("all nodes to vote", lambda: self.voters() == len(self.nodes))
+
+    def wait_initialized(self, node: NodeProcess) -> None:
+        """Wait until a node has found the cluster in its store."""
+
+        def is_initialized() -> bool:
+            return bool(node.request("GET", "sys/seal-status").json().get("initialized"))
+
+        self.wait(f"node {node.number} to be initialized", is_initialized)
 
     def stop(self) -> None:
         """Stop all processes."""
@@ -405,6 +454,8 @@ class Cluster:
         node.start(niceness=niceness)
         self.wait_listening(node)
         if unseal:
+            if self.store is not None:
+                self.wait_initialized(node)
             self.unseal(node)
             self.wait(f"node {node.number} to serve", lambda: self.health(node) in (200, 429))
 

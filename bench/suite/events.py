@@ -60,7 +60,7 @@ def _kill_leader(cluster: Cluster) -> tuple[float, float]:
     began = time.monotonic()
     cluster.restart(leader)
     back = time.monotonic() - began
-    cluster.wait("all nodes to vote", lambda: cluster.voters() == len(cluster.nodes))
+    cluster.wait_complete()
     return gap, back
 
 

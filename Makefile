@@ -145,7 +145,7 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent bench-signer stress
+.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent bench-signer bench-stores stress
 
 bench: tools ## measure each layer and each operation
 	scripts/bench
@@ -206,6 +206,11 @@ bench-signer: tools ## compare Kubernetes' token requests with the signer and wi
 	scripts/servers wrk
 	PATH="$$(scripts/programs kubernetes kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd):$$PATH" \
 		$(BIN)/python -m bench.signer --record
+	$(BIN)/python -m bench.pages
+
+bench-stores: tools ## compare with Vault on PostgreSQL and etcd, and start nodes with 1,000,000 secrets
+	scripts/servers wrk
+	PATH="$$(scripts/programs vault vault=2.0.1):$$PATH" $(BIN)/python -m bench.stores --record
 	$(BIN)/python -m bench.pages
 
 stress: tools ## measure large data sets; fail if a figure exceeds its limit

@@ -240,6 +240,17 @@ SECTIONS: Final = (
     ),
     Section("Restarts", "One client repeats its request until it succeeds.", {"peer": (_events,)}),
     Section("Idle nodes", "The mean of a new cluster's nodes, without requests.", {"peer": (_idle,)}),
+    Section(
+        "PostgreSQL and etcd",
+        "Three Conclave nodes and three Vault nodes share one server of the store, which syncs each commit. They have the "
+        "same configuration, with `max_idle_connections = 64` on PostgreSQL. Readers and writers use kv-v2, 1,000 random "
+        "names and a token with a policy. Vault's standbys forward reads; Conclave's serve them, linearizably. In a pair, "
+        "the first figure is Conclave's. A new node's time runs from the start of its process, through unsealing, until it "
+        "serves the last write. The first node becomes the leader, and the second a standby. Their store was generated: "
+        "a checkpoint of the state, and a log of a quarter of its size, which is the mean. A store in use also holds "
+        "deleted data until it reuses the space.",
+        {"stores": (_tables,)},
+    ),
     Section("Workers", "The gain and the cost of worker processes, on single nodes.", {"workers": (_workers,)}),
     Section(
         "Logins",

@@ -38,6 +38,12 @@ class Server:
         self._account = pwd.getpwnam(user) if os.getuid() == 0 else None
         self._process: subprocess.Popen[bytes] | None = None
 
+    @property
+    def pid(self) -> int:
+        """The id of the started process."""
+        assert self._process is not None
+        return self._process.pid
+
     def write(self, name: str, text: str) -> Path:
         """Write a file into the server's directory."""
         file = self.directory / name
@@ -117,6 +123,7 @@ class PostgresServer(Server):
     """
 
     ADMIN = ("postgres", "admin-password")
+    FSYNC = "off"
 
     def __init__(self, tls: tuple[str, str, str] | None = None) -> None:
         super().__init__("postgres")
@@ -140,7 +147,7 @@ class PostgresServer(Server):
         """Start the server on its data."""
         self.start(
             self.programs / "postgres", "-D", self.directory / "data", "-p", str(self.port), "-h", "127.0.0.1",
-            "-k", self.directory, "-c", "fsync=off", "-c", "max_connections=150",
+            "-k", self.directory, "-c", f"fsync={self.FSYNC}", "-c", "max_connections=150",
         )  # fmt: skip
         end = time.monotonic() + START_SECONDS_MAX
         while self.ask("SELECT 1") is None:  # its port answers before it takes logins

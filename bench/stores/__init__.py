@@ -1,0 +1,1 @@
+"""`python -m bench.stores`: Conclave on PostgreSQL and etcd. Start with `__main__.py`."""

@@ -1,4 +1,5 @@
 """Wires between the nodes of a cluster, that can be cut or slow: a relay before the cluster port of each.
+The members of an external store can have relays, too.
 
 `Wires` is what a run holds. The relays are a process of their own (`python -m tests.e2e.processes.wires`), since in the
 clients' process they would wait for the same interpreter lock, and elections would fail that no cut wire has made fail.
@@ -15,7 +16,7 @@ import json
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
@@ -29,6 +30,17 @@ CHUNK_BYTES: Final = 64 * 1024
 
 Way = tuple[str, str]
 """From one node to another, by name."""
+
+
+class End(Struct, frozen=True):
+    """Where a relay leads.
+
+    Attributes:
+        argument: one that only its process was started with; empty if the connections that it opens need no name.
+    """
+
+    port: int
+    argument: str = ""
 
 
 class Wires:
@@ -65,7 +77,11 @@ class Wires:
 
     def connect(self, nodes: Iterable[Node]) -> None:
         """Say where what comes for a node is to go. Until then nobody can connect."""
-        self._tell("connect", {node.name: (str(node.config), node.cluster_port) for node in nodes})
+        self.route({node.name: End(node.cluster_port, f"-config={node.config}") for node in nodes})
+
+    def route(self, ends: Mapping[str, End]) -> None:
+        """Do the same for any servers."""
+        self._tell("route", {name: (end.port, end.argument) for name, end in ends.items()})
 
     def cut(self, *ways: Way) -> None:
         """Hold everything that is sent on these ways."""
@@ -74,6 +90,10 @@ class Wires:
     def delay(self, seconds: float, *ways: Way) -> None:
         """Let everything that is sent on these ways come so much later."""
         self._tell("delay", seconds, ways)
+
+    def reset(self, *ways: Way) -> None:
+        """Break the connections that were opened on these ways, as the end of a process does."""
+        self._tell("reset", ways)
 
     def heal(self) -> None:
         """Let everything through at once again."""
@@ -101,24 +121,18 @@ def _listening() -> socket.socket:
 # -- the process --
 
 
-class _End(Struct, frozen=True):
-    """Where a node is: the configuration that its process was started with, and the port that it listens on."""
-
-    config: str
-    port: int
-
-
 class Relays:
     """The relays, on the event loop of their process."""
 
     def __init__(self, sockets: dict[str, socket.socket]) -> None:
         self._sockets = sockets
         self._known_ports = {name: each.getsockname()[1] for name, each in sockets.items()}
-        self._ends: dict[str, _End] = {}
+        self._ends: dict[str, End] = {}
         self._cut: set[Way] = set()
         self._delay_seconds: dict[Way, float] = {}
         self._changed = asyncio.Event()
         self._relays: set[asyncio.Task[None]] = set()
+        self._pumps: dict[asyncio.Task[None], Way] = {}  # of each connection, the one from its opener
 
     async def run(self) -> None:
         """Relay, and obey, until there are no more commands."""
@@ -132,14 +146,18 @@ class Relays:
 
     async def _obey(self, command: str, arguments: list[Any]) -> None:
         match command, arguments:
-            case "connect", [ends]:
-                self._ends = {name: _End(config, port) for name, (config, port) in ends.items()}
-                for name, listening in self._sockets.items():
-                    await asyncio.start_server(self._accepts(name), sock=listening)
+            case "route", [ends]:
+                for name, (port, argument) in ends.items():
+                    self._ends[name] = End(port, argument)
+                    await asyncio.start_server(self._accepts(name), sock=self._sockets[name])
             case "cut", [ways]:
                 self._cut.update((one, other) for one, other in ways)
             case "delay", [seconds, ways]:
                 self._delay_seconds.update(((one, other), seconds) for one, other in ways)
+            case "reset", [ways]:
+                for pump, way in self._pumps.items():
+                    if list(way) in ways:
+                        pump.cancel()
             case "heal", []:
                 self._cut.clear()
                 self._delay_seconds.clear()
@@ -158,17 +176,21 @@ class Relays:
 
     async def _relay(self, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Pass on what both sides send, until one of them has ended."""
-        source = _opener(writer.get_extra_info("peername")[1], self._known_ports[target], self._ends)
+        port = writer.get_extra_info("peername")[1]
         try:
             far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self._ends[target].port)
         except OSError:
             writer.transport.abort()
             return
+        # The search is slow. It must not hold up other traffic, nor be made for each attempt to reach a dead server.
+        source = await asyncio.to_thread(_opener, port, self._known_ports[target], self._ends)
         pumps = [
             asyncio.create_task(self._pump(reader, far_writer, (source, target))),
             asyncio.create_task(self._pump(far_reader, writer, (target, source))),
         ]
+        self._pumps[pumps[0]] = source, target
         await asyncio.wait(pumps, return_when=asyncio.FIRST_COMPLETED)
+        del self._pumps[pumps[0]]
         for pump in pumps:
             pump.cancel()
         writer.transport.abort()
@@ -188,12 +210,13 @@ class Relays:
             await self._changed.wait()  # nor does the end of a connection pass
 
 
-def _opener(port: int, remote_port: int, ends: dict[str, _End]) -> str:
+def _opener(port: int, remote_port: int, ends: dict[str, End]) -> str:
     """Return the name of the node that has opened a connection between two loopback ports; empty if it is none of these."""
     wanted = f"0100007F:{port:04X}", f"0100007F:{remote_port:04X}"
-    lines = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
-    inode = next((fields[9] for fields in lines if (fields[1], fields[2]) == wanted), "")
-    names = {f"-config={end.config}".encode(): name for name, end in ends.items()}
+    tables = Path("/proc/net").glob("tcp*")  # gRPC opens IPv6 sockets, whose addresses end in those of IPv4.
+    lines = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
+    inode = next((fields[9] for fields in lines if all(map(str.endswith, fields[1:3], wanted))), "")
+    names = {end.argument.encode(): name for name, end in ends.items() if end.argument}
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             arguments = (process / "cmdline").read_bytes().split(b"\0")

@@ -3,7 +3,7 @@
 Clients write a value never more than once, so that every value tells which request made it. The rules that `judge` holds a
 history to, against what the cluster holds once all is healed:
 
-* An acknowledged write is there, under the version that its response named.
+* An acknowledged write is there, under the version that its response named. No version is acknowledged twice.
 * No value is there twice, or was never sent: no request happened twice.
 * The operations on each key are linearizable (`tests.simulator.linearizability`), with the last reads on every node among
   them: so no node shows what is old. A write whose outcome nobody heard, and whose value is nowhere, did not happen.
@@ -37,6 +37,7 @@ class History:
     def __init__(self) -> None:
         self.operations: list[Operation] = []
         self.acknowledged: dict[str, dict[int, str]] = {}
+        self.conflicts: list[str] = []
         self.accepted_at: list[float] = []
         self.failures: list[Moment] = []
         self.surprises: list[Moment] = []
@@ -46,7 +47,11 @@ class History:
         """Record a write that was acknowledged as a version of its key."""
         assert operation.value is not None
         self.operations.append(operation)
-        self.acknowledged.setdefault(operation.key, {})[version] = operation.value
+        earlier = self.acknowledged.setdefault(operation.key, {}).setdefault(version, operation.value)
+        if earlier != operation.value:
+            self.conflicts.append(
+                f"{operation.key}: {earlier} and {operation.value} were both acknowledged as version {version}"
+            )
         self.accepted_at.append(operation.end)
 
     def pause(self, since: float, until: float) -> float:
@@ -74,11 +79,33 @@ def judge(history: History, versions: Mapping[str, Sequence[str]]) -> list[str]:
         versions: of each key the values that the cluster holds, oldest first; version 1 is the first.
     """
     return [
-        *(f"{moment.node}: {moment.what}" for moment in history.surprises[:SHOWN_MAX]),
+        *_seen_by_clients(history),
         *_lost(history.acknowledged, versions),
         *_strange(history.operations, versions),
         *_not_linearizable(settled(history.operations, versions)),
     ]
+
+
+def judge_unfinished(history: History) -> list[str]:
+    """Return what is wrong with the history of a cluster that can no longer be read.
+
+    Writes of unknown outcome count only if their value was read. Listings and failed comparisons could depend on the
+    others, so they are left out, too.
+    """
+    read = {operation.value for operation in history.operations if operation.kind is Kind.READ}
+    certain = [
+        operation
+        for operation in history.operations
+        if operation.kind is not Kind.LIST
+        and operation.succeeded
+        and (operation.end != UNKNOWN or operation.value in read)
+    ]
+    return [*_seen_by_clients(history), *_not_linearizable(certain)]
+
+
+def _seen_by_clients(history: History) -> list[str]:
+    surprises = [f"{moment.node}: {moment.what}" for moment in history.surprises]
+    return surprises[:SHOWN_MAX] + history.conflicts[:SHOWN_MAX]
 
 
 def settled(operations: Iterable[Operation], versions: Mapping[str, Sequence[str]]) -> list[Operation]:

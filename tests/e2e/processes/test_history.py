@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.e2e.processes.history import History, judge
+from tests.e2e.processes.history import History, judge, judge_unfinished
 from tests.simulator.linearizability import UNKNOWN, Kind, Operation
 
 KEY = "k"
@@ -49,6 +49,33 @@ def test_a_node_that_shows_what_is_old_is_found() -> None:
     (complaint,) = judge(made, {KEY: ["one", "two"]})
 
     assert complaint.startswith("NotLinearizable")
+
+
+def test_a_version_that_was_acknowledged_twice_is_found() -> None:
+    made = history("one")
+    made.wrote(Operation(KEY, Kind.WRITE, 1, 2, "other"), 1)
+
+    assert judge_unfinished(made) == ["k: one and other were both acknowledged as version 1"]
+
+
+def test_an_old_value_is_found_without_the_last_reads() -> None:
+    made = history("one", "two", unheard="unheard")
+    made.operations.append(Operation(KEY, Kind.READ, 5, 6, "one"))
+
+    (complaint,) = judge_unfinished(made)
+
+    assert complaint.startswith("NotLinearizable")
+
+
+@pytest.mark.parametrize(
+    "later",
+    [Operation(KEY, Kind.READ, 5, 6, "unheard"), Operation(KEY, Kind.CAS, 5, 6, "two", "one", succeeded=False)],
+)
+def test_an_unheard_write_may_show_without_the_last_reads(later: Operation) -> None:
+    made = history("one", unheard="unheard")
+    made.operations.append(later)
+
+    assert judge_unfinished(made) == []
 
 
 def test_the_longest_pause_counts_its_ends() -> None:

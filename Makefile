@@ -78,8 +78,10 @@ simulate: tools ## run more seeds of the simulator (SEEDS or HOURS)
 	$(BIN)/python -m tests.simulator --workers $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 	$(BIN)/python -m tests.simulator --stores $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 
-chaos: tools ## inject random faults into real nodes (MINUTES, WORKERS, SEED)
-	scripts/chaos --minutes $(MINUTES) $(if $(WORKERS),--workers $(WORKERS)) $(if $(SEED),--seed $(SEED))
+chaos: tools ## inject random faults into real nodes (MINUTES, WORKERS, SEED, STORE, PLANT)
+	$(if $(STORE),scripts/servers)
+	scripts/chaos --minutes $(MINUTES) $(if $(WORKERS),--workers $(WORKERS)) $(if $(SEED),--seed $(SEED)) \
+		$(if $(STORE),--store $(STORE)) $(if $(PLANT),--plant $(PLANT))
 
 kills: tools ## kill random nodes (KILLS)
 	$(BIN)/python -m tests.e2e.processes --kills $(KILLS)

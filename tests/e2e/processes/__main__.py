@@ -1,5 +1,5 @@
 """Long runs against real nodes: `python -m tests.e2e.processes --minutes 10`, `--kills 50`, `--failover 10`, `--steady 30`,
-`--orphans 200`.
+`--orphans 200`. With `--store`, the nodes of `--minutes` run on PostgreSQL or etcd.
 
 The exit code is 1 if anything was wrong, or took longer than it may. The nodes' data and logs are kept then, and removed
 otherwise. A run that is told to end (SIGTERM, SIGINT) ends its nodes first.
@@ -21,6 +21,9 @@ from tests.e2e.processes.chaos import Verdict, can_have_small_disks, running
 from tests.e2e.processes.chaos_plans import chaos, describe, failover, kills, report, steady
 from tests.e2e.processes.faults import libfaketime
 from tests.e2e.processes.orphans import lending
+from tests.e2e.processes.stores.members import STORES
+from tests.e2e.processes.stores.nodes import PLANTED
+from tests.e2e.processes.stores.run import running_on, store_chaos
 
 
 def main() -> int:
@@ -44,6 +47,7 @@ def _play(options: argparse.Namespace) -> int:
     wires = {"kills": [False], "failover": [False, True], "steady": [False], "chaos": [True]}[plan]
     directories = [Path(tempfile.mkdtemp(prefix="conclave-chaos-")) for _ in wires]
     verdicts = [_run(options, directory, has_wires=has) for directory, has in zip(directories, wires, strict=True)]
+    plan = "-".join(filter(None, (plan, options.store, options.plant)))
     told = report(plan, options.seed, verdicts)
     text = describe(told)
     _say(text)
@@ -60,8 +64,18 @@ def _play(options: argparse.Namespace) -> int:
 
 
 def _run(options: argparse.Namespace, directory: Path, *, has_wires: bool) -> Verdict:
-    has_small_disks = bool(options.chaos) and can_have_small_disks()
     _say(f"seed {options.seed}, nodes in {directory}")
+    if options.store:
+        with running_on(
+            options.store,
+            directory,
+            options.seed,
+            has_clocks=options.has_clocks,
+            workers=options.workers,
+            plant=options.plant,
+        ) as on_store:
+            return on_store.judged(lambda: store_chaos(on_store, options.chaos * 60))
+    has_small_disks = bool(options.chaos) and can_have_small_disks()
     with running(
         directory,
         options.seed,
@@ -109,6 +123,8 @@ def _options() -> argparse.Namespace:
         "--orphans", type=int, default=0, help="lend accounts of a PostgreSQL while both fail, for so many rounds"
     )
     parser.add_argument("--workers", type=int, help="of each node; default: 2 with --minutes, otherwise 1")
+    parser.add_argument("--store", choices=list(STORES), help="with --minutes: run on this store instead of Raft")
+    parser.add_argument("--plant", choices=list(PLANTED), help="with --store: plant a fault; the run must then fail")
     parser.add_argument("--burners", type=int, default=6, help="with --steady: processes that use the cores besides")
     parser.add_argument(
         "--without-clock-jumps", action="store_true", help="with --minutes: where there is no libfaketime"
@@ -119,6 +135,10 @@ def _options() -> argparse.Namespace:
     options.has_clocks = bool(options.chaos) and not options.without_clock_jumps
     if options.orphans and options.workers:
         parser.error("--workers cannot be used with --orphans")
+    if options.store and not options.chaos:
+        parser.error("--store needs --minutes")
+    if options.plant and not options.store:
+        parser.error("--plant needs --store")
     options.workers = options.workers or (2 if options.chaos else 1)
     return options
 

@@ -21,7 +21,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
 
 import lmdb
 from msgspec import Struct, field
@@ -29,7 +29,7 @@ from msgspec import Struct, field
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.state.store import TABLES
 from tests.e2e.processes.faults import SickDisk, SmallDisk, WallClock, rot, rot_records, wipe
-from tests.e2e.processes.history import judge
+from tests.e2e.processes.history import judge, judge_unfinished
 from tests.e2e.processes.load import MOUNT, Load, places_of, read_everything
 from tests.e2e.processes.nodes import Cluster, Node, wait_until
 from tests.e2e.processes.wires import Wires, both_ways
@@ -103,6 +103,16 @@ class NodeRuntime(Struct, frozen=True):
     small_disks: dict[str, SmallDisk]
     clocks: dict[str, WallClock]
     workers: int = 1
+
+    @classmethod
+    def create(cls, directory: Path, *, has_clocks: bool, workers: int) -> Self:
+        """Return one without small disks, with its files in a directory."""
+        return cls(
+            {name: SickDisk(directory / f"disk-{name}") for name in (*NAMES, FOURTH)},
+            {},
+            {name: WallClock(directory / f"clock-{name}") for name in (*NAMES, FOURTH)} if has_clocks else {},
+            workers,
+        )
 
     def environment(self, name: str) -> dict[str, str]:
         """Return what a node's process has to know of them."""
@@ -479,13 +489,26 @@ class Run:
         self.load.end()
         seconds = time.monotonic() - self.began_at
         history = self.load.history
-        # Every key that was ever sent, so that a write nobody heard of is found as well.
-        keys = sorted({operation.key for operation in history.operations if operation.kind in (Kind.WRITE, Kind.CAS)})
-        reads, versions = asyncio.run(read_everything(self.places, self.cluster.token, keys))
+        reads, versions = asyncio.run(read_everything(self.places, self.cluster.token, self._written_keys()))
         history.operations += reads
-        complaints = [*self.complaints, *judge(history, versions), *self._bounds()]
+        complaints = [*judge(history, versions), *self._bounds()]
         for node in self.cluster.nodes:
-            complaints += [*self._logs(node), *self._canaries(node)]
+            complaints += self._canaries(node)
+        return self._verdict(complaints, seconds)
+
+    def abandon(self, reason: str) -> Verdict:
+        """End the load on a cluster that has not recovered, and judge what the clients have seen."""
+        self.load.end()
+        seconds = time.monotonic() - self.began_at
+        return self._verdict([*judge_unfinished(self.load.history), f"the cluster did not recover: {reason}"], seconds)
+
+    def _written_keys(self) -> list[str]:
+        """Return every key that was ever sent, so that a write nobody heard of is found as well."""
+        return sorted({each.key for each in self.load.history.operations if each.kind in (Kind.WRITE, Kind.CAS)})
+
+    def _verdict(self, found: list[str], seconds: float) -> Verdict:
+        history = self.load.history
+        complaints = [*self.complaints, *found, *(each for node in self.cluster.nodes for each in self._logs(node))]
         if len(history.accepted_at) < RATE_MIN * seconds:
             complaints.append(f"only {len(history.accepted_at)} writes were accepted in {seconds:.0f} s")
         return Verdict(
@@ -493,7 +516,7 @@ class Run:
             self.events,
             len(history.operations),
             len(history.accepted_at),
-            len(keys),
+            len(self._written_keys()),
             seconds,
             dict(history.responses),
             [*self.notes, f"load average at the end: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores"],
@@ -515,7 +538,7 @@ class Run:
             if memory > MEMORY_BYTES_MAX:
                 complaints.append(f"{node.name} holds {memory >> 20} MiB of memory")
             sizes = {file.relative_to(node.directory): file.stat().st_blocks * 512 for file in _files(node)}
-            state = node.data / "state"
+            state = node.state
             live = _live_bytes(state)
             state_bound = max(FILE_BYTES_MAX, int(STATE_SHARE_MAX * live) + STATE_SLACK_BYTES)
             bounds = {(state / LMDB_FILE).relative_to(node.directory): state_bound}
@@ -536,12 +559,11 @@ class Run:
         return tracebacks + self.workers.complaints(node)
 
     def _canaries(self, node: Node) -> list[str]:
-        secret = (self.load.canary.encode(), self.cluster.token.encode(), self.cluster.key.encode())
-        return [
-            f"{file.name} of {node.name} holds a canary"
-            for file in (*_files(node), node.log)
-            if any(each in file.read_bytes() for each in secret)
-        ]
+        return [f"{file.name} of {node.name} holds a canary" for file in (*_files(node), node.log) if self._leaks(file)]
+
+    def _leaks(self, file: Path) -> bool:
+        content = file.read_bytes()
+        return any(each.encode() in content for each in (self.load.canary, self.cluster.token, self.cluster.key))
 
 
 def _memory_bytes(pid: int) -> int:
@@ -602,12 +624,7 @@ def running(
     chooser = random.Random(seed)
     with contextlib.ExitStack() as stack:
         wires = stack.enter_context(Wires(NAMES)) if has_wires else None
-        around = NodeRuntime(
-            {name: SickDisk(directory / f"disk-{name}") for name in (*NAMES, FOURTH)},
-            {},
-            {name: WallClock(directory / f"clock-{name}") for name in (*NAMES, FOURTH)} if has_clocks else {},
-            workers,
-        )
+        around = NodeRuntime.create(directory, has_clocks=has_clocks, workers=workers)
         for name in NAMES if has_small_disks else ():
             around.small_disks[name] = SmallDisk(directory / f"data-{name}")
             stack.callback(around.small_disks[name].close)
@@ -619,17 +636,23 @@ def running(
         ]
         if wires is not None:
             wires.connect(cluster.nodes)
-        stack.callback(cluster.stop)
+        run = Run(cluster, stack.enter_context(under_load(cluster, seed)), wires, around, chooser)
+        run.wait_accepted(run.began_at)
+        yield run
+
+
+@contextlib.contextmanager
+def under_load(cluster: Cluster, seed: int) -> Iterator[Load]:
+    """Start a cluster and a load on it, and end both."""
+    try:
         cluster.start()
         body = {"max_versions": VERSIONS_MAX}
         status, response = cluster.leader().request("POST", f"{MOUNT}/config", body, cluster.token)
         assert status in (200, 204), response
-        places = places_of(cluster.nodes)
-        load = Load(places, cluster.token, canary=f"canary{secrets.token_hex(8)}", seed=seed)
-        stack.enter_context(load)
-        run = Run(cluster, load, wires, around, chooser)
-        run.wait_accepted(run.began_at)
-        yield run
+        with Load(places_of(cluster.nodes), cluster.token, canary=f"canary{secrets.token_hex(8)}", seed=seed) as load:
+            yield load
+    finally:
+        cluster.stop()
 
 
 def can_have_small_disks() -> bool:

@@ -2,15 +2,15 @@
 
 kills      any node, at any moment, is killed; writes go on, each time
 failover   the leader is lost in seven ways, under a load that knows only the standbys
-chaos      faults of every kind, drawn at random, until the time is up
+chaos      faults of every kind, drawn at random, until the time is up; `stores/run.py` has those for an external store
 steady     no fault, but other programs that want the cores: the leader stays, and every request is answered
 """
 
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, TypeVar
 
 from msgspec import Struct
 
@@ -19,6 +19,8 @@ from tests.e2e.processes.faults import burning
 from tests.e2e.processes.load import UNREACHED, places_of
 from tests.e2e.processes.nodes import Node, wait_until
 from tests.e2e.processes.worker_faults import WORKER_FAULTS
+
+R = TypeVar("R", bound=Run)
 
 MOMENT_SECONDS_MAX: Final = 0.5
 """Faults come at any moment: so much later than the one before, at most."""
@@ -102,11 +104,11 @@ def failover(run: Run, rounds: int) -> None:
     run.load.only(run.places)
 
 
-def chaos(run: Run, seconds: float) -> None:
+def chaos(run: R, seconds: float, kinds: Mapping[str, Callable[[R], None]] = RANDOM_FAULTS) -> None:
     """Draw faults until the time is up, each kind once before any comes again."""
     around = run.runtime
     absent = {"" if around.small_disks else "fill-disk", "" if around.clocks else "jump-clock"}
-    faults = RANDOM_FAULTS | (WORKER_FAULTS if run.workers.count else {})
+    faults = {**kinds, **(WORKER_FAULTS if run.workers.count else {})}
     names = [name for name in faults if name not in absent]
     ends_at, waiting = time.monotonic() + seconds, list[str]()
     while time.monotonic() < ends_at:

@@ -21,11 +21,14 @@ PORT_MIN, PORTS_MIN = 25_000, 4_000
 """Where the ports begin that are told, and how many there are at least; below are those of benchmarks."""
 WORKERS_MAX = 8
 """How many workers of pytest are told different ones."""
-CONFIG = """\
+RAFT_STORAGE = """\
 storage "raft" {{
   path    = "{directory}/data-{name}"
   node_id = "{name}"
 }}
+"""
+CONFIG = """\
+{storage}\
 listener "tcp" {{
   address         = "127.0.0.1:{api_port}"
   cluster_address = "127.0.0.1:{cluster_port}"
@@ -126,8 +129,7 @@ class Node:
         self.config = directory / f"{name}.hcl"
         self.config.write_text(
             CONFIG.format(
-                directory=directory,
-                name=name,
+                storage=self._storage_block(),
                 api_port=self.api_port,
                 cluster_port=self.cluster_port,
                 known_port=known_port or self.cluster_port,
@@ -137,6 +139,9 @@ class Node:
         self.more_environment = more_environment or {}
         self.process: subprocess.Popen[bytes] | None = None
 
+    def _storage_block(self) -> str:
+        return RAFT_STORAGE.format(directory=self.directory, name=self.name)
+
     @property
     def address(self) -> str:
         return f"http://127.0.0.1:{self.api_port}"
@@ -144,6 +149,10 @@ class Node:
     @property
     def data(self) -> Path:
         return self.directory / f"data-{self.name}"
+
+    @property
+    def state(self) -> Path:
+        return self.data / "state"
 
     def start(self, umask: int = 0o022) -> None:
         """Start the process and wait until it answers."""
@@ -198,15 +207,18 @@ class Cluster:
     def start(self, umask: int = 0o022) -> None:
         for node in self.nodes:
             node.start(umask)
-        first, *others = self.nodes
         self.initialize()
-        for node in others:
-            self.join(node, first)
-        wait_until(lambda: self.voters() == len(self.nodes), "all nodes vote")
-        status, response = first.request(
+        self._gather()
+        status, response = self.nodes[0].request(
             "POST", "sys/mounts/secret", {"type": "kv", "options": {"version": "2"}}, self.token
         )
         assert status == 204, response
+
+    def _gather(self) -> None:
+        first, *others = self.nodes
+        for node in others:
+            self.join(node, first)
+        wait_until(lambda: self.voters() == len(self.nodes), "all nodes vote")
 
     def initialize(self) -> None:
         """Make the first node, which has been started, a cluster of its own, unsealed."""

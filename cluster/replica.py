@@ -261,8 +261,9 @@ class Membership(Protocol):
 
     @property
     def store_fault(self) -> str:
-        """The fault, if it is that an external store is unreachable, has gone back in time, or is not loaded yet.
+        """The fault, if it keeps this node from serving on an external store; always empty with Raft.
 
+        The store is unreachable, has gone back in time or is not loaded yet; or the nodes on it do not connect to each other.
         A detached node with such a fault cannot know whether there is a cluster.
         """
 
@@ -273,6 +274,13 @@ class Membership(Protocol):
     @property
     def committed_index(self) -> int:
         """The highest index that this node knows to be committed."""
+
+    async def look_for_cluster(self) -> None:
+        """Let a detached node follow a cluster that another node has founded in their store before this call.
+
+        Raises:
+            NoQuorum: this node is still detached, and cannot know whether there is one.
+        """
 
     async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
         """Found a cluster with this node as its only voter, and wait until it leads.

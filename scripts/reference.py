@@ -44,6 +44,8 @@ CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("Top level", schema.ServerConfig),
     ('storage "raft"', schema.RaftStorage),
     ("retry_join, in storage", schema.RetryJoin),
+    ('storage "file"', schema.FileStorage),
+    ('storage "postgresql" and "etcd"', schema.ExternalStorage),
     ('storage "etcd"', schema.EtcdStorage),
     ('listener "tcp" and "unix"', schema.AnyListener),
     ('listener "tcp"', schema.Listener),

@@ -49,6 +49,12 @@ log = logging.getLogger(__name__)
 
 NO_JOINS: Final = "nodes on an external store do not join; give them the same storage block, and unseal them"
 NO_VOTES: Final = "nodes on an external store have no votes; a node is a member until it stops"
+NO_HA: Final = (
+    "another node leads on this store, and the two do not connect: set ha_enabled = true in the storage block of every "
+    "node, and give each its own cluster_addr"
+)
+CUT_OFF_SILENCES: Final = 2
+"""A dead leader is replaced after one `silence_seconds`, so one that lasts for this many is alive."""
 
 
 class StoreSettings(Struct, frozen=True):
@@ -98,6 +104,8 @@ class ExternalNode(ClusterNode):
         self._authority_key: Callable[[], bytes | None] = lambda: None
         self._identity: Identity | None = None  # while it listens
         self._fault = ""
+        self._linked_at = runtime.clock()  # when it last had a way to the leader, or needed none
+        self._is_cut_off = False
         self._is_due = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         stored = StoredLog(store, self._timing.call_seconds)
@@ -148,6 +156,7 @@ class ExternalNode(ClusterNode):
     async def _keep_house(self) -> None:
         while True:
             self._is_due.clear()
+            self._watch_link()
             try:
                 await self._keep_certificate()
                 self._links.announce()
@@ -159,6 +168,17 @@ class ExternalNode(ClusterNode):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self._timing.round_seconds):
                     await self._is_due.wait()
+
+    def _watch_link(self) -> None:
+        """Notice a leader that this node can never reach, because one of the two has no cluster port."""
+        now, leader = self._runtime.clock(), self._replica.leader
+        is_alone = self._connect is None or leader not in self._roster.addresses()
+        if self._replica.is_sealed or self._replica.fault or leader in (0, self._raft_id) or not is_alone:
+            self._linked_at = now
+        is_cut_off = now - self._linked_at > CUT_OFF_SILENCES * self._timing.silence_seconds
+        if is_cut_off and not self._is_cut_off:
+            log.error("this node serves no requests", extra={"reason": NO_HA})
+        self._is_cut_off = is_cut_off
 
     async def _keep_roster(self) -> None:
         head = self._replica.head
@@ -304,12 +324,12 @@ class ExternalNode(ClusterNode):
     @property
     @override
     def fault(self) -> str:
-        return self._replica.fault or self._fault
+        return self.store_fault or self._fault
 
     @property
     @override
     def store_fault(self) -> str:
-        return self._replica.fault
+        return self._replica.fault or (NO_HA if self._is_cut_off and self.node_state is not NodeState.LEADER else "")
 
     @property
     @override
@@ -321,6 +341,10 @@ class ExternalNode(ClusterNode):
     def committed_index(self) -> int:
         head = self._replica.head
         return max(self._machine.applied[0], 0 if head is None else head.committed)
+
+    @override
+    async def look_for_cluster(self) -> None:
+        await self._replica.look_for_cluster()
 
     @override
     async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:

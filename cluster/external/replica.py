@@ -110,6 +110,7 @@ class StoreReplica:
         self._objection = LOADING
         self._founding_id = ""  # of a cluster that this node is founding
         self._heard_at = 0.0  # of the last batch from a leader
+        self._steps_begun = self._steps_ended = 0
         self._stepping = asyncio.Lock()
         self._is_due = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -285,6 +286,20 @@ class StoreReplica:
 
     # -- founding --
 
+    async def look_for_cluster(self) -> None:
+        """See `Membership.look_for_cluster`."""
+        if self.head is not None:
+            return
+        wanted, is_known = self._steps_begun + 1, False
+        if not self.fault:
+            self._is_due.set()
+            is_known = await self._watch.until(
+                lambda: self._steps_ended >= wanted or self.node_state is NodeState.LEADER,
+                timeout_seconds=self._timing.read_seconds,
+            )
+        if self.node_state is NodeState.DETACHED and (self.fault or not is_known):
+            raise NoQuorum(self.fault or "cannot read the store: no response in time")
+
     async def bootstrap(self, cluster_id: str, authority: bytes) -> None:
         """Take an empty store, or one whose founder has ended, and lead it.
 
@@ -320,6 +335,7 @@ class StoreReplica:
     async def _run(self) -> None:
         while True:
             self._is_due.clear()
+            self._steps_begun += 1
             try:
                 await self._step()
                 if self._leadership is not None:
@@ -335,6 +351,7 @@ class StoreReplica:
                 if objection != self._objection:
                     log.exception("this node cannot continue")
                 await self._back_off(objection)
+            self._steps_ended = self._steps_begun
             self._rounds.retry(at_once=False)
             self._applied()
             with contextlib.suppress(TimeoutError):

@@ -388,6 +388,10 @@ class Node(ClusterNode):
         return self._part.driver.commit_index if self._part is not None else self._log.hard_state[2]
 
     @override
+    async def look_for_cluster(self) -> None:
+        """Do nothing: a node belongs to a cluster only by founding or joining it."""
+
+    @override
     async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
         """Found a cluster.
 

@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 import msgspec
+from msgspec import structs
 
 from conclave.config.addresses import Addresses
-from conclave.config.schema import CEREMONIES, ServerConfig, UnixListener, is_open
+from conclave.config.schema import CEREMONIES, ExternalStorage, ServerConfig, UnixListener, is_open
 from conclave.config.seals import ShamirSeal
 
 LABEL_CHARACTERS: Final = 24
@@ -25,16 +26,21 @@ def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str
         where: its addresses.
         environment: additional lines by label: versions, process id.
     """
-    rows = {"Api Address": where.api, "Cluster Address": f"https://{where.cluster}"}
+    storage = config.storage
+    rows = {"Api Address": where.api}
+    if storage.is_ha:
+        rows["Cluster Address"] = f"https://{where.cluster}"
     for number, listener in enumerate(config.listener, start=1):
         if isinstance(listener, UnixListener):
             rows[f"Listener {number}"] = f'unix (addr: "{listener.socket_path}")'
         else:
             tls = "disabled" if listener.tls_disable else "enabled"
             rows[f"Listener {number}"] = f'tcp (addr: "{listener.address}", tls: "{tls}")'
-    rows |= {"Log Level": config.log_level, "Storage": config.storage.name}
-    if config.storage.data_directory is not None:
-        rows["Data Directory"] = str(config.storage.data_directory)
+    rows |= {"Log Level": config.log_level, "Storage": storage.name}
+    if storage.data_directory is not None:
+        rows["Data Directory"] = str(storage.data_directory)
+    if isinstance(storage, ExternalStorage):
+        rows["Storage"] += " (HA available)" if storage.has_peers else " (HA disabled)"
     rows |= {"Old Seal" if seal.disabled else "Seal": seal.type for seal in config.seal}
     rows |= environment
     lines = [f"{label:>{LABEL_CHARACTERS}}: {value}" for label, value in sorted(rows.items())]
@@ -45,7 +51,8 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     """Return the configuration for sys/config/state/sanitized, in Vault's form."""
     plain: dict[str, Any] = msgspec.to_builtins(config)
     storage = plain.pop("storage")
-    storage.pop("password", None)
+    if isinstance(config.storage, ExternalStorage):  # The keys of the drivers may hold credentials.
+        storage = {field.encode_name: storage[field.encode_name] for field in structs.fields(ExternalStorage)}
     plain["initialize"] = [block.name for block in config.initialize]
     for target in storage.get("retry_join", ()):
         for name in _PEM_KEYS & target.keys():

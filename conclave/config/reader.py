@@ -21,6 +21,7 @@ from conclave.config.schema import (
     AuditDevice,
     ConsulRegistration,
     EtcdStorage,
+    FileStorage,
     HeaderTable,
     Initialize,
     InmemStorage,
@@ -60,12 +61,20 @@ WARNINGS_MAX: Final = 50
 _Kinds: TypeAlias = Mapping[str, type[Struct]]
 _BLOCKS: Final[Mapping[str, _Kinds]] = {
     "service_registration": {"kubernetes": KubernetesRegistration, "consul": ConsulRegistration},
-    "storage": {"raft": RaftStorage, "postgresql": PostgreSqlStorage, "etcd": EtcdStorage, "inmem": InmemStorage},
+    "storage": {
+        "raft": RaftStorage,
+        "file": FileStorage,
+        "postgresql": PostgreSqlStorage,
+        "etcd": EtcdStorage,
+        "inmem": InmemStorage,
+    },
     "listener": {"tcp": Listener, "unix": UnixListener},
     "seal": SEALS,
     "user_lockout": dict.fromkeys(("all", "approle", "ldap", "userpass"), UserLockout),
 }
 """Blocks with a label, and the type for each label."""
+_VARIABLE_BLOCKS: Final[_Kinds] = {"": ServerConfig, "storage": RaftStorage}
+"""The block of each target in `ENVIRONMENT`, by the part before its key."""
 _ALIASES: Final = {"backend": "storage"}
 _COMBINED: Final = ("listener", "audit", "seal", "initialize")
 """Blocks that are combined from all files."""
@@ -172,27 +181,31 @@ class _Reader:
 
     def __init__(self, values: dict[str, Any]) -> None:
         self._values = values
-        self._overrides: dict[str, dict[str, Any]] = {}
+        self._environment: Mapping[str, str] = {}
         self._warnings: list[str] = []
         self._warnings_count = 0
         self._source = ""
 
     def take_environment(self, environment: Mapping[str, str]) -> None:
-        """Apply the variables, which override files, each to its block."""
-        kinds: _Kinds = {"": ServerConfig, "storage.": RaftStorage}
+        """Take the variables, which override files, each in its block."""
+        self._environment = environment
+
+    def _overrides(self, kind: type[Struct]) -> dict[str, Any]:
+        """Return the values of the variables for one kind of block. Those for other kinds are not looked at."""
+        values: dict[str, Any] = {}
         for name, target in ENVIRONMENT.items():
-            found, value = variable(environment, *(prefix + name for prefix in ENVIRONMENT_PREFIXES))
+            block, _, key = target.rpartition(".")
+            if kind is not _VARIABLE_BLOCKS[block]:
+                continue
+            found, value = variable(self._environment, *(prefix + name for prefix in ENVIRONMENT_PREFIXES))
             if not found:
                 continue
-            key = target.rpartition(".")[2]
-            prefix = target.removesuffix(key)
-            field = next(field for field in structs.fields(kinds[prefix]) if field.encode_name == key)
+            field = next(field for field in structs.fields(kind) if field.encode_name == key)
             try:
-                self._overrides.setdefault(prefix, {})[field.name] = convert(
-                    field, value, partial(self._warn_at, found)
-                )
+                values[field.name] = convert(field, value, partial(self._warn_at, found))
             except WrongValue as error:
                 raise ConfigError(f"{found}: {error}") from error
+        return values
 
     def read(self, file: Path) -> None:
         """Read one file."""
@@ -245,7 +258,7 @@ class _Reader:
             ConfigError: something is missing, or contradictory.
         """
         self._source = ""
-        values = self._values | self._overrides.get("", {})
+        values = self._values | self._overrides(ServerConfig)
         if "storage" not in values:
             raise ConfigError('there is no storage block; add `storage "raft" { path = "…" }`')
         if not values.get("listener"):
@@ -287,7 +300,7 @@ class _Reader:
                 values[fields[key].name] = self._value(fields[key], items, prefix)
                 if key in _NEEDS and _NEEDS[key] not in by_key:
                     self._warn(f"{self._place(items[0])} has no effect without {_NEEDS[key]}")
-        return values | self._overrides.get(prefix, {}) if prefix else values
+        return values | self._overrides(kind) if prefix else values
 
     def _value(self, field: structs.FieldInfo, items: list[Item], prefix: str) -> Any:
         key, kind = field.encode_name, plain_type(field)

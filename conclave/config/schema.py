@@ -73,10 +73,12 @@ class Storage(Struct, frozen=True):
     Attributes:
         name: its label, also shown by sys/seal-status.
         is_durable: its data outlasts the process; its state is in LMDB, which workers can share.
+        takes_joins: nodes become members by joining, and have votes.
     """
 
     name: ClassVar[str]
     is_durable: ClassVar[bool] = True
+    takes_joins: ClassVar[bool] = False
 
     @property
     def data_directory(self) -> Path | None:
@@ -89,6 +91,11 @@ class Storage(Struct, frozen=True):
         return False
 
     @property
+    def is_ha(self) -> bool:
+        """Whether clients see this node as part of a cluster."""
+        return self.has_peers or self.takes_joins
+
+    @property
     def join_through(self) -> tuple[RetryJoin, ...]:
         """The nodes that this one contacts by itself."""
         return ()
@@ -98,6 +105,7 @@ class RaftStorage(Storage, frozen=True):
     """`storage "raft"`: this node's part of the replicated log and state, in a directory of its own."""
 
     name: ClassVar[str] = "raft"
+    takes_joins: ClassVar[bool] = True
 
     path: Annotated[str, Meta(description="The data directory: created with mode 0700, files 0600.")]
     node_id: Annotated[str, Meta(description="This node's name in the cluster; generated once if not given.")] = ""
@@ -128,13 +136,26 @@ class RaftStorage(Storage, frozen=True):
         return self.retry_join
 
 
+class FileStorage(Storage, frozen=True):
+    """`storage "file"`: a node on its own. Its directory has the same layout as with `storage "raft"`."""
+
+    name: ClassVar[str] = "file"
+
+    path: Annotated[str, Meta(description="The data directory: created with mode 0700, files 0600.")]
+
+    @property
+    @override
+    def data_directory(self) -> Path:
+        return Path(self.path)
+
+
 class ExternalStorage(Storage, frozen=True, kw_only=True):
     """The keys that every external store has."""
 
     ha_enabled: Annotated[bool, Meta(description="Connect to the other nodes; needed for more than one.")] = False
     node_id: Annotated[str, Meta(description="This node's name; by default its cluster address.")] = ""
     cache_path: Annotated[
-        str, Meta(description="A directory for this node's disposable copy of the data; by default a temporary one.")
+        str, Meta(description="Where this node creates its disposable copy of the data; by default `TMPDIR`.")
     ] = ""
     performance_multiplier: Annotated[
         int, Meta(ge=0, le=PERFORMANCE_MULTIPLIER_MAX, description="Stretches every timer; 0 means 1.")
@@ -204,6 +225,11 @@ class InmemStorage(Storage, frozen=True):
 
     name: ClassVar[str] = "inmem"
     is_durable: ClassVar[bool] = False
+    takes_joins: ClassVar[bool] = True
+
+
+JOINING_STORAGES: Final = frozenset(kind.name for kind in Storage.__subclasses__() if kind.takes_joins)
+"""For those who know only a storage's name."""
 
 
 class ListenerTelemetry(Struct, frozen=True):
@@ -410,7 +436,7 @@ class Initialize(Struct, frozen=True):
         return f'initialize "{self.name}"'
 
 
-AnyStorage: TypeAlias = RaftStorage | PostgreSqlStorage | EtcdStorage | InmemStorage
+AnyStorage: TypeAlias = RaftStorage | FileStorage | PostgreSqlStorage | EtcdStorage | InmemStorage
 
 
 class MigrationConfig(Struct, frozen=True):
@@ -426,7 +452,9 @@ class ServerConfig(Struct, frozen=True):
 
     storage: Annotated[
         AnyStorage,
-        Meta(description='Where data is kept: "raft" or "inmem"; `backend` is another name.'),
+        Meta(
+            description='Where data is kept: "raft", "file", "postgresql", "etcd" or "inmem"; `backend` is another name.'
+        ),
     ]
     listener: Annotated[
         tuple[Listener | UnixListener, ...],

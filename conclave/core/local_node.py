@@ -11,7 +11,7 @@ from conclave.core.request.pipeline import Pipeline
 from conclave.core.seal.keys import Keys
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import StateView
-from conclave.sdk.errors import RequestError
+from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.state.transaction import Transaction
 
 VAULT_IS_SEALED: Final = "Vault is sealed"
@@ -62,6 +62,9 @@ class LocalNode(Protocol):
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run a coroutine as a task that is cancelled when the node stops."""
+
+    def unavailable(self, reason: str) -> Unavailable:
+        """Return the error for a request that the cluster could not serve; it names the fault of an external store."""
 
     def failure(self, error: Exception) -> RequestError:
         """Report an unexpected exception, and return the client's error for it, without the exception's message."""

@@ -34,21 +34,14 @@ from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.server.declared_audit import DeclaredAudit, check
+from conclave.server.directories import CACHE_MARKER
 from conclave.server.gauges import Gauges
 from conclave.server.options import StartFailed
 from conclave.server.recover import recover_stores
 from conclave.server.reloading import in_use
 from conclave.server.self_init import procedure as self_init
 from conclave.server.service_registration import PodLabels
-from conclave.server.settings import (
-    declared_devices,
-    diagnostics,
-    lockouts,
-    node_info,
-    private_directories,
-    snapshot_schedule,
-    spool_directory,
-)
+from conclave.server.settings import declared_devices, diagnostics, lockouts, node_info, snapshot_schedule
 from conclave.server.sockets import join_targets, listener_settings, require_free_addresses, unsafe_options
 from conclave.server.storages import open_node_storage, open_storage
 from conclave.storage.errors import StorageError
@@ -72,12 +65,13 @@ STEP_DOWN_SECONDS_MAX: Final = 5.0
 """How long a stopping node tries to hand leadership over."""
 STOP_SECONDS_MAX: Final = 10.0
 """How long any one part may take to stop."""
+NO_RECOVERY: Final = "nodes on an external store need no recovery, because any one of them can lead"
 
 
 def recover_directory(directory: Path, *, is_dry: bool) -> int:
     """Describe a stopped node's data, or make that node the only member; return the process's exit code."""
-    if not (directory / "state").is_dir():
-        print(f"Error recovering: {directory} holds no node's data", file=sys.stderr)  # noqa: T201  (there is no log)
+    if not (directory / "state").is_dir() or (directory / CACHE_MARKER).exists():
+        print(f"Error recovering: {directory} holds no node's data; {NO_RECOVERY}", file=sys.stderr)  # noqa: T201  (there is no log)
         return 1
     try:
         log_store, state_store = open_storage(ServerConfig(storage=RaftStorage(path=str(directory)), listener=()))
@@ -115,26 +109,28 @@ class Server:
         overlay = Overlay(self._storage.state)
         clock = SlewedClock(time.time_ns, boot_ns, lambda: overlay.now_ns)
         self.store = ReplicatedState(overlay, wall_clock_ns=clock.now_ns, monotonic_seconds=time.monotonic)
+        self.store.advice_on_corruption = self._storage.advice_on_corruption
         self.node = self._storage.new_node(self.store, self._is_authentic)
         self.store.connect(self.node)
         limits = Limits(int(config.default_lease_ttl_seconds), int(config.max_lease_ttl_seconds))
         engines = {name: engine() for name, engine in ENGINES.items()}
         methods = {name: method() for name, method in METHODS.items()}
-        self.vault = Vault(
-            self.store, self.node, self.node, self.node, engines, methods, limits, private_directories(config)
-        )
+        directory = self._storage.directory
+        private = () if directory is None else (directory.resolve(),)
+        self.vault = Vault(self.store, self.node, self.node, self.node, engines, methods, limits, private)
         pipeline = self.vault.pipeline
         pipeline.lockouts = lockouts(config)
         self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)
         self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
         self.vault.subscribe(Event.ACTIVE, self.declared_audit.reconcile)
         self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.reconcile)
-        self.system = System(self.lifecycle, sanitized(config, where), spool_directory(config), diagnostics(config))
+        self.system = System(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
         pipeline.install_system(self.system)
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
+        self._storage.report_to(self.metrics)
         self._collector = CollectorWatch(self.metrics)
-        self.vault.subscribe(Event.ACTIVE, Gauges(self.vault, self.metrics).start)
+        self.vault.subscribe(Event.ACTIVE, Gauges(self.vault, self.metrics, has_votes=config.storage.takes_joins).start)
         self._pod_labels = PodLabels(config.service_registration, os.environ, lambda: self.lifecycle.condition)
         self.system.watch_log = logs.watch
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
@@ -182,14 +178,14 @@ class Server:
     def _join_targets(self) -> list[JoinTarget]:
         return [each for each in join_targets(self.config) if each.leader_api_address != self.where.api]
 
-    async def initialize_itself(self) -> None:
-        """Run the `initialize` blocks, if this started node is new.
+    async def initialize_itself(self, stopped: asyncio.Event) -> None:
+        """Run the `initialize` blocks, if this started node is new. It waits for its store until `stopped` is set.
 
         Raises:
             StartFailed: they have failed.
         """
         if self.config.initialize:
-            await self_init.initialize(self.config, self.lifecycle, self._join_targets(), os.environ)
+            await self_init.initialize(self.config, self.lifecycle, self._join_targets(), os.environ, stopped)
 
     async def stop(self) -> None:
         """Transfer leadership, finish pending requests, and stop every part, each within its time limit."""

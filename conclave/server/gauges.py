@@ -36,10 +36,12 @@ class Gauges:
 
     Args:
         vault: of the node.
+        has_votes: its cluster needs a quorum.
     """
 
-    def __init__(self, vault: "Vault", metrics: Metrics) -> None:
+    def __init__(self, vault: "Vault", metrics: Metrics, *, has_votes: bool = True) -> None:
         self._vault = vault
+        self._has_votes = has_votes
         self._metrics = metrics
         vault.audit_broker.metrics = metrics
         vault.background.on_expired = metrics.lease_expiration.add
@@ -60,7 +62,8 @@ class Gauges:
         metrics.raft_term.follow(lambda: vault.replica.term)
         metrics.autopilot_healthy.follow(lambda: all(peer.is_healthy for peer in peers()))
         metrics.node_healthy.follow(lambda: {peer.node_id: peer.is_healthy for peer in peers()})
-        metrics.failure_tolerance.follow(lambda: failure_tolerance(peers()))
+        metrics.failure_tolerance.follow(lambda: failure_tolerance(peers(), has_votes=self._has_votes))
+        metrics.store_available.follow(lambda: not vault.membership.store_fault)
         metrics.follower_silence.follow(
             lambda: {
                 peer.node_id: peer.last_contact_seconds * 1e3 for peer in self._others() if peer.last_contact_seconds

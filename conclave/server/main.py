@@ -117,7 +117,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
         try:
             if options.dev is not None:
                 await _prepare_dev(server, options.dev)
-            await server.initialize_itself()
+            await server.initialize_itself(stopped)
             show("==> Conclave server started! Log data will stream in below:\n")
             settle_memory()
             reloader = Reloader(config, lambda: _configuration(options).config, server.reloads())

@@ -44,6 +44,8 @@ def labels_for(condition: str) -> dict[str, str]:
         "vault-sealed": condition in {"uninitialized", "sealed", "removed"},
         "vault-perf-standby": False,
     }
+    if condition == "unavailable":  # Without its store, a node may not know. The pod keeps the labels that it has.
+        del flags["vault-initialized"], flags["vault-sealed"]
     version = re.sub(r"[^\w.-]", "-", conclave.SERVED_VERSION)
     return {name: str(flag).lower() for name, flag in flags.items()} | {"vault-version": version}
 

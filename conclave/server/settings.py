@@ -17,17 +17,6 @@ from conclave.system.lifecycle import NodeInfo
 from conclave.system.routes.inspection import Diagnostics
 
 
-def private_directories(config: ServerConfig) -> tuple[Path, ...]:
-    """Return the directories of this node's own data, where requests must not place audit logs."""
-    directory = config.storage.data_directory
-    return () if directory is None else (directory.resolve(),)
-
-
-def spool_directory(config: ServerConfig) -> Path | None:
-    """Return the directory for uploaded snapshots, on the disk that also has space for the state."""
-    return config.storage.data_directory
-
-
 def node_settings(config: ServerConfig) -> NodeSettings:
     """Return this node's settings for consensus."""
     multiplier = config.storage.performance_multiplier if isinstance(config.storage, RaftStorage) else 0
@@ -66,6 +55,8 @@ def node_info(config: ServerConfig, where: Addresses, node_id: str) -> NodeInfo:
         version=conclave.SERVED_VERSION,
         cluster_name=config.cluster_name,
         storage_type=config.storage.name,
+        takes_joins=config.storage.takes_joins,
+        is_ha=config.storage.is_ha,
         commit_date=conclave.BUILD_DATE if found is None else found.date,
     )
 

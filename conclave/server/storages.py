@@ -1,8 +1,6 @@
 """Opens a node's storage, and builds its part in the cluster. Nothing else in a server depends on the kind of storage."""
 
-import contextlib
 import logging
-import tempfile
 import uuid
 from pathlib import Path
 from typing import Protocol
@@ -15,13 +13,15 @@ from conclave.cluster.external.compaction import RecordCheck
 from conclave.cluster.external.node import ExternalNode, StoreSettings
 from conclave.cluster.external.stores.store import Store
 from conclave.cluster.external.timing import StoreTiming
-from conclave.cluster.membership.records import decode_identity
+from conclave.cluster.membership.records import MembershipRecord, decode_identity, decode_record
 from conclave.cluster.node.node import Node, TransportFactory, tls_transport_factory
 from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
-from conclave.config.schema import EtcdStorage, ExternalStorage, PostgreSqlStorage, RaftStorage, ServerConfig
+from conclave.config.schema import EtcdStorage, ExternalStorage, PostgreSqlStorage, RaftStorage, ServerConfig, Storage
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
+from conclave.server.directories import CacheDirectory, require_no_data_of_vault
+from conclave.server.measured_store import MeasuredStore
 from conclave.server.options import StartFailed
 from conclave.server.recover import use_peers_file
 from conclave.server.settings import node_settings
@@ -32,18 +32,29 @@ from conclave.storage.state.store import LmdbState, StateStore
 from conclave.storage.wal.file_log import FileLog
 from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
+from conclave.telemetry.metrics import Metrics
 
 log = logging.getLogger(__name__)
 
 
 class NodeStorage(Protocol):
-    """The open storage of one node."""
+    """The open storage of one node.
+
+    Attributes:
+        directory: has its files, and space for uploaded snapshots; None if it keeps everything in memory.
+        advice_on_corruption: what an operator should do about a corrupt state.
+    """
 
     node_id: str
     state: StateStore
+    directory: Path | None
+    advice_on_corruption: str
 
     def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
         """Return the node's part in the cluster; `check` authenticates records before they replace the only copy."""
+
+    def report_to(self, metrics: Metrics) -> None:
+        """Use the node's metrics, if there is something to measure besides consensus."""
 
     def close(self) -> None:
         """Close it, after the node has stopped."""
@@ -66,9 +77,15 @@ class _Raft(NodeStorage):
     def __init__(self, config: ServerConfig, where: Addresses) -> None:
         self._config = config
         self._where = where
+        self.directory = config.storage.data_directory
+        self.advice_on_corruption = advice_on_corruption(config.storage)
         self._log, self.state = open_storage(config)
         _use_peers_file(config, self._log, self.state)
         self.node_id = _node_id(config, self._log)
+        membership = b"" if config.storage.takes_joins else self.state.membership
+        if membership and (problem := lone_node_problem(config.storage, decode_record(membership))):
+            self.close()
+            raise StartFailed(problem)
 
     @override
     def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
@@ -84,6 +101,10 @@ class _Raft(NodeStorage):
         )
 
     @override
+    def report_to(self, metrics: Metrics) -> None:
+        pass
+
+    @override
     def close(self) -> None:
         self.state.close()
         self._log.close()
@@ -95,11 +116,17 @@ class _External(NodeStorage):
     def __init__(self, settings: ExternalStorage, where: Addresses) -> None:
         self._settings = settings
         self._where = where
-        self._store = open_store(settings)
-        self._files = contextlib.ExitStack()
+        self._store = MeasuredStore(open_store(settings))
         self.node_id = settings.node_id or where.cluster
-        directory = self._files.enter_context(tempfile.TemporaryDirectory(dir=settings.cache_path or None))
-        self.state = self._files.enter_context(contextlib.closing(LmdbState(Path(directory) / "state")))
+        self.advice_on_corruption = advice_on_corruption(settings)
+        self._cache = CacheDirectory(settings.cache_path)
+        self.directory = self._cache.path
+        try:
+            self.state = LmdbState(self.directory / "state")
+        except (OSError, StorageError) as error:
+            self._cache.close()
+            raise StartFailed(f"the cache in {self.directory} cannot be opened: {error}") from error
+        log.info("created the cache", extra={"directory": str(self.directory)})
 
     @override
     def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
@@ -117,8 +144,13 @@ class _External(NodeStorage):
         return node
 
     @override
+    def report_to(self, metrics: Metrics) -> None:
+        self._store.metrics = metrics
+
+    @override
     def close(self) -> None:
-        self._files.close()
+        self.state.close()
+        self._cache.close()
 
 
 def open_store(settings: ExternalStorage) -> Store:
@@ -178,25 +210,50 @@ def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
     """Open the log and the state of a node, creating them if they are missing.
 
     Raises:
-        StartFailed: they are corrupt, open in another process, or the directory cannot be created.
+        StartFailed: they are corrupt, Vault's, open in another process, or the directory cannot be created.
     """
     directory = config.storage.data_directory
     if directory is None:
         return MemoryLog(), MemoryState()
+    require_no_data_of_vault(directory)
     try:
         make_directory(directory)
         log_store = FileLog(directory / "log")
     except (OSError, StorageError) as error:
-        raise StartFailed(f"the log in {directory} cannot be opened: {error}{_advice(error)}") from error
+        raise StartFailed(
+            f"the log in {directory} cannot be opened: {error}{_advice(config.storage, error)}"
+        ) from error
     try:
         return log_store, LmdbState(directory / "state")
     except (OSError, StorageError) as error:
         log_store.close()
-        raise StartFailed(f"the state in {directory} cannot be opened: {error}{_advice(error)}") from error
+        raise StartFailed(
+            f"the state in {directory} cannot be opened: {error}{_advice(config.storage, error)}"
+        ) from error
 
 
-def _advice(error: Exception) -> str:
-    return f"; {WHAT_TO_DO_ABOUT_CORRUPTION}" if is_corruption(error) else ""
+def _advice(storage: Storage, error: Exception) -> str:
+    return f"; {advice_on_corruption(storage)}" if is_corruption(error) else ""
+
+
+def advice_on_corruption(storage: Storage) -> str:
+    """Return what an operator should do about a corrupt state."""
+    if isinstance(storage, ExternalStorage):
+        return (
+            "restart this node, which loads the state from the store again; if that does not help, restore a snapshot"
+        )
+    return WHAT_TO_DO_ABOUT_CORRUPTION if storage.takes_joins else "restore a snapshot into a new data directory"
+
+
+def lone_node_problem(storage: Storage, membership: MembershipRecord) -> str:
+    """Return why a node that takes no joins cannot run on a state with these members; empty if it can."""
+    count = len(membership.members)
+    if storage.takes_joins or count <= 1:
+        return ""
+    return (
+        f'{storage.data_directory} belongs to a cluster of {count} nodes, and storage "{storage.name}" is for one; '
+        'use storage "raft", or make this node the only member with `conclave operator raft recover`'
+    )
 
 
 def _use_peers_file(config: ServerConfig, log_store: LogStore, state_store: StateStore) -> None:

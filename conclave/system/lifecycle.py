@@ -130,6 +130,8 @@ class NodeInfo(Struct, frozen=True):
     cluster_name: str = ""  # of a cluster that this node founds; empty: generated
     storage_type: str = "raft"
     commit_date: str = conclave.BUILD_DATE  # of the program
+    takes_joins: bool = True  # both as in the storage block
+    is_ha: bool = True
 
 
 class UnsafeOptions(Struct, frozen=True):
@@ -217,6 +219,18 @@ class Lifecycle:
         """Whether this node belongs to a cluster or is about to join one."""
         return self.vault.replica.node_state is not NodeState.DETACHED or self._joiner.contacted is not None
 
+    async def find_cluster(self) -> bool:
+        """Return `is_initialized`, after a look at the external store, where another node may have founded a cluster.
+
+        Raises:
+            Unavailable: that is unknown, because of the store.
+        """
+        try:
+            await self.vault.membership.look_for_cluster()
+        except NoQuorum as error:
+            raise Unavailable(str(error)) from error
+        return self.is_initialized
+
     @property
     def condition(self) -> str:
         """The condition of this node, for `sys/health`."""
@@ -275,7 +289,8 @@ class Lifecycle:
             status |= {"cluster_name": info.name, "cluster_id": info.id}
         warning = NOT_FOUNDED if self._is_half_founded else self._unsealer.warning
         status |= {"storage_type": self.node.storage_type, "removed_from_cluster": self.condition == "removed"}
-        return status | ({"warnings": [warning]} if warning else {})
+        warnings = list(filter(None, (self.vault.membership.store_fault, warning)))
+        return status | ({"warnings": warnings} if warnings else {})
 
     def announce(self) -> None:
         """Send this node's data to the peers."""
@@ -367,7 +382,10 @@ class Lifecycle:
         """Write the first records."""
         store = self.vault.store
         cluster_id = str(uuid.uuid4())
-        secrets = await self.vault.membership.bootstrap(cluster_id)
+        try:
+            secrets = await self.vault.membership.bootstrap(cluster_id)
+        except JoinRejected as error:  # Another node on the same store was first.
+            raise InvalidRequest(ALREADY_INITIALIZED) from error
         root_key = os.urandom(KEY_BYTES)
         keyring = Keyring.generate(store.now_ns())
         transaction = store.writing()
@@ -381,6 +399,8 @@ class Lifecycle:
         PolicyStore(view.area(AREA_POLICIES)).create_defaults(view.now_ns)
         create_root_token(view, root_token)
         if await result_of(lambda done: store.commit(transaction, done)) is not ProposalResult.COMMITTED:
+            if fault := self.vault.membership.store_fault:  # The store has no cluster until the founding is finished.
+                raise Unavailable(f"nothing was initialized; try again: {fault}")
             raise InternalError("the first records could not be committed; wipe the data directory and try again")
         await store.flush_up_to(store.overlay.applied_index)
         await self.vault.membership.finish_bootstrap()
@@ -402,7 +422,7 @@ class Lifecycle:
             InvalidRequest: the share is malformed, the combined shares are wrong, or there is nothing to unseal.
             SealFailed: the shares are recovery keys, and the key service does not work.
         """
-        if not self.is_initialized:
+        if not await self.find_cluster():
             raise InvalidRequest(NOT_INITIALIZED)
         if self.vault.replica.node_state is NodeState.REMOVED:
             raise Unavailable(REMOVED)

@@ -227,7 +227,11 @@ def test_nothing_is_said_of_a_key_whose_value_asks_for_what_is_so_anyway(loading
         (MINIMAL + "snapshots { retain = 0 }", 3, "retain: 0 is not between 1 and 10000"),
         (MINIMAL + "telemetry = 1", 3, "'telemetry' must be a block without a label"),
         ('\nstorage "raft" {}', 2, "storage: path is missing"),
-        ('storage "consul" {}', 1, 'storage "consul" is not supported: use "raft" or '),
+        (
+            'storage "consul" {}',
+            1,
+            'storage "consul" is not supported: use "raft" or "file" or "postgresql" or "etcd" or "inmem"',
+        ),
         (
             'storage "raft" {\n  path = "/d"\n  performance_multiplier = "x"\n}',
             3,

@@ -1,5 +1,6 @@
 """A node in memory with `initialize` blocks."""
 
+import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -79,8 +80,8 @@ async def node(config: ServerConfig) -> AsyncIterator[FakeVault]:
 async def test_the_requests_run_once_in_order_and_the_root_token_is_revoked(tmp_path: Path) -> None:
     config = configured(tmp_path, SEAL + SETUP)
     async with node(config) as fake:
-        await initialize(config, fake.lifecycle, [], {"ADMIN": "admin-token"})
-        await initialize(config, fake.lifecycle, [], {})
+        await initialize(config, fake.lifecycle, [], {"ADMIN": "admin-token"}, asyncio.Event())
+        await initialize(config, fake.lifecycle, [], {}, asyncio.Event())
         require_complete(config, fake.lifecycle)
 
         stored = data_of(await fake.read("kv/a", token="admin-token"))
@@ -107,7 +108,7 @@ async def test_an_invalid_block_initialises_nothing(tmp_path: Path, blocks: str,
     config = configured(tmp_path, SEAL + blocks)
     async with node(config) as fake:
         with pytest.raises(StartFailed, match=reason):
-            await initialize(config, fake.lifecycle, [], {})
+            await initialize(config, fake.lifecycle, [], {}, asyncio.Event())
 
         assert not fake.lifecycle.is_initialized
 
@@ -117,7 +118,7 @@ async def test_a_node_whose_request_has_failed_does_not_start_again(tmp_path: Pa
     config = configured(tmp_path, SEAL + SETUP.replace("allow_failure = true", "allow_failure = false"))
     async with node(config) as fake:
         with pytest.raises(StartFailed, match='request "again": 400 path is already in use'):
-            await initialize(config, fake.lifecycle, [], {"ADMIN": "admin-token"})
+            await initialize(config, fake.lifecycle, [], {"ADMIN": "admin-token"}, asyncio.Event())
 
         assert len(data_of(await fake.list("auth/token/accessors", token="admin-token"))["keys"]) == 1
         with pytest.raises(StartFailed, match="have not run to their end"):
@@ -128,7 +129,7 @@ async def test_a_node_whose_request_has_failed_does_not_start_again(tmp_path: Pa
 async def test_a_node_with_key_shares_waits_for_its_operator(tmp_path: Path) -> None:
     config = configured(tmp_path, SETUP)
     async with node(config) as fake:
-        await initialize(config, fake.lifecycle, [], {})
+        await initialize(config, fake.lifecycle, [], {}, asyncio.Event())
 
         assert not fake.lifecycle.is_initialized
 
@@ -144,7 +145,9 @@ async def test_a_node_founds_no_cluster_beside_one_that_is_sealed_or_has_no_lead
     config = configured(tmp_path, SEAL + SETUP)
     with outside_server(respond) as peer:
         async with node(config) as fake:
-            await initialize(config, fake.lifecycle, [JoinTarget(peer.address)], {"ADMIN": "admin-token"})
+            await initialize(
+                config, fake.lifecycle, [JoinTarget(peer.address)], {"ADMIN": "admin-token"}, asyncio.Event()
+            )
 
             assert fake.lifecycle.is_initialized is not has_cluster
 

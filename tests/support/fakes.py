@@ -258,6 +258,10 @@ class FakeReplica:
     def committed_index(self) -> int:
         return self.index
 
+    async def look_for_cluster(self) -> None:
+        if self.store_fault and self.node_state is NodeState.DETACHED:
+            raise NoQuorum(self.store_fault)
+
     async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
         assert cluster_id
         self.lead()

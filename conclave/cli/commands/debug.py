@@ -30,7 +30,11 @@ _ONCE: Final[_Paths] = {"config": ("sys/config/state/sanitized",), "members": ("
 _REPEATED: Final[_Paths] = {
     "host": ("sys/host-info",),
     "requests": ("sys/in-flight-req",),
-    "server-status": ("sys/health?standbyok=true&sealedcode=200&uninitcode=200", "sys/seal-status", "sys/leader"),
+    "server-status": (
+        "sys/health?standbyok=true&sealedcode=200&uninitcode=200&haunhealthycode=200",
+        "sys/seal-status",
+        "sys/leader",
+    ),
 }
 _METRICS: Final[_Paths] = {"metrics": ("sys/metrics",)}
 TARGETS: Final = (*_ONCE, *_REPEATED, "metrics", "log")

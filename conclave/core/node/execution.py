@@ -323,7 +323,7 @@ class Execution(Executor, Runtime):
         result = await result_of(lambda done: self._commit(transaction, done, attempt, outcome))
         if result is ProposalResult.UNKNOWN:
             attempt.is_uncertain = True
-            raise Unavailable(UNKNOWN_OUTCOME)
+            raise self._node.unavailable(UNKNOWN_OUTCOME)
         if result is ProposalResult.LOST:
             raise NotLeader
         if result is ProposalResult.NOTHING and not self._node.replica.has_read_lease():

@@ -28,6 +28,7 @@ from conclave.cluster.replica import Peers
 from conclave.core.request import outcomes
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.wrapping import is_wrappable
+from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import TooLarge, Unavailable
 
@@ -134,7 +135,10 @@ class Forwarder:
 
     uploads: Takes
 
-    def __init__(self, peers: Peers, executor: Executor, monotonic_seconds: Callable[[], float]) -> None:
+    def __init__(
+        self, peers: Peers, executor: Executor, monotonic_seconds: Callable[[], float], store_fault: Callable[[], str]
+    ) -> None:
+        self._store_fault = store_fault
         self._peers = peers
         self._executor = executor
         self._now = monotonic_seconds
@@ -159,16 +163,17 @@ class Forwarder:
 
         Raises:
             TooLarge: it does not fit into a frame; the leader would accept it directly.
-            Unavailable: there was no leader, or no certain outcome, within `HOLD_SECONDS_MAX`.
+            Unavailable: there was no leader, or no certain outcome, within `HOLD_SECONDS_MAX`; or within
+                `STORE_HOLD_SECONDS_MAX`, and the external store is failing.
         """
         if len(request.body) > FORWARDED_BYTES_MAX:
             raise TooLarge("http: request body too large")
         kind = RpcKind.EXECUTE if response is None else RpcKind.WRAP
         piece = b"" if response is None else outcomes.encode(response)
         request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
-        deadline = self._now() + HOLD_SECONDS_MAX
+        deadline, store_deadline = self._now() + HOLD_SECONDS_MAX, self._now() + STORE_HOLD_SECONDS_MAX
         is_uncertain = False
-        while self._now() < deadline:
+        while self._now() < (store_deadline if self._store_fault() else deadline):
             leads = retry_here()
             if leads and not is_uncertain:
                 return None
@@ -195,7 +200,7 @@ class Forwarder:
                 request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
             is_uncertain = reply.reply is Reply.UNKNOWN
             await asyncio.sleep(RETRY_SECONDS)
-        raise Unavailable(UNKNOWN_OUTCOME if is_uncertain else NO_LEADER)
+        raise unavailable(UNKNOWN_OUTCOME if is_uncertain else NO_LEADER, self._store_fault())
 
     async def _call(self, rpc: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
         body = msgspec.msgpack.encode(rpc)
@@ -261,6 +266,11 @@ class Forwarder:
         if len(encoded) > FORWARDED_BYTES_MAX:  # it would break the connection, and the request would be sent again
             encoded = outcomes.encode(TooLarge(RESPONSE_TOO_LARGE))
         return LeaderReply(VERSION, Reply.RESPONSE, encoded)
+
+
+def unavailable(reason: str, store_fault: str) -> Unavailable:
+    """Return the error for a request that the cluster could not serve. Clients recognize the reason, so it comes first."""
+    return Unavailable(f"{reason}; {store_fault}" if store_fault else reason)
 
 
 def _for_client(outcome: Outcome, request: Request) -> Outcome:

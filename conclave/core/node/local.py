@@ -54,7 +54,7 @@ class LocalOperations:
             await node.replica.read_barrier()
         except (NoQuorum, NotLeader):
             if plan.declaration is None or plan.declaration.needs_quorum:
-                raise Unavailable(CUT_OFF) from None
+                raise Unavailable(node.membership.store_fault or CUT_OFF) from None
         view = node.view(node.serving_keys(), node.store.reading())
         plan = node.pipeline.planner.plan(request, view)
         try:

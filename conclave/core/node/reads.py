@@ -79,8 +79,10 @@ class Reads:
                 try:
                     await self._node.replica.read_barrier()
                 except (NoQuorum, NotLeader):
+                    if self._node.membership.store_fault:  # Another round would only double their wait.
+                        waiting, self._waiting = waiting + self._waiting, []
                     for _, done in waiting:
-                        done(Unavailable(NO_LEADER))
+                        done(self._node.unavailable(NO_LEADER))
                     continue
                 except BaseException:
                     waiting, self._waiting = waiting + self._waiting, []

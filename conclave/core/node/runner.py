@@ -92,7 +92,7 @@ class Runner:
         try:
             outcome = await work
         except NotLeader:
-            outcome = Unavailable(NO_LEADER)
+            outcome = self._node.unavailable(NO_LEADER)
         except ClusterError as error:
             outcome = Unavailable(str(error))
         except Exception as error:  # noqa: BLE001  # as in run()

@@ -24,7 +24,7 @@ from conclave.core.background.scrubber import Scrubber
 from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
 from conclave.core.node.dispatch import Dispatcher
 from conclave.core.node.execution import Execution
-from conclave.core.node.forwarding import Forwarder
+from conclave.core.node.forwarding import Forwarder, unavailable
 from conclave.core.node.namespace_keys import NamespaceKeys
 from conclave.core.node.runner import Runner
 from conclave.core.node.uploads import Uploads
@@ -117,7 +117,8 @@ class Vault(LocalNode):
         self.execution = Execution(self, self.runner, self.jobs, self.threads)
         self.pipeline = Pipeline(engines, methods, self.execution, limits)
         self.namespace_keys = NamespaceKeys(self, self.background.wake)
-        self.forwarder = Forwarder(peers, self.execution, time.monotonic)
+        store.store_fault = lambda: membership.store_fault
+        self.forwarder = Forwarder(peers, self.execution, time.monotonic, store.store_fault)
         self.writes = Writes(self, self.runner, self.execution, self.forwarder)
         self.dispatcher = Dispatcher(self, self.runner, self.rate_limiter, self.writes)
         self.handle = self.dispatcher.handle
@@ -307,6 +308,10 @@ class Vault(LocalNode):
     @override
     def view(self, keys: Keys, transaction: Transaction) -> StateView:
         return self.pipeline.view(transaction, keys.barrier, self.store.now_ns())
+
+    @override
+    def unavailable(self, reason: str) -> Unavailable:
+        return unavailable(reason, self.membership.store_fault)
 
     @override
     def failure(self, error: Exception) -> RequestError:

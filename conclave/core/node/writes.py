@@ -61,7 +61,7 @@ class Writes:
         elif outcome is Reply.NOT_HAPPENED:
             self._hand_over(plan, request, done)
         else:
-            done(Unavailable(UNKNOWN_OUTCOME))
+            done(self._node.unavailable(UNKNOWN_OUTCOME))
 
     # -- on a standby --
 
@@ -98,7 +98,7 @@ class Writes:
         """Return the redirect to the leader, for a client that does not want its request forwarded."""
         leader = self._node.replica.leader
         if leader is None or not leader.api_address:
-            return Unavailable(NO_LEADER)
+            return self._node.unavailable(NO_LEADER)
         fields = request.query | ({request.operation.value: "true"} if request.operation.is_listing else {})
         query = f"?{urlencode(fields)}" if fields else ""
         return Redirected(f"{leader.api_address}/v1/{quote(request.path)}{query}")
@@ -119,7 +119,7 @@ class Writes:
             self._execution.wrap(request, response, b"", settled.set_result)
             outcome = await settled
         if isinstance(outcome, Reply):
-            raise Unavailable(NO_LEADER)
+            raise self._node.unavailable(NO_LEADER)
         if isinstance(outcome, RequestError):
             raise outcome
         return outcome

@@ -38,6 +38,8 @@ log = logging.getLogger(__name__)
 
 SETTLE_SECONDS_MAX: Final = 10.0
 """How long a proposal may stay open before its client gets the response that the outcome is unknown."""
+STORE_HOLD_SECONDS_MAX: Final = 2.0
+"""How long a request waits while an external store is failing: enough for the store's own election."""
 FULL_RETRY_SECONDS: Final = 1.0
 """Pause before a flush is retried that failed because of a full disk."""
 FLUSH_POLL_SECONDS: Final = 0.05
@@ -113,6 +115,8 @@ class ReplicatedState(StateMachine):
         self.on_replaced: Callable[[], None] = lambda: None
         self.on_applied: Callable[[int, bytes], None] | None = None  # gets each index with its write set, if it has one
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
+        self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
+        self.store_fault: Callable[[], str] = lambda: ""
         self.on_corruption: Callable[[], None] = lambda: None  # called when `should_step_down` may have changed
         self._wall_clock_ns = wall_clock_ns
         self.monotonic_seconds = monotonic_seconds
@@ -150,7 +154,7 @@ class ReplicatedState(StateMachine):
     def fault(self) -> str | None:
         """Why this node can no longer store what it applies; None without a fault."""
         if self._corruption is not None:
-            return f"the state is corrupt: {self._corruption}; {WHAT_TO_DO_ABOUT_CORRUPTION}"
+            return f"the state is corrupt: {self._corruption}; {self.advice_on_corruption}"
         return None if self._flush_fault is None else f"cannot flush the state: {self._flush_fault}"
 
     @property
@@ -170,9 +174,7 @@ class ReplicatedState(StateMachine):
     def note_corruption(self, error: StorageError) -> None:
         """Report a corrupt state in `fault`, until the state is replaced."""
         if self._corruption is None:
-            log.critical(
-                "the state is corrupt", extra={"reason": str(error), "what_to_do": WHAT_TO_DO_ABOUT_CORRUPTION}
-            )
+            log.critical("the state is corrupt", extra={"reason": str(error), "what_to_do": self.advice_on_corruption})
             self._corruption = error
             self.on_corruption()
 
@@ -522,6 +524,8 @@ class ReplicatedState(StateMachine):
 
     def _expire_pending(self) -> None:
         now = self.monotonic_seconds()
+        if self._pending and self.store_fault():
+            now += SETTLE_SECONDS_MAX - STORE_HOLD_SECONDS_MAX
         for pending in [each for at_index in self._pending.values() for each in at_index]:
             self._finish(pending.take_late(now), ProposalResult.UNKNOWN)
 

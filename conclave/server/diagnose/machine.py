@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from conclave.config.schema import RaftStorage, ServerConfig
+from conclave.config.schema import ExternalStorage, ServerConfig
 from conclave.server.declared_audit import check
 from conclave.server.diagnose.results import Result, Status
-from conclave.server.settings import declared_devices, private_directories
+from conclave.server.directories import cache_parent
+from conclave.server.settings import declared_devices
 
 OPEN_FILES_MIN: Final = 4096
 """Each connection takes one; the usual default of 1,024 is reached by a moderate number of clients."""
@@ -33,8 +34,9 @@ def open_files(_config: ServerConfig, name: str) -> Iterator[Result]:
 
 def disk_usage(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check the free space for the data and the snapshots."""
-    data = config.storage.path if isinstance(config.storage, RaftStorage) else ""
-    for directory in filter(None, (data, config.snapshots.path)):
+    storage = config.storage
+    data = cache_parent(storage.cache_path) if isinstance(storage, ExternalStorage) else storage.data_directory
+    for directory in filter(None, (str(data or ""), config.snapshots.path)):
         total, _, free = shutil.disk_usage(nearest_existing(Path(directory)))
         message = f"{directory} has {free >> 20:,} MiB free, of {total >> 20:,} MiB"
         if free >= FREE_BYTES_MIN and free * 100 >= total * FREE_PERCENT_MIN:
@@ -47,6 +49,7 @@ def disk_usage(config: ServerConfig, name: str) -> Iterator[Result]:
 def output_files(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check the audit blocks, and that the server can write the files that its configuration names."""
     check(declared_devices(config))
+    data = config.storage.data_directory
     files = [("log_file", config.log_file, False), ("pid_file", config.pid_file, False)]
     files.append(("snapshots", config.snapshots.path, True))
     for device in config.audit:
@@ -55,7 +58,7 @@ def output_files(config: ServerConfig, name: str) -> Iterator[Result]:
             yield Result(name, Status.FAIL, f'audit "{device.path}": file_path is required')
         elif device.type != "file" or path in _STREAMS:
             continue
-        elif any(Path(path).resolve().is_relative_to(directory) for directory in private_directories(config)):
+        elif data is not None and Path(path).resolve().is_relative_to(data.resolve()):
             yield Result(name, Status.FAIL, f'audit "{device.path}": {path} must not lie in the data directory')
         else:
             files.append((f'audit "{device.path}"', path, True))

@@ -9,18 +9,19 @@ import socket
 import stat
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from conclave.cluster.membership.records import MembershipRecord, decode_record
 from conclave.config.addresses import join, split
-from conclave.config.schema import RaftStorage, ServerConfig
-from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
+from conclave.config.schema import ExternalStorage, RaftStorage, ServerConfig
+from conclave.server.diagnose import external_store
 from conclave.server.diagnose.machine import write_problem
 from conclave.server.diagnose.results import Result, Status
+from conclave.server.directories import require_no_data_of_vault
 from conclave.server.options import StartFailed
 from conclave.server.sockets import join_targets, node_addresses
+from conclave.server.storages import advice_on_corruption, lone_node_problem
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.errors import StorageError, is_corruption
@@ -45,9 +46,9 @@ def read_state(config: ServerConfig) -> Stored:
     Raises:
         OSError, StorageError, ValueError: it is unreadable or corrupt.
     """
-    if not isinstance(config.storage, RaftStorage):
+    if config.storage.data_directory is None:
         return Stored()
-    directory = Path(config.storage.path) / "state"
+    directory = config.storage.data_directory / "state"
     if not (directory / LMDB_FILE).exists():
         return Stored()
     with contextlib.closing(LmdbState(directory, is_guest=True)) as state:
@@ -65,11 +66,19 @@ def known_state(config: ServerConfig) -> Stored:
 
 
 def backend(config: ServerConfig, name: str) -> Iterator[Result]:
-    """Check that the data directory can be used, and its state be read."""
-    if not isinstance(config.storage, RaftStorage):
+    """Check that the data directory can be used, and its state be read; or the same of an external store."""
+    if isinstance(config.storage, ExternalStorage):
+        yield from external_store.check(config.storage, name)
+        return
+    directory = config.storage.data_directory
+    if directory is None:
         yield Result(name, Status.WARN, "all data is lost when the server stops", 'Use storage "raft".')
         return
-    directory = Path(config.storage.path)
+    try:
+        require_no_data_of_vault(directory)
+    except StartFailed as error:
+        yield Result(name, Status.FAIL, str(error))
+        return
     problems = (write_problem(each, creates_directories=True) for each in (directory / "log", directory / "state"))
     if problem := next(filter(None, problems), ""):
         yield Result(name, Status.FAIL, problem, "Run this command as the server's user, who must own the directory.")
@@ -77,11 +86,13 @@ def backend(config: ServerConfig, name: str) -> Iterator[Result]:
     try:
         membership = read_state(config).membership
     except StorageError as error:
-        advice = f"; {WHAT_TO_DO_ABOUT_CORRUPTION}" if is_corruption(error) else ""
+        advice = f"; {advice_on_corruption(config.storage)}" if is_corruption(error) else ""
         yield Result(name, Status.FAIL, f"the state in {directory} cannot be opened: {error}{advice}")
         return
-    node_id = config.storage.node_id
-    if not membership.members:
+    node_id = config.storage.node_id if isinstance(config.storage, RaftStorage) else ""
+    if problem := lone_node_problem(config.storage, membership):
+        yield Result(name, Status.FAIL, problem)
+    elif not membership.members:
         yield Result(name, Status.OK, f"{directory} has no data of a cluster yet")
     elif node_id and membership.named(node_id) is None:
         members = ", ".join(member.node_id for member in membership.members)
@@ -93,11 +104,11 @@ def backend(config: ServerConfig, name: str) -> Iterator[Result]:
 
 def permissions(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check that the data directory is private, and belongs to this user."""
-    if not isinstance(config.storage, RaftStorage) or not os.access(config.storage.path, os.F_OK):
+    directory = config.storage.data_directory
+    if directory is None or not os.access(directory, os.F_OK):
         yield Result(name, Status.SKIPPED, "there is no data directory")
         return
-    directory = config.storage.path
-    found = Path(directory).stat()
+    found = directory.stat()
     if found.st_mode & (stat.S_IRWXO | stat.S_IWGRP):
         yield Result(name, Status.WARN, f"{directory} has the mode {stat.filemode(found.st_mode)}", "Use chmod 700.")
     elif found.st_uid != os.geteuid():
@@ -109,6 +120,9 @@ def permissions(config: ServerConfig, name: str) -> Iterator[Result]:
 
 def quorum(config: ServerConfig, name: str) -> Iterator[Result]:
     """Check the number of voters, and that this node can connect to enough of them."""
+    if not isinstance(config.storage, RaftStorage):
+        yield Result(name, Status.SKIPPED, f'storage "{config.storage.name}" needs no quorum of nodes')
+        return
     record = known_state(config).membership
     voters = [member for member in record.members if record.is_voter(member.raft_id)]
     if not voters:
@@ -116,7 +130,6 @@ def quorum(config: ServerConfig, name: str) -> Iterator[Result]:
         return
     if len(voters) == 1 or len(voters) % 2 == 0 or len(voters) > VOTERS_MAX:
         yield Result(name, Status.WARN, f"the number of voters is {len(voters)}", "Use 3, 5 or 7 voters.")
-    assert isinstance(config.storage, RaftStorage), "no other storage has members"
     own_id, own_address = config.storage.node_id, _own_addresses(config)[1]
     others = [each for each in voters if each.node_id != own_id and each.cluster_address != own_address]
     reasons = _connect([member.cluster_address for member in others])

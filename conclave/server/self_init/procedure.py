@@ -3,9 +3,11 @@
 Rules it enforces:
 
 * It happens once, on a node with an automatic seal that has no data and finds no cluster through `retry_join`.
+* On an external store, a node waits until it can read the store. Only the node that founds the cluster runs the requests.
 * There are no recovery keys. The root token is never shown, and is revoked at the end, also after a failure.
 * The requests are ordinary ones: policies, audit devices and limits apply.
-* A node whose requests have not all run does not start again: a file in its data directory marks that.
+* A node whose requests have not all run does not start again: a file in its data directory marks that. A node on an
+  external store has no such directory; it only exits.
 """
 
 import asyncio
@@ -22,14 +24,16 @@ import msgspec
 
 from conclave.api.handler import Handler, new_request_id, outcome_of
 from conclave.api.protocol import envelope, translate
-from conclave.config.schema import Initialize, ServerConfig
+from conclave.cluster.errors import ClusterError, NoQuorum
+from conclave.config.schema import ExternalStorage, Initialize, ServerConfig
 from conclave.sdk.engine import Request
-from conclave.sdk.errors import RequestError
+from conclave.sdk.errors import RequestError, Unavailable
 from conclave.server.options import StartFailed
 from conclave.server.self_init.values import BadValue, Sources, converted
 from conclave.storage.environment import sync_directory
 from conclave.system.join.requests import JoinTarget, has_cluster
-from conclave.system.lifecycle import Lifecycle
+from conclave.system.lifecycle import ALREADY_INITIALIZED, Lifecycle
+from conclave.system.seals.service import SealFailed
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +41,13 @@ MARKER_FILE: Final = "initialize-incomplete"
 ACTIVE_SECONDS_MAX: Final = 60.0
 """How long a new cluster of one node may take to serve."""
 _POLL_SECONDS: Final = 0.02
+RETRY_SECONDS: Final = 0.5
+"""Pause while the external store fails, or another node is founding the cluster in it."""
+
+INCOMPLETE_IN_STORE: Final = (
+    "the cluster now exists in the store without the remaining requests, and no node runs them again: "
+    "stop all nodes and empty the store to start over"
+)
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _KEYS: Final = ("operation", "path", "token", "data", "headers", "allow_failure", "when")
@@ -69,9 +80,15 @@ def require_complete(config: ServerConfig, lifecycle: Lifecycle) -> None:
 
 
 async def initialize(
-    config: ServerConfig, lifecycle: Lifecycle, targets: Sequence[JoinTarget], environment: Mapping[str, str]
+    config: ServerConfig,
+    lifecycle: Lifecycle,
+    targets: Sequence[JoinTarget],
+    environment: Mapping[str, str],
+    stopped: asyncio.Event,
 ) -> None:
     """Initialise a started node if it is new, and run the requests of its configuration.
+
+    Once `stopped` is set, it no longer waits for an external store.
 
     Raises:
         StartFailed: a block is invalid or the seal fails, and nothing has changed; or a request has failed.
@@ -87,9 +104,15 @@ async def initialize(
     sources, marker = Sources(environment), incomplete_marker(config)
     blocks = await asyncio.to_thread(checked, config.initialize, sources)
     with _failing_as("initialize"):
-        token = await _bootstrap(lifecycle, marker)
+        token = await _bootstrap(lifecycle, marker, stopped)
+    if not token:
+        return
     try:
         await _run(blocks, sources, lifecycle.vault, token)
+    except StartFailed as error:
+        if isinstance(config.storage, ExternalStorage):
+            raise StartFailed(f"{error}; {INCOMPLETE_IN_STORE}") from None
+        raise
     finally:
         await _send(lifecycle.vault, {"operation": "update", "path": "auth/token/revoke-self"}, token)
     _mark(marker, is_incomplete=False)
@@ -136,18 +159,48 @@ def _checked_request(fields: Mapping[str, Any], sources: Sources) -> dict[str, A
     return ready
 
 
-async def _bootstrap(lifecycle: Lifecycle, marker: Path | None) -> str:
-    """Bootstrap the cluster, and return the root token once this node serves."""
+async def _bootstrap(lifecycle: Lifecycle, marker: Path | None, stopped: asyncio.Event) -> str:
+    """Bootstrap the cluster, and return the root token once this node serves; empty if this node has not founded it."""
     _mark(marker, is_incomplete=True)
     try:
-        created = await lifecycle.initialize(0, 0)
+        token = await _found(lifecycle, stopped)
     except RequestError:
         _mark(marker, is_incomplete=False)
         raise
+    if not token:
+        _mark(marker, is_incomplete=False)
+        return ""
+    vault = lifecycle.vault
     async with asyncio.timeout(ACTIVE_SECONDS_MAX):
-        while not lifecycle.vault.is_active:  # noqa: ASYNC110  (once per cluster, so not worth a subscription)
+        # On an external store, another node may lead by now. This happens once per cluster, so is not worth a subscription.
+        while not (vault.is_active or _has_other_leader(lifecycle)):  # noqa: ASYNC110
             await asyncio.sleep(_POLL_SECONDS)
-    return created.root_token
+    return token
+
+
+def _has_other_leader(lifecycle: Lifecycle) -> bool:
+    leader = lifecycle.vault.replica.leader
+    return lifecycle.condition == "standby" and leader is not None and leader.is_sealed is False
+
+
+async def _found(lifecycle: Lifecycle, stopped: asyncio.Event) -> str:
+    """Found the cluster, and return the root token; empty if another node was first, or this one is stopped."""
+    logged = ""
+    while not stopped.is_set():
+        try:
+            if await lifecycle.find_cluster():
+                log.info("skipping the initialize blocks, because the cluster is initialized")
+                break
+            return (await lifecycle.initialize(0, 0)).root_token
+        except (RequestError, NoQuorum) as error:
+            is_lost = str(error) == ALREADY_INITIALIZED  # The winner may still fail, so wait for its cluster.
+            is_of_store = isinstance(error, Unavailable | NoQuorum) and not isinstance(error, SealFailed)
+            if not (is_lost or is_of_store) or (lifecycle.is_initialized and not is_lost):
+                raise
+            if str(error) != logged:
+                log.warning("the initialize blocks wait for the store", extra={"reason": (logged := str(error))})
+        await asyncio.sleep(RETRY_SECONDS)
+    return ""
 
 
 async def _run(blocks: Sequence[Initialize], sources: Sources, vault: Handler, token: str) -> None:
@@ -233,5 +286,5 @@ def _place(block: Initialize, name: str) -> str:
 def _failing_as(place: str) -> Iterator[None]:
     try:
         yield
-    except (BadValue, RequestError, OSError) as error:
+    except (BadValue, RequestError, ClusterError, OSError) as error:
         raise StartFailed(f"{place}: {str(error) or type(error).__name__}") from None

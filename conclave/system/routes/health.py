@@ -101,6 +101,8 @@ class HealthOperations(Engine):
             "replication_primary_canary_age_ms": 0,
             "removed_from_cluster": condition == "removed",
         }
+        if condition == "unavailable" and not lifecycle.is_initialized:  # Only the store knows.
+            del data["initialized"]
         if condition == "standby":
             data |= self._contact_with_leader()
         if info is not None:
@@ -125,7 +127,7 @@ class HealthOperations(Engine):
         vault = self.lifecycle.vault
         leader = vault.replica.leader
         data = {
-            "ha_enabled": True,
+            "ha_enabled": self.lifecycle.node.is_ha,
             "is_self": vault.is_active,
             "active_time": _NEVER if vault.active_since_ns is None else rfc3339(vault.active_since_ns),
             "leader_address": leader.api_address if leader else "",

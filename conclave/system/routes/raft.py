@@ -24,7 +24,7 @@ from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, clean_value
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Response, operation
-from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, keeps_omitted
 from conclave.sdk.hints import hints
 from conclave.system.join.requests import JoinTarget
@@ -37,6 +37,9 @@ NODE_ID_CHARACTERS_MAX: Final = 255
 
 STATEMENT_CHARACTERS_MAX: Final = 128 * 1024
 """Anyone may send a signed address; longer ones are rejected before decoding."""
+
+SHARED_STORE: Final = "every node with the same storage block is a member while it runs"
+ALONE: Final = "this node runs on its own"
 
 
 class Join(Struct):
@@ -149,7 +152,7 @@ class RaftOperations(Engine):
             return Response()
         leader = vault.replica.leader
         if leader is None:
-            raise Unavailable(NO_LEADER)
+            raise vault.unavailable(NO_LEADER)
         # The response may get lost with the leader's connection; a client that names the leader can safely repeat the
         # request.
         named = msgspec.json.encode({"leader": body.leader or leader.node_id})
@@ -159,6 +162,13 @@ class RaftOperations(Engine):
             raise outcome
         return Response()
 
+    def _require_joins(self) -> None:
+        """Reject an operation on members and their votes, if this node's storage has none."""
+        node = self.lifecycle.node
+        if not node.takes_joins:
+            instead = SHARED_STORE if node.is_ha else ALONE
+            raise InvalidRequest(f'joins, votes and autopilot do not apply to storage "{node.storage_type}": {instead}')
+
     @operation("storage/raft/join", update=Join, authenticated=False, while_sealed=True)
     async def join(self, ctx: Context, body: Join) -> Response:
         """Join a cluster; this node becomes a member when it is unsealed.
@@ -166,6 +176,7 @@ class RaftOperations(Engine):
         A member that cannot reach all others exchanges addresses with the node at that address.
         """
         del ctx
+        self._require_joins()
         if body.auto_join:
             raise InvalidRequest("auto_join is not supported; give the address of a node as leader_api_addr")
         if not clean_value(body.leader_api_addr):
@@ -193,6 +204,7 @@ class RaftOperations(Engine):
     @operation("storage/raft/bootstrap/challenge", update=Challenge, authenticated=False, writes=True)
     def challenge(self, ctx: Context, body: Challenge) -> Response:
         """Give a joining node a challenge that only a holder of the unseal key can open."""
+        self._require_joins()
         if not body.server_id:
             raise InvalidRequest("no server id provided")
         if len(body.server_id) > NODE_ID_CHARACTERS_MAX:
@@ -218,6 +230,7 @@ class RaftOperations(Engine):
     @operation("storage/raft/bootstrap/answer", update=ChallengeResponse, authenticated=False, writes=True)
     async def respond(self, ctx: Context, body: ChallengeResponse) -> Response:
         """Admit a node that has opened its challenge: sign its certificate, and add it as a learner."""
+        self._require_joins()
         try:
             proof = base64.b64decode(body.answer, validate=True)
             incarnation = base64.b64decode(body.incarnation, validate=True)
@@ -239,6 +252,7 @@ class RaftOperations(Engine):
     def address(self, ctx: Context, body: MemberAddress) -> Response:
         """Exchange addresses with a member that has moved; only signed requests of members are served."""
         del ctx
+        self._require_joins()
         discovery = self.lifecycle.vault.membership.discovery
         if discovery is None:
             raise InvalidRequest("this node is not part of a cluster")
@@ -302,6 +316,7 @@ class RaftOperations(Engine):
     async def remove_peer(self, ctx: Context, body: ServerId) -> Response:
         """Remove a member; it rejects all requests afterwards."""
         del ctx
+        self._require_joins()
         _check_is_named(body)
         await _changed(self.lifecycle.vault.membership.remove(body.server_id))
         return Response()
@@ -310,6 +325,7 @@ class RaftOperations(Engine):
     async def promote(self, ctx: Context, body: ServerId) -> Response:
         """Promote a member: it votes as soon as it has caught up."""
         del ctx
+        self._require_joins()
         _check_is_named(body)
         if not await _changed(self.lifecycle.vault.membership.promote(body.server_id)):
             raise _no_server(body)
@@ -319,6 +335,7 @@ class RaftOperations(Engine):
     async def demote(self, ctx: Context, body: ServerId) -> Response:
         """Demote a member: it keeps up, and has no vote until it is promoted."""
         del ctx
+        self._require_joins()
         _check_is_named(body)
         if not await _changed(self.lifecycle.vault.membership.demote(body.server_id)):
             raise _no_server(body)
@@ -327,6 +344,7 @@ class RaftOperations(Engine):
     @operation("storage/raft/autopilot/state", read=True, writes=True)
     def autopilot_state(self, ctx: Context) -> Response:
         """Show the health of every member, as seen by the leader."""
+        self._require_joins()
         peers = self.lifecycle.vault.membership.peers()
         voters = [peer for peer in peers if peer.is_voter]
         data = {
@@ -365,6 +383,7 @@ class RaftOperations(Engine):
     @hints(title="Autopilot")
     def autopilot_configuration(self, ctx: RequestContext) -> Response:
         """Show the rules of autopilot."""
+        self._require_joins()
         rules = read_rules(ctx.view)
         return Response(
             {
@@ -381,6 +400,7 @@ class RaftOperations(Engine):
     @operation("storage/raft/autopilot/configuration", update=Autopilot)
     def configure_autopilot(self, ctx: RequestContext, body: Autopilot) -> Response:
         """Change the rules of autopilot."""
+        self._require_joins()
         given = {
             "cleanup_dead_servers": body.cleanup_dead_servers,
             "dead_server_last_contact_threshold_seconds": body.dead_server_last_contact_threshold,
@@ -423,7 +443,12 @@ def _no_server(body: ServerId) -> InternalError:
     return InternalError(f"1 error occurred:\n\t* server {body.server_id} not found in raft configuration\n\n")
 
 
-def failure_tolerance(peers: Sequence[Peer]) -> int:
-    """Return the number of voters that may fail before the cluster loses its quorum, as far as this node knows."""
+def failure_tolerance(peers: Sequence[Peer], *, has_votes: bool = True) -> int:
+    """Return the number of voters that may fail before the cluster loses its quorum, as far as this node knows.
+
+    Without votes, one unsealed node is enough.
+    """
+    if not has_votes:
+        return max(0, sum(peer.is_healthy and peer.is_sealed is False for peer in peers) - 1)
     voters = [peer for peer in peers if peer.is_voter]
     return max(0, sum(peer.is_healthy for peer in voters) - (len(voters) // 2 + 1))

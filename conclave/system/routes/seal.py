@@ -44,10 +44,10 @@ class SealOperations(Engine):
     lifecycle: Lifecycle
 
     @operation("init", read=True, authenticated=False, while_sealed=True)
-    def read_init(self, ctx: Context) -> Response:
+    async def read_init(self, ctx: Context) -> Response:
         """Show whether the cluster is initialized."""
         del ctx
-        return Response({"initialized": self.lifecycle.is_initialized}, is_bare=True)
+        return Response({"initialized": await self.lifecycle.find_cluster()}, is_bare=True)
 
     @operation("init", update=Initialize, authenticated=False, while_sealed=True)
     async def initialize(self, ctx: Context, body: Initialize) -> Response:
@@ -78,8 +78,9 @@ class SealOperations(Engine):
         return Response({"keys": [], "keys_base64": [], **recovery, "root_token": created.root_token}, is_bare=True)
 
     @operation("seal-status", read=True, authenticated=False, while_sealed=True)
-    def seal_status(self, ctx: Context) -> Response:
+    async def seal_status(self, ctx: Context) -> Response:
         """Return the seal's configuration and the progress of unsealing."""
+        await self.lifecycle.find_cluster()
         return Response(redacted(self.lifecycle.seal_status(), ctx.request, self.lifecycle.vault), is_bare=True)
 
     @operation("unseal", update=Unseal, authenticated=False, while_sealed=True)
@@ -91,7 +92,7 @@ class SealOperations(Engine):
             raise InvalidRequest("'key' must be specified in request body as JSON, or 'reset' set to true")
         else:
             await self.lifecycle.unseal(body.key, is_migration=body.migrate)
-        return self.seal_status(ctx)
+        return await self.seal_status(ctx)
 
     @operation("seal", update=True, sudo=True, is_local=True, needs_quorum=False)
     @hints(destroys="The node serves no requests until it is unsealed.")

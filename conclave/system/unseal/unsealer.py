@@ -18,7 +18,7 @@ from conclave.cluster.replica import NodeState
 from conclave.core.node.vault import Vault
 from conclave.core.seal import join_proofs
 from conclave.core.seal.shares import Progress, parse_share
-from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.system.join.joiner import Joiner
 from conclave.system.seals.choice import Seals
@@ -194,6 +194,8 @@ class Unsealer:
     def _known_config(self) -> SealConfig:
         config = self.seal_config()
         if config is None:
+            if fault := self._vault.membership.store_fault:
+                raise Unavailable(fault)
             raise InvalidRequest(HALF_INITIALIZED)
         return config
 

@@ -10,7 +10,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.request import outcomes
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Response
-from conclave.sdk.errors import RequestError, Unavailable
+from conclave.sdk.errors import RequestError
 from conclave.storage.errors import StorageError
 from conclave.workers.ipc import messages
 from conclave.workers.ipc.channel import Channel, Replied, rejection
@@ -79,7 +79,7 @@ class Host:
         try:
             await self._vault.replica.read_barrier()
         except ClusterError:
-            reply(rejection(Unavailable(NO_LEADER)))
+            reply(rejection(self._vault.unavailable(NO_LEADER)))
         else:
             self._feed.publish()  # a follower's page lacks the newest entries, and its clock may be old
             reply(DONE)

@@ -11,7 +11,7 @@ from conclave.cluster.features import PROTOCOL
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.node.vault import Vault
 from conclave.core.state.state_machine import ProposalResult
-from conclave.sdk.errors import RequestError, Unavailable
+from conclave.sdk.errors import RequestError
 from conclave.storage.barrier.cipher import RECORDS_PER_KEY_MAX
 from conclave.storage.errors import StorageError
 from conclave.workers.ipc.channel import Replied, rejection
@@ -69,7 +69,7 @@ class Validation:
     def _settled(self, prepared: Commit, reply: Replied, result: ProposalResult) -> None:
         vault = self._vault
         if result is ProposalResult.UNKNOWN:
-            reply(rejection(Unavailable(UNKNOWN_OUTCOME)))
+            reply(rejection(vault.unavailable(UNKNOWN_OUTCOME)))
             return
         if result is ProposalResult.LOST:
             reply(REDO)

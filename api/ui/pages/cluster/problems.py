@@ -47,6 +47,9 @@ def _of_node(status: Status) -> Iterator[Problem]:
     if status.is_removed:
         remedy = "Use another node. To add this one again, wipe its data directory, and let it join."
         yield Problem("removed", "This node was removed from the cluster", remedy, is_urgent=True)
+    elif not status.has_leader and not status.has_votes:
+        remedy = "This node serves no requests until an unsealed node can write to the storage."
+        yield Problem("no-leader", "The cluster has no leader", remedy, is_urgent=True)
     elif not status.has_leader:
         remedy = (
             "This node serves no requests until it reaches a majority of the voters. An election takes a moment; if this "
@@ -64,7 +67,8 @@ def _of_members(status: Status) -> Iterator[Problem]:
     for member in status.members:
         name = member.node_id
         if member.state == "unreachable":
-            remedy = "Start it, or check its network. If it is lost for good, remove it, and let a new node join."
+            lost = "remove it, and let a new node join" if status.has_votes else "it leaves this list by itself"
+            remedy = f"Start it, or check its network. If it is lost for good, {lost}."
             yield Problem("unreachable", f"Node {name} is unreachable", remedy, name, is_urgent=True)
         elif member.state == "sealed":
             remedy = "It replicates data, but serves no requests and cannot take over."
@@ -80,6 +84,14 @@ def _of_members(status: Status) -> Iterator[Problem]:
 
 def _of_tolerance(status: Status) -> Iterator[Problem]:
     if status.failure_tolerance:
+        return
+    if not status.has_votes:
+        more = (
+            "Start and unseal a second node"
+            if status.is_ha
+            else "More nodes need `raft` storage, or a store with `ha_enabled`"
+        )
+        yield Problem("no-tolerance", "No failure tolerance", f"The loss of one node stops the service. {more}.")
         return
     is_small = len(status.voters) < TOLERANT_VOTERS
     remedy = "Let more nodes join: three voters tolerate one failure." if is_small else "Repair the other voters first."

@@ -10,6 +10,7 @@ from msgspec import structs
 from conclave.api.ui import session
 from conclave.api.ui.client import ApiClient, encode_json
 from conclave.api.ui.pages.cluster.status import Member, Requests, Status
+from conclave.config.schema import JOINING_STORAGES
 from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests, Unavailable
 
 MEMBERS_PATH: Final = "sys/storage/raft/members"
@@ -47,9 +48,11 @@ async def public_status(api: ApiClient) -> Status:
         name=seal.get("cluster_name", ""),
         version=seal["version"],
         is_in_memory=seal["storage_type"] == "inmem",
+        has_votes=seal["storage_type"] in JOINING_STORAGES,
+        is_ha=leader.get("ha_enabled", True),
         is_removed=seal["removed_from_cluster"],
         fault=health.get("fault", ""),
-        seal_warnings=tuple(seal.get("warnings", ())),
+        seal_warnings=tuple(warning for warning in seal.get("warnings", ()) if warning != health.get("fault")),
     )
 
 

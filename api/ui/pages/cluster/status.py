@@ -66,6 +66,7 @@ class Status(Struct, frozen=True):
         node_id: of this node; empty, as are the members, if the token may not list them.
         has_audit_device: None if that is unknown.
         fault: why this node does not work properly.
+        has_votes: False on storages other than Raft, where one unsealed node is enough.
         seal_warnings: problems of an automatic seal.
     """
 
@@ -76,6 +77,8 @@ class Status(Struct, frozen=True):
     name: str = ""
     version: str = ""
     is_in_memory: bool = False
+    has_votes: bool = True
+    is_ha: bool = True
     is_removed: bool = False
     fault: str = ""
     seal_warnings: tuple[str, ...] = ()
@@ -94,7 +97,7 @@ class Status(Struct, frozen=True):
 
     @property
     def quorum(self) -> int:
-        return len(self.voters) // 2 + 1
+        return len(self.voters) // 2 + 1 if self.has_votes else 1
 
     @property
     def failure_tolerance(self) -> int:

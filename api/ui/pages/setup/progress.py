@@ -6,6 +6,7 @@ from conclave.api.ui.addresses import UNSEAL_PATH, own_address
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.mounts import Mount
+from conclave.config.schema import JOINING_STORAGES
 from conclave.core.routing.mounts import SYSTEM_PATH
 
 INIT_PATH: Final = "sys/init"
@@ -23,6 +24,11 @@ class Progress(NamedTuple):
     def is_automatic(self) -> bool:
         """Whether a key service unseals this node."""
         return bool(self.seal["recovery_seal"])
+
+    @property
+    def takes_joins(self) -> bool:
+        """Whether this node can join a cluster."""
+        return self.seal["storage_type"] in JOINING_STORAGES
 
     @property
     def takes_shares(self) -> bool:
@@ -49,7 +55,8 @@ def step_address(ctx: PageContext, path: str, **query: str) -> str:
 def address_after(ctx: PageContext, progress: Progress, path: str) -> str:
     """Return the address that the node needs instead of the page at this path; empty if that page is right."""
     if not progress.seal["initialized"]:
-        return step_address(ctx, INIT_PATH) if path == UNSEAL_PATH else ""
+        is_useless = path == UNSEAL_PATH or (path == JOIN_PATH and not progress.takes_joins)
+        return step_address(ctx, INIT_PATH) if is_useless else ""
     if path == JOIN_PATH and progress.stage == "contacted":  # it can still choose another cluster
         return ""
     if progress.seal["sealed"] or ctx.is_sealed:  # a worker learns of the unsealing slightly later

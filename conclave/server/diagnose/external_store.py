@@ -1,0 +1,46 @@
+"""Checks of an external store, and of the directory for a node's cache. They read the store, and change no record."""
+
+import asyncio
+from collections.abc import Iterator
+from typing import Final
+
+from conclave.cluster.external import history
+from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.records import Head
+from conclave.cluster.external.stores.store import StoreError
+from conclave.config.schema import ExternalStorage
+from conclave.server.diagnose.machine import write_problem
+from conclave.server.diagnose.results import Result, Status
+from conclave.server.directories import CACHE_PREFIX, cache_parent
+from conclave.server.options import StartFailed
+from conclave.server.storages import open_store
+from conclave.storage.errors import StorageError
+
+READ_SECONDS_MAX: Final = 5.0
+
+
+def check(settings: ExternalStorage, name: str) -> Iterator[Result]:
+    """Check that a node with these settings could create its cache, and follow the store."""
+    if problem := write_problem(cache_parent(settings.cache_path) / CACHE_PREFIX, creates_directories=True):
+        yield Result(name, Status.FAIL, problem, "Set cache_path to a directory that the server's user can write.")
+    try:
+        head = asyncio.run(_read_head(settings))
+    except (StartFailed, StoreError, StorageError) as error:
+        yield Result(name, Status.FAIL, f'storage "{settings.name}": {error}')
+        return
+    if head is None or not head.is_founded:
+        yield Result(name, Status.OK, "the store is reachable, and has no data of a cluster yet")
+    elif head.lost_index and head.lost_index == settings.accept_data_loss:
+        yield Result(name, Status.WARN, f"the store lacks writes up to entry {head.lost_index}, as accepted")
+    elif objection := history.objection(head, history.Position("", 0, None)):
+        yield Result(name, Status.FAIL, objection)
+    else:
+        yield Result(name, Status.OK, f"the store is reachable, and holds a cluster up to entry {head.index}")
+
+
+async def _read_head(settings: ExternalStorage) -> Head | None:
+    store = open_store(settings)
+    try:
+        return await StoredLog(store, READ_SECONDS_MAX).head()
+    finally:
+        await store.close()

@@ -441,7 +441,7 @@ class StoreReplica:
         self._is_claiming = True
         try:
             head = await self._stored.append(old, wanted, Batch(wanted.term, old.index + 1, [b""]))
-            if head is None:
+            if head is None or (self.head is not None and self.head.serial > head.serial):
                 return
             self._follow(head)
             await self._cache.catch_up(head, head.index)

@@ -1,0 +1,77 @@
+"""Loading the state: from checkpoint and log, also damaged ones."""
+
+import asyncio
+
+import pytest
+
+from conclave.cluster.errors import NoQuorum
+from conclave.cluster.external import cache
+from conclave.cluster.external.records import HEAD_KEY, batch_key, chunk_key
+from tests.cluster.cluster_of_nodes import until
+from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
+
+KEYS = [HEAD_KEY, chunk_key(0), chunk_key(1), chunk_key(2), batch_key(7), batch_key(8)]
+
+
+async def stopped_with_checkpoint():
+    """Return a cluster whose store has a checkpoint up to entry 6, and two batches."""
+    cluster = StoreCluster()
+    (leader,) = await cluster.found()
+    for _ in range(5):
+        await leader.commit(bytes(900_000))
+    leader.machine.flush()
+    await until(lambda: cluster.head.trimmed_index == 6)
+    await leader.commit(b"7")
+    await leader.commit(b"8")
+    await cluster.stop()
+    return cluster
+
+
+@on_virtual_time
+async def test_a_new_node_loads_the_checkpoint_and_replays_the_rest():
+    cluster = await stopped_with_checkpoint()
+
+    new = await cluster.start()
+
+    assert await read(new) == 8
+    assert (new.state.get((6).to_bytes(32)), new.machine.datas) == (bytes(900_000), [b"7", b"8"])
+
+
+@pytest.mark.parametrize(
+    ("key", "value"), [*((key, b"damaged") for key in KEYS), *((key, None) for key in KEYS if key != HEAD_KEY)]
+)
+@on_virtual_time
+async def test_a_damaged_or_missing_record_stops_a_node_until_it_is_back(key, value):
+    cluster = await stopped_with_checkpoint()
+    intact = dict(cluster.memory.values)
+    cluster.memory.values = {name: found for name, found in {**intact, key: value}.items() if found is not None}
+
+    new = await cluster.start()
+    new.unseal(cluster.authority_key)
+    await asyncio.sleep(10)
+
+    assert not new.leads
+    assert new.connection.calls < 60
+    with pytest.raises(NoQuorum, match="cannot load the state"):
+        await new.node.read_barrier()
+    cluster.memory.values = intact
+    await read(new)
+    assert new.machine.datas == [b"7", b"8"]
+
+
+@on_virtual_time
+async def test_a_long_replay_waits_for_the_flush_but_not_for_ever(monkeypatch):
+    monkeypatch.setattr(cache, "REPLAYED_BYTES", 100)
+    cluster = StoreCluster()
+    (leader,) = await cluster.found()
+    for _ in range(4):
+        await leader.commit(bytes(100))
+    await cluster.stop()
+
+    new = await cluster.start()
+    unflushed = len(new.machine.datas)
+    new.machine.flush()
+    await asyncio.sleep(1)
+
+    assert (unflushed, len(new.machine.datas)) == (2, 4)
+    await until(lambda: not new.node.fault)

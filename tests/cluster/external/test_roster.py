@@ -1,0 +1,103 @@
+"""Registrations, which anybody with access to the store can write."""
+
+import asyncio
+
+import pytest
+
+from conclave.cluster.errors import NoQuorum, NotLeader
+from conclave.cluster.external import records
+from conclave.cluster.external.records import Registration
+from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.transport.certificates import new_private_key
+from conclave.cluster.transport.frames import Announce
+from conclave.cluster.transport.tls import listen
+from tests.cluster.cluster_of_nodes import until
+from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
+from tests.cluster.node.test_node_tls import over
+
+
+def names(member):
+    return [peer.node_id for peer in member.node.peers()]
+
+
+@on_virtual_time
+async def test_a_dead_node_leaves_the_roster_and_a_sealed_one_stays():
+    cluster = StoreCluster()
+    leader, dead = await cluster.found(2)
+    sealed = await cluster.start()
+
+    cluster.kill(dead)
+    await asyncio.sleep(60)
+
+    assert names(leader) == names(sealed) == [leader.name, sealed.name]
+
+
+@pytest.mark.parametrize(
+    "stored",
+    [
+        b"",
+        b"damaged",
+        *(
+            records.encode(Registration(7, Announce("x", address, "", "", "", False, 0, 0, 0), True))
+            for address in ("", "no address", "127.0.0.1:99999", "[:1")
+        ),
+    ],
+    ids=range(6),
+)
+@on_virtual_time
+async def test_a_useless_registration_disturbs_nobody_and_is_removed(stored):
+    cluster = StoreCluster()
+    (leader,) = await cluster.found()
+    cluster.memory.values["node/x"] = stored
+
+    await cluster.add()
+
+    await until(lambda: "node/x" not in cluster.memory.values)
+    assert (leader.leads, leader.node.term) == (True, 1)
+
+
+@on_virtual_time
+async def test_housekeeping_goes_on_after_an_unexpected_error(caplog):
+    cluster = StoreCluster()
+    await cluster.found()
+    member = await cluster.start()
+    member.unseal(b"not a key")
+    await until(lambda: "housekeeping has failed" in caplog.messages)
+
+    member.unseal(cluster.authority_key)
+
+    assert await read(member) == 1
+
+
+def test_a_registered_node_without_the_authoritys_key_gets_no_connection():
+    async def start(cluster):
+        listener = listen(("127.0.0.1", 0))
+        return await cluster.start(port=listener.getsockname()[1], connect=over(listener))
+
+    async def echo(body, _asker):
+        return body
+
+    async def story():
+        cluster = StoreCluster(timing=StoreTiming(round_seconds=0.05, read_seconds=0.5, silence_seconds=60.0))
+        leader, stranger, member = [await start(cluster) for _ in range(3)]
+        try:
+            leader.node.serve(echo)
+            stranger.node.serve_members(echo)
+            await cluster.initialize(leader)
+            stranger.unseal(new_private_key())
+            await until(lambda: stranger.name in names(leader) and stranger.node.leader is not None)
+            member.unseal(cluster.authority_key)
+            await read(member)
+
+            with pytest.raises(NoQuorum):
+                await stranger.node.read_barrier()
+            with pytest.raises(NotLeader):
+                await stranger.node.call_leader(b"request", timeout_seconds=5)
+            with pytest.raises(NotLeader):
+                await leader.node.call_member(stranger.name, b"secret", timeout_seconds=5)
+            assert await member.node.call_leader(b"request", timeout_seconds=20) == b"request"
+            assert [peer.is_sealed for peer in leader.node.peers() if peer.node_id == stranger.name] != [False]
+        finally:
+            await cluster.stop()
+
+    asyncio.run(story())

@@ -310,6 +310,8 @@ class StoreReplica:
         try:
             async with self._stepping:
                 has_data, old = await self._stored.has_data(), await self._stored.head()
+                if self._leadership is None:
+                    await self._drop_failed_founding(old)
                 if self.head is not None or self._founding_id or (old is not None and old.is_founded):
                     raise JoinRejected(FOUNDED)
                 if old is None and has_data:

@@ -117,6 +117,18 @@ async def test_a_failed_founding_leaves_no_fault_and_can_be_repeated():
 
 
 @on_virtual_time
+async def test_a_founder_that_has_given_up_can_begin_again_at_once():
+    cluster = StoreCluster()
+    member = await cluster.start()
+    await member.node.bootstrap("first")
+    await member.node.step_down()
+
+    await cluster.initialize(member)
+
+    assert (cluster.head.cluster_id, cluster.head.is_founded) == ("cluster", True)
+
+
+@on_virtual_time
 async def test_data_without_a_head_is_not_overwritten():
     cluster = StoreCluster()
     await cluster.found()

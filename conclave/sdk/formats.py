@@ -1,7 +1,8 @@
-"""The parts of `conclave.formats` for engines: durations, times, Base64, PEM, patterns, templates and pasted text."""
+"""The parts of `conclave.formats` for engines: times, Base64, PEM, TLS, addresses, patterns, templates and pasted text."""
 
-from conclave.formats import base64_text, pem
+from conclave.formats import base64_text, client_tls, libpq, pem
 from conclave.formats.base64_text import DATA_KIND, Data
+from conclave.formats.client_tls import Tls
 from conclave.formats.duration_fields import SECONDS_KIND, Seconds, SignedSeconds
 from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns, parse_seconds
 from conclave.formats.globs import matches_glob
@@ -21,10 +22,13 @@ __all__ = [
     "Template",
     "TemplateError",
     "TextError",
+    "Tls",
     "base64_text",
     "clean_value",
+    "client_tls",
     "decode_text",
     "format_duration",
+    "libpq",
     "matches_glob",
     "one_word",
     "parse_duration_ns",

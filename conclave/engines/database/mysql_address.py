@@ -18,9 +18,9 @@ from msgspec import Struct
 
 from conclave.engines.database.plugins import Settings
 from conclave.engines.database.statements import expanded
-from conclave.engines.database.tls import Tls, certificates_of, key_of
+from conclave.engines.database.tls import certificates_of, key_of
 from conclave.sdk import InvalidRequest
-from conclave.sdk.formats import clean_value
+from conclave.sdk.formats import Tls, clean_value
 
 PORT: Final = 3306
 HOSTS_MAX: Final = 16

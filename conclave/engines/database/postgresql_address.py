@@ -1,118 +1,32 @@
-"""The `connection_url` of PostgreSQL, as Vault's driver pgx reads it: a URL, or keywords with values.
+"""The `connection_url` of a PostgreSQL connection, with templates. `formats/libpq.py` has its syntax.
 
     postgresql://{{username}}:{{password}}@db1:5432,db2:5433/shop?sslmode=verify-full
     host=db1,db2 port=5432,5433 user={{username}} password={{password}} dbname=shop
 
-* Parameters of drivers are applied or dropped here; only the others are sent to the server.
-* A parameter that requires a protection which asyncpg lacks is rejected.
 * The fields `tls_ca` and `tls_certificate` make TLS mandatory.
 * In a namespace, nothing of the node is used: no file, socket or variable.
 * Messages never quote the address, because any part of a malformed one may be a password.
-
-Source: the chapter "Database Connection Control Functions" of PostgreSQL's manual, and the documentation of pgconn.
 """
 
-import configparser
-import contextlib
-import os
 import re
-import ssl
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, Final
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import unquote
 
-from msgspec import Struct
+from msgspec import structs
 
 from conclave.engines.database.plugins import Settings
-from conclave.engines.database.tls import Tls, certificates_of, key_of
+from conclave.engines.database.tls import certificates_of, key_of
 from conclave.sdk import InvalidRequest
-from conclave.sdk.formats import clean_value
+from conclave.sdk.formats import Tls, clean_value, libpq
 
-HOSTS_MAX: Final = 32
-PORT: Final = "5432"
-_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
-_CHOICES: Final = {
-    "sslmode": _MODES,
-    "sslnegotiation": ("postgres", "direct"),
-    "target_session_attrs": ("any", "read-write", "read-only", "primary", "standby", "prefer-standby"),
-    "default_query_exec_mode": ("cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"),
-    "ssl_min_protocol_version": ("TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"),
-    "ssl_max_protocol_version": ("TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"),
-    "channel_binding": ("disable", "prefer"),
-    "gssencmode": ("disable", "prefer"),
-    "min_protocol_version": ("3.0",),
-}
-_OF_FILES: Final = frozenset({"passfile", "service", "servicefile", "sslcert", "sslcrl", "sslkey", "sslrootcert"})
-_OF_ASYNCPG: Final = frozenset(
-    {
-        *(
-            "host",
-            "port",
-            "dbname",
-            "user",
-            "password",
-            "connect_timeout",
-            "target_session_attrs",
-            "krbsrvname",
-            "gsslib",
-        ),
-        *("sslmode", "sslnegotiation", "sslpassword", "ssl_min_protocol_version", "ssl_max_protocol_version"),
-        *(_OF_FILES - {"servicefile"}),
-    }
-)
-_OF_OTHER_DRIVERS: Final = frozenset(
-    {
-        *("default_query_exec_mode", "statement_cache_capacity", "description_cache_capacity", "statement_cache_mode"),
-        *("prefer_simple_protocol", "min_read_buffer_size", "binary_parameters", "fallback_application_name"),
-        *("channel_binding", "gssencmode", "krbspn", "sslsni", "servicefile"),
-        *("min_protocol_version", "max_protocol_version"),
-        *("keepalives", "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout"),
-    }
-)
-_VARIABLES: Final = {
-    "dbname": "PGDATABASE",
-    "servicefile": "PGSERVICEFILE",
-    **{
-        name: "PG" + name.replace("_", "").upper()
-        for name in _OF_ASYNCPG - {"dbname", "connect_timeout", "sslpassword"}
-    },
-}
-_USUAL_FILES: Final = {
-    "sslrootcert": "root.crt",
-    "sslcrl": "root.crl",
-    "sslcert": "postgresql.crt",
-    "sslkey": "postgresql.key",
-}
-_URL: Final = re.compile(r"postgres(?:ql)?://([^/?#]*+)([^?#]*+)(?:\?([^#]*+))?", re.IGNORECASE)
-_HOST: Final = re.compile(r"(?:\[([^\]]*+)\]|([^:]*+))(?::(.*))?")
-_PAIR: Final = re.compile(r"\s*+([\w.]++)\s*+=\s*+(?:'((?:[^'\\]|\\.)*)'|(?!')((?:[^\s\\]|\\.)*))", re.DOTALL)
 _TEMPLATE: Final = re.compile(r"\{\{(username|password)\}\}")
 
 
-class Address(Struct, frozen=True):
-    """How to connect.
+class Address(libpq.Address, frozen=True):
+    """How to connect; for `needs_upgrade`, see `Plugin`."""
 
-    Attributes:
-        hosts: with their ports, in the order in which they are tried. None for the local defaults.
-        tls: None for clear text.
-        uses_tls: the attempts for each host: with TLS or without.
-        parameters: those of the driver, without templates.
-        server_settings: the other parameters.
-        connect_seconds: the limit for each host; 0: none.
-        needs_upgrade: see `Plugin`.
-    """
-
-    hosts: list[tuple[str | None, int]]
-    tls: Tls | None
-    uses_tls: tuple[bool, ...]
-    parameters: dict[str, str]
-    server_settings: dict[str, str]
-    connect_seconds: int
     needs_upgrade: bool
-
-    def __repr__(self) -> str:
-        return f"Address({self.hosts!r})"
 
 
 def address_of(settings: Settings, password: str) -> Address:
@@ -124,78 +38,39 @@ def address_of(settings: Settings, password: str) -> Address:
     text = clean_value(str(settings.details.get("connection_url") or ""))
     if not text:
         raise InvalidRequest("connection_url cannot be empty")
-    url = _URL.match(text)
+    try:
+        return _address(text, settings, password)
+    except libpq.AddressError as error:
+        raise InvalidRequest(str(error)) from None
+
+
+def _address(text: str, settings: Settings, password: str) -> Address:
+    details, is_url = settings.details, libpq.is_url(text)
     values = {"username": settings.username, "password": password}
-    if url and settings.details.get("disable_escaping"):  # the operator has escaped them
+    if is_url and details.get("disable_escaping"):  # the operator has escaped them
         values = {name: unquote(value) for name, value in values.items()}
     written = {
-        "dbname" if name == "database" else name: _TEMPLATE.sub(lambda found: values[found[1]], value)
-        for name, value in (_of_url(*url.groups("")) if url else _of_keywords(text)).items()
-        if value
+        name: _TEMPLATE.sub(lambda found: values[found[1]], value)
+        for name, value in libpq.parse(text, has_templates=True).items()
     }
     if settings.is_confined:
-        _check_confined(written, has_certificate=bool(settings.details.get("tls_certificate")))
-    given = written if settings.is_confined else _with_defaults(written)
-    for name, choices in _CHOICES.items():
-        if given.get(name, choices[0]) not in choices:
-            raise InvalidRequest(
-                f"in connection_url, this server supports only these values of {name}: {', '.join(choices)}"
-            )
-    timeout = given.get("connect_timeout", "0")
-    if not re.fullmatch("[0-9]{1,9}", timeout):
-        raise InvalidRequest("in connection_url, connect_timeout must be a number of seconds")
-    mode = _mode(given, settings)
-    is_new_form = bool(_OF_OTHER_DRIVERS & written.keys()) or (url is None and "," in written.get("host", ""))
-    return Address(
-        _hosts(given),
-        None if mode == "disable" else _tls(given, mode, settings.details),
-        {"disable": (False,), "allow": (False, True), "prefer": (True, False)}.get(mode, (True,)),
-        {name: value for name, value in given.items() if name in _OF_ASYNCPG},
-        {name: value for name, value in given.items() if name not in _OF_ASYNCPG and name not in _OF_OTHER_DRIVERS},
-        int(timeout),
-        is_new_form or written.get("sslrootcert") == "system" or bool(settings.details.get("tls_ca")),
-    )
-
-
-def _of_url(authority: str, path: str, query: str) -> dict[str, str]:
-    account, _, hosts = authority.rpartition("@")
-    if not account and "@" in path and ":" in hosts and not hosts.rpartition(":")[2].isdigit():
-        raise InvalidRequest(
-            "the password in connection_url must be percent-encoded; or write {{password}} in its place"
-        )
-    user, _, password = account.partition(":")
-    parts = [found.groups("") for each in hosts.split(",") if (found := _HOST.fullmatch(each))]
-    if len(parts) != hosts.count(",") + 1:
-        raise InvalidRequest("connection_url has a malformed host")
-    pairs = parse_qsl(query)
-    if len({value for name, value in pairs if name == "sslmode"}) > 1:
-        raise InvalidRequest("connection_url has several values of sslmode")
-    return {
-        "user": unquote(user),
-        "password": unquote(password),
-        "host": ",".join(unquote(ipv6 or name) for ipv6, name, _ in parts),
-        "port": ",".join(port for _, _, port in parts),
-        "dbname": unquote(path.lstrip("/")),
-        **dict(pairs),
-    }
-
-
-def _of_keywords(text: str) -> dict[str, str]:
-    pairs, at = {}, 0
-    while at < len(text):
-        found = _PAIR.match(text, at)
-        if found is None:
-            raise InvalidRequest(
-                "connection_url must have the form postgresql://{{username}}:{{password}}@HOST:PORT/DATABASE, or "
-                "host=HOST user={{username}} …"
-            )
-        pairs[found[1]] = re.sub(r"\\(.)", r"\1", found[2] or found[3] or "", flags=re.DOTALL)
-        at = found.end()
-    return pairs
+        _check_confined(written, has_certificate=bool(details.get("tls_certificate")))
+    given = written if settings.is_confined else libpq.with_defaults(written)
+    least_mode = "verify-ca" if details.get("tls_ca") else "require" if details.get("tls_certificate") else "disable"
+    address = libpq.address(given, least_mode)
+    if address.tls is not None:
+        address = structs.replace(address, tls=_with_fields(address.tls, details))
+    elif settings.is_new and libpq.required_mode(given, least_mode) != "disable":
+        raise InvalidRequest("connection_url has sslmode=disable, but another parameter or field requires TLS")
+    is_new_form = bool(libpq.OF_OTHER_DRIVERS & written.keys()) or (not is_url and "," in written.get("host", ""))
+    needs_upgrade = is_new_form or written.get("sslrootcert") == "system" or bool(details.get("tls_ca"))
+    return Address(**structs.asdict(address), needs_upgrade=needs_upgrade)
 
 
 def _check_confined(written: Mapping[str, str], *, has_certificate: bool) -> None:
-    named = sorted(name for name in _OF_FILES & written.keys() if (name, written[name]) != ("sslrootcert", "system"))
+    named = sorted(
+        name for name in libpq.OF_FILES & written.keys() if (name, written[name]) != ("sslrootcert", "system")
+    )
     if named:
         raise InvalidRequest(f"in a namespace, connection_url cannot name files of the node: remove {', '.join(named)}")
     if any(not host or "/" in host for host in written.get("host", "").split(",")):
@@ -204,65 +79,13 @@ def _check_confined(written: Mapping[str, str], *, has_certificate: bool) -> Non
         raise InvalidRequest("in a namespace, a connection needs a password")
 
 
-def _with_defaults(written: dict[str, str]) -> dict[str, str]:
-    """Add the parameters of the node's variables, `~/.postgresql` and service file; a service that is found is emptied."""
-    home = Path(os.path.expanduser("~"))  # noqa: PTH111  # Path.home raises for a user without one
-    files = {name: str(home / ".postgresql" / file) for name, file in _USUAL_FILES.items()}
-    defaults = {name: file for name, file in files.items() if os.access(file, os.R_OK)}
-    defaults |= {name: os.environ[variable] for name, variable in _VARIABLES.items() if os.environ.get(variable)}
-    given = defaults | written
-    if "service" in given:
-        services = configparser.ConfigParser(interpolation=None)
-        with contextlib.suppress(KeyError, ValueError, configparser.Error):
-            services.read(given.get("servicefile", home / ".pg_service.conf"))
-            return defaults | dict(services[given["service"]]) | written | {"service": ""}
-    return given
-
-
-def _hosts(given: Mapping[str, str]) -> list[tuple[str | None, int]]:
-    hosts, ports = given.get("host", "").split(","), [port or PORT for port in given.get("port", "").split(",")]
-    if len(hosts) > HOSTS_MAX:
-        raise InvalidRequest(f"connection_url has more than {HOSTS_MAX} hosts")
-    if not all(re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 65_536 for port in ports):
-        raise InvalidRequest("connection_url has an invalid port")
-    return [(host or None, int(ports[at if at < len(ports) else 0])) for at, host in enumerate(hosts)]
-
-
-def _mode(given: Mapping[str, str], settings: Settings) -> str:
-    """Return the `sslmode` that satisfies all parameters and fields."""
-    mode, details = given.get("sslmode", "prefer"), settings.details
-    requested = [mode]
-    if details.get("tls_certificate") or given.get("sslnegotiation") == "direct":
-        requested.append("require")
-    if details.get("tls_ca") or ("sslrootcert" in given and _MODES.index(mode) >= _MODES.index("require")):
-        requested.append("verify-ca")
-    if given.get("sslrootcert") == "system":
-        requested.append("verify-full")
-    strictest = max(requested, key=_MODES.index)
-    if mode == "disable" and strictest != mode and settings.is_new:
-        raise InvalidRequest("connection_url has sslmode=disable, but another parameter or field requires TLS")
-    return mode if mode == "disable" else strictest
-
-
-def _tls(given: Mapping[str, str], mode: str, details: dict[str, Any]) -> Tls:
-    files = {name: Path(given[name]) for name in _USUAL_FILES if given.get(name, "system") != "system"}
+def _with_fields(tls: Tls, details: dict[str, Any]) -> Tls:
     certificate, key = certificates_of(details, "tls_certificate"), key_of(details, "private_key")
     if (certificate is None) != (key is None):
         raise InvalidRequest("both tls_certificate and private_key are required")
-    return Tls(
-        checks_chain=mode.startswith("verify"),
-        checks_name=mode == "verify-full",
-        authorities=certificates_of(details, "tls_ca") or files.get("sslrootcert"),
-        revocation_list=files.get("sslcrl"),
-        certificate=certificate or files.get("sslcert"),
-        key=key or files.get("sslkey"),
-        key_password=given.get("sslpassword", ""),
-        server_name="" if given.get("sslsni") == "0" and mode != "verify-full" else None,
-        version_min=_version(given.get("ssl_min_protocol_version", "TLSv1.2")),
-        version_max=_version(given.get("ssl_max_protocol_version", "TLSv1.3")),
-        protocols=("postgresql",),
+    return structs.replace(
+        tls,
+        authorities=certificates_of(details, "tls_ca") or tls.authorities,
+        certificate=certificate or tls.certificate,
+        key=key or tls.key,
     )
-
-
-def _version(name: str) -> ssl.TLSVersion:
-    return ssl.TLSVersion[name.replace(".", "_")]

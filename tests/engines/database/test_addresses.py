@@ -20,7 +20,8 @@ def settings(kind: str, url: str, *, is_confined: bool = False, **fields: str) -
     ("kind", "url", "fields", "cause"),
     [
         ("postgresql", "postgres://u:hunter/2@db.invalid/d", {}, "percent-encoded"),
-        ("postgresql", "postgres://u:hunter#2@db.invalid/d", {}, "invalid port"),
+        ("postgresql", "postgres://u:hunter#2@db.invalid/d", {}, "percent-encoded"),
+        ("postgresql", "postgres://u:hunter@db.invalid:x/d", {}, "invalid port"),
         ("postgresql", "host=db.invalid password='hunter", {}, "must have the form"),
         ("postgresql", "host=db.invalid password=my hunter", {}, "must have the form"),
         ("postgresql", "host=db.invalid sslmode=requre", {}, "sslmode"),

@@ -4,7 +4,8 @@ import ssl
 
 from conclave.engines.database.plugins import Settings
 from conclave.engines.database.redis import Redis
-from conclave.engines.database.tls import Tls, tls_context
+from conclave.engines.database.tls import tls_context
+from conclave.sdk.formats import Tls
 from tests.support.certificates import CA, issue
 
 AUTHORITY = issue("CN=private", None, CA).pem

@@ -1,0 +1,251 @@
+"""The `connection_url` of PostgreSQL, as Vault's driver pgx reads it: a URL, or keywords with values.
+
+    postgresql://vault:secret@db1:5432,db2:5433/shop?sslmode=verify-full
+    host=db1,db2 port=5432,5433 user=vault password=secret dbname=shop
+
+* Parameters of drivers are applied or dropped here; only the others are sent to the server.
+* A parameter that requires a protection which asyncpg lacks is rejected.
+* Messages never quote the address, because any part of a malformed one may be a password.
+
+Source: the chapter "Database Connection Control Functions" of PostgreSQL's manual, and the documentation of pgconn.
+"""
+
+import configparser
+import contextlib
+import os
+import re
+import ssl
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+from urllib.parse import parse_qsl, unquote
+
+from msgspec import Struct
+
+from conclave.formats.client_tls import Tls
+
+HOSTS_MAX: Final = 32
+PORT: Final = "5432"
+_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
+_CHOICES: Final = {
+    "sslmode": _MODES,
+    "sslnegotiation": ("postgres", "direct"),
+    "target_session_attrs": ("any", "read-write", "read-only", "primary", "standby", "prefer-standby"),
+    "default_query_exec_mode": ("cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"),
+    "ssl_min_protocol_version": ("TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"),
+    "ssl_max_protocol_version": ("TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"),
+    "channel_binding": ("disable", "prefer"),
+    "gssencmode": ("disable", "prefer"),
+    "min_protocol_version": ("3.0",),
+}
+OF_FILES: Final = frozenset({"passfile", "service", "servicefile", "sslcert", "sslcrl", "sslkey", "sslrootcert"})
+_OF_ASYNCPG: Final = frozenset(
+    {
+        *(
+            "host",
+            "port",
+            "dbname",
+            "user",
+            "password",
+            "connect_timeout",
+            "target_session_attrs",
+            "krbsrvname",
+            "gsslib",
+        ),
+        *("sslmode", "sslnegotiation", "sslpassword", "ssl_min_protocol_version", "ssl_max_protocol_version"),
+        *(OF_FILES - {"servicefile"}),
+    }
+)
+OF_OTHER_DRIVERS: Final = frozenset(
+    {
+        *("default_query_exec_mode", "statement_cache_capacity", "description_cache_capacity", "statement_cache_mode"),
+        *("prefer_simple_protocol", "min_read_buffer_size", "binary_parameters", "fallback_application_name"),
+        *("channel_binding", "gssencmode", "krbspn", "sslsni", "servicefile"),
+        *("min_protocol_version", "max_protocol_version"),
+        *("keepalives", "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout"),
+    }
+)
+VARIABLES: Final = {
+    "dbname": "PGDATABASE",
+    "servicefile": "PGSERVICEFILE",
+    **{
+        name: "PG" + name.replace("_", "").upper()
+        for name in _OF_ASYNCPG - {"dbname", "connect_timeout", "sslpassword"}
+    },
+}
+_USUAL_FILES: Final = {
+    "sslrootcert": "root.crt",
+    "sslcrl": "root.crl",
+    "sslcert": "postgresql.crt",
+    "sslkey": "postgresql.key",
+}
+_URL: Final = re.compile(r"postgres(?:ql)?://([^/?#]*+)([^?#]*+)(?:\?([^#]*+))?", re.IGNORECASE)
+_HOST: Final = re.compile(r"(?:\[([^\]]*+)\]|([^:]*+))(?::(.*))?")
+_CUT_PASSWORD: Final = re.compile(r"[^@:\[]*+:(?![0-9]++(?:,|$))[^@]*+")
+"""What is left of a URL's authority if its password has a slash, a question mark or a hash."""
+_PAIR: Final = re.compile(r"\s*+([\w.]++)\s*+=\s*+(?:'((?:[^'\\]|\\.)*)'|(?!')((?:[^\s\\]|\\.)*))", re.DOTALL)
+
+
+class AddressError(Exception):
+    """An address is malformed, or requests an unsupported feature."""
+
+
+class Address(Struct, frozen=True):
+    """How to connect.
+
+    Attributes:
+        hosts: with their ports, in the order in which they are tried. None for the local defaults.
+        tls: None for clear text.
+        uses_tls: the attempts for each host: with TLS or without.
+        parameters: those of the driver.
+        server_settings: the other parameters.
+        connect_seconds: the limit for each host; 0: none.
+    """
+
+    hosts: list[tuple[str | None, int]]
+    tls: Tls | None
+    uses_tls: tuple[bool, ...]
+    parameters: dict[str, str]
+    server_settings: dict[str, str]
+    connect_seconds: int
+
+    def __repr__(self) -> str:
+        return f"Address({self.hosts!r})"
+
+
+def is_url(text: str) -> bool:
+    """Tell a URL from keywords."""
+    return _URL.match(text) is not None
+
+
+def parse(text: str, *, has_templates: bool = False) -> dict[str, str]:
+    """Return the parameters that have a value. With `has_templates`, messages recommend `{{password}}`.
+
+    Raises:
+        AddressError: the text is malformed.
+    """
+    url = _URL.match(text)
+    if url is None:
+        pairs = _of_keywords(text, *(("{{username}}", "{{password}}") if has_templates else ("USER", "PASSWORD")))
+    elif "@" in text[url.end(1) :] and _CUT_PASSWORD.fullmatch(url[1]):
+        advice = "; or write {{password}} in its place" if has_templates else ""
+        raise AddressError(f"the password in connection_url must be percent-encoded{advice}")
+    else:
+        pairs = _of_url(*url.groups(""))
+    return {"dbname" if name == "database" else name: value for name, value in pairs.items() if value}
+
+
+def _of_url(authority: str, path: str, query: str) -> dict[str, str]:
+    account, _, hosts = authority.rpartition("@")
+    user, _, password = account.partition(":")
+    parts = [found.groups("") for each in hosts.split(",") if (found := _HOST.fullmatch(each))]
+    if len(parts) != hosts.count(",") + 1:
+        raise AddressError("connection_url has a malformed host")
+    pairs = parse_qsl(query)
+    if len({value for name, value in pairs if name == "sslmode"}) > 1:
+        raise AddressError("connection_url has several values of sslmode")
+    return {
+        "user": unquote(user),
+        "password": unquote(password),
+        "host": ",".join(unquote(ipv6 or name) for ipv6, name, _ in parts),
+        "port": ",".join(port for _, _, port in parts),
+        "dbname": unquote(path.lstrip("/")),
+        **dict(pairs),
+    }
+
+
+def _of_keywords(text: str, user: str, password: str) -> dict[str, str]:
+    pairs, at = {}, 0
+    while at < len(text):
+        found = _PAIR.match(text, at)
+        if found is None:
+            raise AddressError(
+                f"connection_url must have the form postgresql://{user}:{password}@HOST:PORT/DATABASE, or "
+                f"host=HOST user={user} …"
+            )
+        pairs[found[1]] = re.sub(r"\\(.)", r"\1", found[2] or found[3] or "", flags=re.DOTALL)
+        at = found.end()
+    return pairs
+
+
+def with_defaults(written: dict[str, str], variables: Mapping[str, str] = VARIABLES) -> dict[str, str]:
+    """Add the parameters of the node's variables, `~/.postgresql` and service file; a service that is found is emptied."""
+    home = Path(os.path.expanduser("~"))  # noqa: PTH111  # Path.home raises for a user without one
+    files = {name: str(home / ".postgresql" / file) for name, file in _USUAL_FILES.items()}
+    defaults = {name: file for name, file in files.items() if os.access(file, os.R_OK)}
+    defaults |= {name: os.environ[variable] for name, variable in variables.items() if os.environ.get(variable)}
+    given = defaults | written
+    if "service" in given:
+        services = configparser.ConfigParser(interpolation=None)
+        with contextlib.suppress(KeyError, ValueError, configparser.Error):
+            services.read(given.get("servicefile", home / ".pg_service.conf"))
+            return defaults | dict(services[given["service"]]) | written | {"service": ""}
+    return given
+
+
+def address(given: Mapping[str, str], least_mode: str = "disable") -> Address:
+    """Return how to connect. `least_mode` is a further lower bound for an `sslmode` other than "disable".
+
+    Raises:
+        AddressError: a value is malformed, or requests an unsupported feature.
+    """
+    for name, choices in _CHOICES.items():
+        if given.get(name, choices[0]) not in choices:
+            raise AddressError(
+                f"in connection_url, this server supports only these values of {name}: {', '.join(choices)}"
+            )
+    timeout = given.get("connect_timeout", "0")
+    if not re.fullmatch("[0-9]{1,9}", timeout):
+        raise AddressError("in connection_url, connect_timeout must be a number of seconds")
+    mode = "disable" if given.get("sslmode") == "disable" else required_mode(given, least_mode)
+    return Address(
+        _hosts(given),
+        None if mode == "disable" else _tls(given, mode),
+        {"disable": (False,), "allow": (False, True), "prefer": (True, False)}.get(mode, (True,)),
+        {name: value for name, value in given.items() if name in _OF_ASYNCPG},
+        {name: value for name, value in given.items() if name not in _OF_ASYNCPG and name not in OF_OTHER_DRIVERS},
+        int(timeout),
+    )
+
+
+def required_mode(given: Mapping[str, str], least_mode: str = "disable") -> str:
+    """Return the `sslmode` that satisfies all parameters, which `address` has accepted, and `least_mode`."""
+    mode = given.get("sslmode", "prefer")
+    requested = [mode, least_mode]
+    if given.get("sslnegotiation") == "direct":
+        requested.append("require")
+    if "sslrootcert" in given and _MODES.index(mode) >= _MODES.index("require"):
+        requested.append("verify-ca")
+    if given.get("sslrootcert") == "system":
+        requested.append("verify-full")
+    return max(requested, key=_MODES.index)
+
+
+def _hosts(given: Mapping[str, str]) -> list[tuple[str | None, int]]:
+    hosts, ports = given.get("host", "").split(","), [port or PORT for port in given.get("port", "").split(",")]
+    if len(hosts) > HOSTS_MAX:
+        raise AddressError(f"connection_url has more than {HOSTS_MAX} hosts")
+    if not all(re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 65_536 for port in ports):
+        raise AddressError("connection_url has an invalid port")
+    return [(host or None, int(ports[at if at < len(ports) else 0])) for at, host in enumerate(hosts)]
+
+
+def _tls(given: Mapping[str, str], mode: str) -> Tls:
+    files = {name: Path(given[name]) for name in _USUAL_FILES if given.get(name, "system") != "system"}
+    return Tls(
+        checks_chain=mode.startswith("verify"),
+        checks_name=mode == "verify-full",
+        authorities=files.get("sslrootcert"),
+        revocation_list=files.get("sslcrl"),
+        certificate=files.get("sslcert"),
+        key=files.get("sslkey"),
+        key_password=given.get("sslpassword", ""),
+        server_name="" if given.get("sslsni") == "0" and mode != "verify-full" else None,
+        version_min=_version(given.get("ssl_min_protocol_version", "TLSv1.2")),
+        version_max=_version(given.get("ssl_max_protocol_version", "TLSv1.3")),
+        protocols=("postgresql",),
+    )
+
+
+def _version(name: str) -> ssl.TLSVersion:
+    return ssl.TLSVersion[name.replace(".", "_")]

@@ -74,6 +74,7 @@ nav:
           - Health, signals and logs: guides/operate/health.md
           - Restarts and upgrades: guides/operate/upgrades.md
           - Cluster members: guides/operate/members.md
+          - Run on PostgreSQL: guides/operate/postgresql.md
           - Audit: guides/operate/audit.md
           - Backups: guides/operate/backups.md
           - Change the storage: guides/operate/changing-storage.md

@@ -46,6 +46,7 @@ CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("retry_join, in storage", schema.RetryJoin),
     ('storage "file"', schema.FileStorage),
     ('storage "postgresql" and "etcd"', schema.ExternalStorage),
+    ('storage "postgresql"', schema.PostgreSqlStorage),
     ('storage "etcd"', schema.EtcdStorage),
     ('listener "tcp" and "unix"', schema.AnyListener),
     ('listener "tcp"', schema.Listener),

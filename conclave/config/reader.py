@@ -73,8 +73,8 @@ _BLOCKS: Final[Mapping[str, _Kinds]] = {
     "user_lockout": dict.fromkeys(("all", "approle", "ldap", "userpass"), UserLockout),
 }
 """Blocks with a label, and the type for each label."""
-_VARIABLE_BLOCKS: Final[_Kinds] = {"": ServerConfig, "storage": RaftStorage}
-"""The block of each target in `ENVIRONMENT`, by the part before its key."""
+_VARIABLE_BLOCKS: Final = {"RAFT": RaftStorage, "PG": PostgreSqlStorage}
+"""The block of a variable, by the first word of its name. All others belong to the top level."""
 _ALIASES: Final = {"backend": "storage"}
 _COMBINED: Final = ("listener", "audit", "seal", "initialize")
 """Blocks that are combined from all files."""
@@ -193,16 +193,16 @@ class _Reader:
     def _overrides(self, kind: type[Struct]) -> dict[str, Any]:
         """Return the values of the variables for one kind of block. Those for other kinds are not looked at."""
         values: dict[str, Any] = {}
+        fields = {field.encode_name: field for field in structs.fields(kind)}
         for name, target in ENVIRONMENT.items():
-            block, _, key = target.rpartition(".")
-            if kind is not _VARIABLE_BLOCKS[block]:
+            key = target.rpartition(".")[2]
+            if kind is not _VARIABLE_BLOCKS.get(name.partition("_")[0], ServerConfig):
                 continue
             found, value = variable(self._environment, *(prefix + name for prefix in ENVIRONMENT_PREFIXES))
             if not found:
                 continue
-            field = next(field for field in structs.fields(kind) if field.encode_name == key)
             try:
-                values[field.name] = convert(field, value, partial(self._warn_at, found))
+                values[fields[key].name] = convert(fields[key], value, partial(self._warn_at, found))
             except WrongValue as error:
                 raise ConfigError(f"{found}: {error}") from error
         return values

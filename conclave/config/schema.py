@@ -175,7 +175,24 @@ class PostgreSqlStorage(ExternalStorage, frozen=True, kw_only=True):
 
     name: ClassVar[str] = "postgresql"
 
-    connection_url: Annotated[str, Meta(description="The database, as a URL of libpq.")]
+    connection_url: Annotated[
+        str, Meta(description="The database, as a URL or keywords of libpq. The `PG…` variables supply what it lacks.")
+    ] = ""
+    table: Annotated[
+        str,
+        Meta(
+            description="The data is in a table of this name followed by `_conclave`; by default in `conclave_store`."
+        ),
+    ] = ""
+    skip_create_table: Annotated[bool, Meta(description="Do not create the table if it is missing.")] = False
+    max_parallel: Annotated[int, Meta(ge=1, description="The most connections that this node uses at once.")] = 128
+    max_idle_connections: Annotated[
+        int, Meta(ge=1, description="The most connections that it keeps open for reuse.")
+    ] = 4
+
+    def __repr__(self) -> str:
+        """Leave out the URL, which may have a password."""
+        return f'storage "{self.name}"'
 
 
 class EtcdStorage(ExternalStorage, frozen=True, kw_only=True):
@@ -574,6 +591,7 @@ ENVIRONMENT: Final[Mapping[str, str]] = {
     "LOG_FORMAT": "log_format",
     "UI": "ui",
     "LOG_LEVEL": "log_level",
+    "PG_CONNECTION_URL": "storage.connection_url",
     "RAFT_NODE_ID": "storage.node_id",
     "RAFT_PATH": "storage.path",
     "RAFT_RETRY_JOIN_AS_NON_VOTER": "storage.retry_join_as_non_voter",

@@ -42,6 +42,9 @@ _CERT_METHOD: Final = "the cert auth method takes certificates from the TLS conn
 _AGENT: Final = "this belongs to the configuration of an agent or a proxy"
 _NO_HMAC: Final = "AES-GCM and RSA-OAEP need no HMAC key"
 _AWS_ROLES: Final = "set AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE, or use a profile with the role"
+_CLOUD_LOGINS: Final = (
+    "cloud identities cannot log in to PostgreSQL; use a password, a client certificate or a local proxy"
+)
 _GAUGES: Final = "there is no metric that it would change"
 
 UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
@@ -96,6 +99,13 @@ UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     "storage.raft_wal": UnsupportedKey("there is one kind of log", NO),
     "storage.raft_log_verifier_enabled": UnsupportedKey("every entry has a checksum that is always verified", YES),
     "storage.retry_join.auto_join*": UnsupportedKey(_DISCOVERY),
+    # storage "postgresql"
+    "storage.ha_table": UnsupportedKey("the leader is recorded in the same table as the data"),
+    "storage.transaction_max_parallel": UnsupportedKey("each call is one transaction; set max_parallel"),
+    "storage.max_connect_retries": UnsupportedKey("a node starts without its database, and keeps trying", (0, "0")),
+    "storage.auth_mode": UnsupportedKey(_CLOUD_LOGINS, ("standard", "")),
+    "storage.aws_db_region": UnsupportedKey(_CLOUD_LOGINS),
+    "storage.azure_client_id": UnsupportedKey(_CLOUD_LOGINS),
     # storage "etcd"
     "storage.lock_timeout": UnsupportedKey(
         "there is no lock; performance_multiplier delays the replacement of a leader"

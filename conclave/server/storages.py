@@ -11,7 +11,7 @@ from typing_extensions import override
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.external.compaction import RecordCheck
 from conclave.cluster.external.node import ExternalNode, StoreSettings
-from conclave.cluster.external.stores.store import Store
+from conclave.cluster.external.stores.store import Store, StoreMisconfigured
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.membership.records import MembershipRecord, decode_identity, decode_record
 from conclave.cluster.node.node import Node, TransportFactory, tls_transport_factory
@@ -157,10 +157,12 @@ def open_store(settings: ExternalStorage) -> Store:
     """Return the driver of a store, which connects at its first call.
 
     Raises:
-        StartFailed: its extra is not installed.
+        StartFailed: its extra is not installed, or its settings are invalid.
     """
     try:
         return _driver(settings)
+    except StoreMisconfigured as error:
+        raise StartFailed(f'storage "{settings.name}": {error}') from error
     except ImportError as error:
         name = settings.name
         raise StartFailed(
@@ -203,7 +205,13 @@ def _driver(settings: ExternalStorage) -> Store:
     assert isinstance(settings, PostgreSqlStorage), "there is no other store"
     from conclave.cluster.external.stores.postgresql import PostgreSqlStore  # noqa: PLC0415  (an extra)
 
-    return PostgreSqlStore(settings.connection_url)
+    return PostgreSqlStore(
+        settings.connection_url,
+        table=settings.table,
+        may_create_table=not settings.skip_create_table,
+        connections_max=settings.max_parallel,
+        idle_connections_max=settings.max_idle_connections,
+    )
 
 
 def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:

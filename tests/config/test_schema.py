@@ -15,6 +15,7 @@ from conclave.config.schema import (
     AuditDevice,
     InmemStorage,
     Listener,
+    PostgreSqlStorage,
     RaftStorage,
     RetryJoin,
     ServerConfig,
@@ -356,7 +357,9 @@ def test_a_path_may_be_given_by_its_variable_alone(loading: Loader) -> None:
 
 def test_every_variable_goes_over_a_key_that_exists() -> None:
     keys = {field.encode_name for field in structs.fields(ServerConfig)}
-    keys |= {f"storage.{field.encode_name}" for field in structs.fields(RaftStorage)}
+    keys |= {
+        f"storage.{field.encode_name}" for field in structs.fields(RaftStorage) + structs.fields(PostgreSqlStorage)
+    }
 
     assert set(ENVIRONMENT.values()) <= keys
 
@@ -540,3 +543,20 @@ def test_every_key_is_used_by_the_parts_that_a_server_is_made_of(kind: type[Stru
     names = {field.name for field in structs.fields(kind)}
 
     assert {name for name in names if not re.search(rf"\.{name}\b", source)} == set()
+
+
+def test_a_vaults_postgresql_block_loads_and_its_variable_overrides_the_url(tmp_path: Path) -> None:
+    file = tmp_path / "vault.hcl"
+    file.write_text(
+        'listener "tcp" { tls_disable = true }\nstorage "postgresql" {\n connection_url = "host=file"\n table = "prod"\n'
+        ' ha_enabled = "true"\n max_parallel = "16"\n max_idle_connections = "-1"\n skip_create_table = "true"\n'
+        ' auth_mode = "standard"\n max_connect_retries = "0"\n ha_table = "locks"\n}'
+    )
+
+    loaded = load([file], {"VAULT_PG_CONNECTION_URL": "password=hunter2"})
+
+    assert loaded.config.storage == PostgreSqlStorage(
+        connection_url="password=hunter2", table="prod", ha_enabled=True, max_parallel=16, skip_create_table=True
+    )
+    assert [warning.split(": ")[1] for warning in loaded.warnings] == ["max_idle_connections", "ha_table has no effect"]
+    assert "hunter2" not in repr(loaded)

@@ -16,6 +16,8 @@ from conclave.formats.text import TextError, read_file
 HANDSHAKE_SECONDS_MAX: Final = 1.0
 _REJECTIONS: Final = ("CERTIFICATE", "UNKNOWN_CA", "HANDSHAKE_FAILURE")
 """Parts of OpenSSL's names for the alerts about a client's certificate."""
+_HTTP2_PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
+"""With an empty SETTINGS frame (RFC 9113, section 3.4)."""
 
 
 class TlsFiles(NamedTuple):
@@ -69,23 +71,30 @@ async def handshake_problem(url: str, files: TlsFiles) -> str:
 
     gRPC reports most of them as a closed socket, like a member that restarts. So this makes a handshake of its own.
     """
-    is_secure = url.startswith("https://")
     try:
         await _handshake(url, files.context())
     except ssl.SSLCertVerificationError as error:
         cause = "it is for another host" if "mismatch" in error.verify_message else error.verify_message
         problem = f"etcd's certificate is not trusted: {cause}; check tls_ca_file and the address"
-    except ssl.SSLError as error:
-        if error.reason == "WRONG_VERSION_NUMBER":
-            return "etcd does not use TLS; write its address with http://" if is_secure else ""
-        if not any(part in (error.reason or "") for part in _REJECTIONS):
-            return ""
+    except OSError as error:
+        if not isinstance(error, ssl.SSLError) or not any(part in (error.reason or "") for part in _REJECTIONS):
+            is_plain = url.startswith("https://") and await _serves_without_tls(url)
+            return "etcd does not use TLS; write its address with http://" if is_plain else ""
         problem = "etcd requires a client certificate that it trusts; check tls_cert_file and tls_key_file"
-    except OSError:
-        return ""
     else:
         problem = ""
-    return problem if is_secure else "etcd uses TLS; write its address with https://"
+    return problem if url.startswith("https://") else "etcd uses TLS; write its address with https://"
+
+
+async def _serves_without_tls(url: str) -> bool:
+    parts = urlsplit(url)
+    with contextlib.suppress(OSError, asyncio.IncompleteReadError):
+        async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
+            reader, writer = await asyncio.open_connection(parts.hostname, parts.port)
+            with contextlib.closing(writer):
+                writer.write(_HTTP2_PREFACE)
+                return (await reader.readexactly(4)).startswith(b"\0\0")  # the length of a short frame
+    return False
 
 
 async def _handshake(url: str, context: ssl.SSLContext) -> None:

@@ -77,6 +77,7 @@ nav:
           - Run on PostgreSQL: guides/operate/postgresql.md
           - Audit: guides/operate/audit.md
           - Backups: guides/operate/backups.md
+          - Run on etcd: guides/operate/etcd.md
           - Change the storage: guides/operate/changing-storage.md
           - Keys: guides/operate/keys.md
           - Automatic unseal: guides/operate/auto-unseal.md

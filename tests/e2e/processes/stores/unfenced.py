@@ -17,10 +17,11 @@ _fenced_change = StoredLog.change
 
 
 async def _unfenced_change(stored: StoredLog, change: Change) -> bool:
-    while not await _fenced_change(stored, change):
+    attempt = change
+    while not await _fenced_change(stored, attempt):
         if not _continues_a_term(change) or (current := await stored.head()) is None:
             return False
-        change = structs.replace(change, old=records.encode(current))
+        attempt = structs.replace(change, old=records.encode(current))
     return True
 
 

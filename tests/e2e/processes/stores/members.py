@@ -134,6 +134,9 @@ class PostgreSql(Members):
         try:
             for name, member in self._members.items():
                 self.wires.route({name: End(member.port), _peer(name): End(member.port)})
+            self._pair.primary.configure(
+                "wal_keep_size", "128MB"
+            )  # Crash recovery would drop what a standby still needs.
             self.rebuild_standby()  # behind the relay
             yield
         finally:

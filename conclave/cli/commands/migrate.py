@@ -10,6 +10,7 @@ from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, UsageError
 
 _LOG_LEVELS: Final = ("trace", "debug", "info", "warn", "error")
+_LEVEL_ALIASES: Final = {"warning": "warn", "err": "error", "notice": "info"}
 _NO_START: Final = (
     "-start is not supported: the names of records are hashed, and the destination gets all records or none. "
     "After an interruption, run the command again without it"
@@ -82,6 +83,7 @@ def _options(call: Call) -> tuple[Path, str, int]:
     if not flags.text("config"):
         raise UsageError("Must specify exactly one config path using -config")
     level = flags.text("log-level").strip().lower()
+    level = _LEVEL_ALIASES.get(level, level)
     if level not in _LOG_LEVELS:
         raise UsageError(f"-log-level must be one of {', '.join(_LOG_LEVELS)}")
     if flags.integer("max-parallel") < 1:

@@ -182,13 +182,14 @@ class ExternalNode(ClusterNode):
 
     async def _keep_roster(self) -> None:
         head = self._replica.head
-        if head is None:
+        # A node that objects registers, too: only a failed write makes its driver leave a former primary.
+        if head is None and not self._replica.objects:
             return
         leads = self.node_state is NodeState.LEADER
         await self._roster.refresh(self._announcement(), is_listening=self._identity is not None, removes_expired=leads)
         self._links.dial()
         version = min(peer.protocol or 0 for peer in self.peers())
-        if leads and version > head.version:
+        if leads and head is not None and version > head.version:
             await self._replica.amend(version=version)
 
     async def _keep_certificate(self) -> None:

@@ -149,6 +149,11 @@ class StoreReplica:
         return self._stored.fault or self._objection
 
     @property
+    def objects(self) -> bool:
+        """Whether this node has read the store, and cannot follow it."""
+        return self._objection not in ("", LOADING)
+
+    @property
     def leader(self) -> int:
         """The id of the leader; 0: unknown."""
         if self.head is None or self._objection:

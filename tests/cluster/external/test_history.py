@@ -127,6 +127,25 @@ async def test_a_former_primary_stops_a_node_only_while_it_reads_there(caplog):
 
 
 @on_virtual_time
+async def test_a_new_node_leaves_a_former_primary_that_shows_an_uncommitted_mark():
+    cluster, _ = await with_backup()
+    primary, stale = cluster.memory, MemoryStore()
+    stale.values = {HEAD_KEY: records.encode(structs.replace(cluster.head, lost_index=9))}
+    cluster.memory = stale
+    new = await cluster.start()
+
+    async def change_host(_change):
+        if new.connection.store is stale:
+            new.connection.store = primary
+            raise StoreError("no standby")
+
+    new.connection.before_swap = change_host
+    assert "accept_data_loss" in new.node.fault
+
+    assert await read(new) == 3
+
+
+@on_virtual_time
 async def test_a_mark_that_keeps_failing_is_no_tight_loop():
     cluster, backup = await with_backup()
     follower, stale = cluster.members[1], MemoryStore()

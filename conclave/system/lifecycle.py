@@ -385,7 +385,7 @@ class Lifecycle:
         try:
             secrets = await self.vault.membership.bootstrap(cluster_id)
         except JoinRejected as error:  # Another node on the same store was first.
-            raise InvalidRequest(ALREADY_INITIALIZED) from error
+            raise InvalidRequest(self.vault.membership.store_fault or ALREADY_INITIALIZED) from error
         root_key = os.urandom(KEY_BYTES)
         keyring = Keyring.generate(store.now_ns())
         transaction = store.writing()

@@ -1,6 +1,7 @@
 """Checks of an external store, and of the directory for a node's cache. They read the store, and change no record."""
 
 import asyncio
+import logging
 from collections.abc import Iterator
 from typing import Final
 
@@ -40,7 +41,11 @@ def check(settings: ExternalStorage, name: str) -> Iterator[Result]:
 
 async def _read_head(settings: ExternalStorage) -> Head | None:
     store = open_store(settings)
+    stored = StoredLog(store, READ_SECONDS_MAX)
+    logging.getLogger(StoredLog.__module__).addHandler(logging.NullHandler())  # The report has the fault.
     try:
-        return await StoredLog(store, READ_SECONDS_MAX).head()
+        return await stored.head()
+    except StoreError as error:
+        raise StoreError(stored.fault) from error
     finally:
         await store.close()

@@ -98,7 +98,8 @@ FOREIGN: Final = (
 )
 NOT_ALONE: Final = (
     "the snapshot was taken from a cluster with other keys, which the other members of this cluster could not open; "
-    "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories"
+    "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories; "
+    "on an external store, stop them instead"
 )
 CORRUPT_HERE: Final = "the state of this node is corrupt: save a snapshot on another node"
 NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"

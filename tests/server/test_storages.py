@@ -1,0 +1,94 @@
+import contextlib
+import sys
+
+import pytest
+
+from conclave.cluster.membership.records import MembershipRecord
+from conclave.config.display import sanitized
+from conclave.config.reader import load
+from conclave.config.schema import EtcdStorage, FileStorage, RaftStorage, ServerConfig
+from conclave.server.directories import CACHE_MARKER, CACHE_PREFIX, CacheDirectory
+from conclave.server.options import StartFailed
+from conclave.server.sockets import node_addresses
+from conclave.server.storages import lone_node_problem, open_storage, open_store
+
+RAFT_VARIABLES = {"VAULT_RAFT_PATH": "/raft", "VAULT_RAFT_NODE_ID": "n", "VAULT_RAFT_RETRY_JOIN_AS_NON_VOTER": "maybe"}
+
+
+def config_of(directory, block, environment):
+    file = directory / "node.hcl"
+    file.write_text(f'{block}\nlistener "tcp" {{ tls_disable = true }}\n')
+    return load([file], environment).config
+
+
+@pytest.mark.parametrize("block", ['storage "file" { path = "/a" }', 'storage "etcd" {}', 'storage "inmem" {}'])
+def test_the_variables_for_raft_do_not_affect_other_storages(tmp_path, block):
+    assert config_of(tmp_path, block, RAFT_VARIABLES) == config_of(tmp_path, block, {})
+
+
+@pytest.mark.parametrize(
+    "block",
+    [
+        'storage "postgresql" { connection_url = "postgres://user:hunter2@127.0.0.1/db" }',
+        'storage "etcd" { username = "user" password = "hunter2" }',
+    ],
+)
+def test_the_sanitized_configuration_has_no_password(tmp_path, block):
+    config = config_of(tmp_path, block, {})
+
+    shown = sanitized(config, node_addresses(config))
+
+    assert (shown["storage"]["type"], "hunter2" in str(shown)) == (config.storage.name, False)
+
+
+def test_a_missing_extra_is_named(monkeypatch):
+    for name in [name for name in sys.modules if name.startswith("conclave.cluster.external.stores.etcd")]:
+        monkeypatch.delitem(sys.modules, name)
+    monkeypatch.setitem(sys.modules, "aetcd", None)
+    monkeypatch.setitem(sys.modules, "grpc", None)
+
+    with pytest.raises(StartFailed, match=r"pip install '\.\[etcd\]'"):
+        open_store(EtcdStorage())
+
+
+@pytest.mark.parametrize("kind", [FileStorage, RaftStorage])
+@pytest.mark.parametrize("name", ["core/_keyring", "vault.db", "raft/raft.db"])
+def test_a_directory_of_vault_is_refused_and_left_unchanged(tmp_path, kind, name):
+    (tmp_path / name).parent.mkdir(exist_ok=True)
+    (tmp_path / name).write_text("data")
+    before = [(path, path.stat()) for path in sorted(tmp_path.rglob("*")) if path.is_file()], set(tmp_path.iterdir())
+
+    with pytest.raises(StartFailed, match="conclave operator import"):
+        open_storage(ServerConfig(kind(str(tmp_path)), ()))
+
+    assert ([(path, path.stat()) for path in tmp_path.rglob("*") if path.is_file()], set(tmp_path.iterdir())) == before
+
+
+def test_the_directory_of_a_cluster_is_not_for_a_node_on_its_own():
+    members = MembershipRecord(members=("a", "b", "c"))
+
+    assert "cluster of 3 nodes" in lone_node_problem(FileStorage("/a"), members)
+    assert lone_node_problem(RaftStorage("/a"), members) == ""
+
+
+def test_only_the_caches_of_ended_nodes_are_removed(tmp_path):
+    parent, elsewhere = tmp_path / "parent", tmp_path / "elsewhere"
+    with contextlib.closing(CacheDirectory(str(parent))) as running:
+        killed, unmarked, link = (parent / f"{CACHE_PREFIX}{name}" for name in ("killed", "unmarked", "link"))
+        for directory in (killed, unmarked, elsewhere):
+            directory.mkdir()
+        for directory in (killed, elsewhere):
+            (directory / CACHE_MARKER).touch()
+        link.symlink_to(elsewhere)
+
+        CacheDirectory(str(parent)).close()
+
+        assert set(parent.iterdir()) == {running.path, unmarked, link}
+        assert (elsewhere / CACHE_MARKER).exists()
+
+
+def test_a_cache_path_that_is_a_file_is_named(tmp_path):
+    (tmp_path / "file").touch()
+
+    with pytest.raises(StartFailed, match="set cache_path"):
+        CacheDirectory(str(tmp_path / "file"))

@@ -36,6 +36,9 @@ LOG_BYTES_MIN: Final = 4 << 20
 TRIMMED_ENTRIES_MAX: Final = 1024
 TRIMMED_CHUNKS_MAX: Final = 32
 """What one write deletes."""
+ROUND_BYTES_MAX: Final = 128 << 20
+"""A round ends early after this much log. The store holds about three rounds, and etcd's default quota is 2 GiB."""
+ROUND_STEPS: Final = 5
 RETRY_ROUNDS_MAX: Final = 128
 """The pause after a failed checkpoint doubles up to this many rounds, because an attempt may write the whole state."""
 
@@ -67,7 +70,7 @@ class Compaction:
         """Work until the term is over."""
         rounds = 1
         while True:
-            await asyncio.sleep(rounds * self._timing.retention_seconds)
+            await self._pause(rounds)
             rounds = min(2 * rounds, RETRY_ROUNDS_MAX)
             try:
                 await self._trim()
@@ -80,6 +83,13 @@ class Compaction:
                 log.warning("cannot write a checkpoint", extra={"reason": str(error)})
             except Exception:  # the edge of the loop: without it, the store would grow unnoticed
                 log.exception("cannot write a checkpoint")
+
+    async def _pause(self, rounds: int) -> None:
+        limit_bytes = self._leadership.head.log_bytes + rounds * ROUND_BYTES_MAX
+        for _ in range(rounds * ROUND_STEPS):
+            await asyncio.sleep(self._timing.retention_seconds / ROUND_STEPS)
+            if self._leadership.head.log_bytes >= limit_bytes:
+                return
 
     def _is_due(self, head: Head) -> bool:
         if head.log_bytes >= max(LOG_BYTES_MIN, head.checkpoint.size_bytes // 2):

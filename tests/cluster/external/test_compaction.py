@@ -9,7 +9,7 @@ from conclave.cluster.external.records import chunk_key
 from conclave.cluster.external.stores.store import StoreError
 from conclave.storage.state.store import LmdbState
 from tests.cluster.cluster_of_nodes import until
-from tests.cluster.external.nodes import StoreCluster, on_virtual_time
+from tests.cluster.external.nodes import TIMING, StoreCluster, on_virtual_time
 
 
 async def due(monkeypatch):
@@ -58,3 +58,17 @@ async def test_an_interrupted_checkpoint_closes_its_reader_and_is_not_used(monke
     assert chunk_key(1) in cluster.memory.values
     assert (state.has_readers, cluster.head.checkpoint.index) == (False, 0)
     state.close()
+
+
+@pytest.mark.parametrize(("size_bytes", "is_trimmed"), [(10, False), (2000, True)])
+@on_virtual_time
+async def test_heavy_writes_shorten_the_rounds(monkeypatch, size_bytes, is_trimmed):
+    monkeypatch.setattr(compaction, "ROUND_BYTES_MAX", 2000)
+    cluster, leader = await due(monkeypatch)
+
+    for _ in range(8):
+        await leader.commit(bytes(size_bytes))
+        leader.machine.flush()
+        await asyncio.sleep(TIMING.retention_seconds / 10)
+
+    assert (cluster.head.trimmed_index > 0) is is_trimmed

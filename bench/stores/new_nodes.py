@@ -52,7 +52,9 @@ def _seconds_to_serve(cluster: Cluster, node: NodeProcess, filled: filling.Fille
     """
 
     def unseals() -> bool:
-        return node.request("PUT", "sys/unseal", {"key": cluster.unseal_key}).status == 200
+        return (
+            node.request("PUT", "sys/unseal", {"key": cluster.unseal_key}, seconds_max=LOAD_SECONDS_MAX).status == 200
+        )
 
     def serves() -> bool:
         return node.request("GET", filling.path_of(filled.last_changed), token=cluster.root_token).status == 200

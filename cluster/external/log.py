@@ -17,6 +17,8 @@ PAGE_KEYS_MIN: Final = 4
 PAGE_KEYS_MAX: Final = 128
 PAGE_BYTES: Final = 4 << 20
 """A read asks for as many keys as would have this size, judging by the page before."""
+RANGE_ENTRIES_MAX: Final = 2048
+"""The widest range of the log in one read. etcd visits every key of a range, whatever the limit."""
 NODES_MAX: Final = 256
 
 T = TypeVar("T")
@@ -83,8 +85,10 @@ class StoredLog:
 
     async def batches(self, first_index: int, last_index: int) -> AsyncIterator[Batch]:
         """Yield the stored batches that end within these indexes."""
-        async for _, stored in self._scan(records.batch_key(first_index), records.batch_key(last_index + 1)):
-            yield records.decode(stored, Batch)
+        for start in range(first_index, last_index + 1, RANGE_ENTRIES_MAX):
+            end = min(start + RANGE_ENTRIES_MAX, last_index + 1)
+            async for _, stored in self._scan(records.batch_key(start), records.batch_key(end)):
+                yield records.decode(stored, Batch)
 
     async def chunks(self, first: int, end: int) -> AsyncIterator[tuple[int, bytes]]:
         """Yield the stored chunks from one number up to, and without, another; each with its number."""

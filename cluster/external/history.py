@@ -58,12 +58,17 @@ async def record_loss(stored: StoredLog, head: Head, applied: Position, accepted
     if not head.lost_index and (lost_index := _lost_index(head, applied)):
         await stored.swap(head, structs.replace(head, lost_index=lost_index))
         return True
-    if head.lost_index and head.lost_index == accepted_index and not applied.cluster_id:
+    if is_accepted(head, applied, accepted_index):
         # With a new id, nodes that still have the lost entries stop without marking the head again.
         if await stored.swap(head, structs.replace(head, lost_index=0, cluster_id=str(uuid.uuid4()))):
             log.warning("accepted the store's loss of data", extra={"index": head.index, "lost_index": accepted_index})
         return True
     return False
+
+
+def is_accepted(head: Head, applied: Position, accepted_index: int) -> bool:
+    """Tell whether this node may remove a head's mark. Pure."""
+    return 0 < head.lost_index == accepted_index and head.version <= PROTOCOL and not applied.cluster_id
 
 
 def _lost_index(head: Head, applied: Position) -> int:

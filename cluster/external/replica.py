@@ -389,7 +389,8 @@ class StoreReplica:
             if await self._drop_failed_founding(head):
                 return
             if objection := history.objection(head, applied):
-                self._object(objection)
+                if head is None or not history.is_accepted(head, applied, self._accepted_index):
+                    self._object(objection)
                 if head is not None and await history.record_loss(self._stored, head, applied, self._accepted_index):
                     await asyncio.sleep(self._timing.fast_poll_seconds)  # The write may fail each time.
                     self._is_due.set()

@@ -63,9 +63,10 @@ async def test_a_mark_stops_new_nodes_unless_they_accept_exactly_this_loss(accep
 
 
 @on_virtual_time
-async def test_an_accepted_loss_starts_a_history_that_old_nodes_neither_follow_nor_mark():
+async def test_an_accepted_loss_starts_a_history_that_old_nodes_neither_follow_nor_mark(caplog):
     cluster = await rewound()
     old = list(cluster.members)
+    caplog.clear()
 
     new = await cluster.start(accepted_index=3)
     new.unseal(cluster.authority_key)
@@ -75,6 +76,7 @@ async def test_an_accepted_loss_starts_a_history_that_old_nodes_neither_follow_n
 
     assert (new.machine.datas, new.node.fault, cluster.head.lost_index) == ([b"kept", b"new"], "", 0)
     assert [member.node.fault for member in old] == [history.REPLACED] * 2
+    assert {record.reason for record in caplog.records if record.levelno == logging.CRITICAL} == {history.REPLACED}
 
 
 @on_virtual_time

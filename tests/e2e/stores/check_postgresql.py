@@ -17,6 +17,12 @@ def server():
         yield started
 
 
+class StoreNode(Node):
+    def _responds(self):
+        """A node that cannot load the state has no seal status."""
+        return super()._responds() or self.health() == 503
+
+
 def configure(node, block):
     node.config.write_text(re.sub(r"storage .*?\}\n", block, node.config.read_text(), count=1, flags=re.DOTALL))
     node.more_environment = {"TMPDIR": str(node.directory)}
@@ -25,6 +31,7 @@ def configure(node, block):
 @contextlib.contextmanager
 def cluster_on(url, directory):
     cluster = Cluster(directory)
+    cluster.nodes = [StoreNode(directory, name) for name in "abc"]
     try:
         start(cluster, storage_block(url))
         cluster.initialize()
@@ -155,14 +162,14 @@ def test_wrong_settings_end_a_starting_node_with_one_line(server, tmp_path, righ
 
     output = done.stdout + done.stderr
     assert done.returncode == 1
-    assert [reason in line for line in done.stderr.splitlines()] == [True], output
-    assert not re.search(f"hunter|{LOGIN[1]}", output)
+    assert re.fullmatch(f"Error starting the server: .*(store|storage).*{reason}.*", done.stderr.splitlines()[-1]), output
+    assert not re.search(f"Traceback|hunter|{LOGIN[1]}", output)
 
 
 def test_a_node_waits_for_the_database_of_its_variable_and_shows_no_password(server, tmp_path):
     cluster = Cluster(tmp_path)
-    del cluster.nodes[1:]
-    (node,) = cluster.nodes
+    node = StoreNode(tmp_path, "a")
+    cluster.nodes = [node]
     configure(node, 'storage "postgresql" {}\n')
     node.more_environment |= {"VAULT_PG_CONNECTION_URL": server.new_url()}
     server.crash()

@@ -43,6 +43,7 @@ def pair():
 @contextlib.contextmanager
 def waiting_for_a_missing_standby(server):
     server.configure("synchronous_standby_names", "missing")
+    server.execute("CHECKPOINT")  # The checkpointer tells the other processes of the setting.
     try:
         yield
     finally:

@@ -162,7 +162,9 @@ def test_wrong_settings_end_a_starting_node_with_one_line(server, tmp_path, righ
 
     output = done.stdout + done.stderr
     assert done.returncode == 1
-    assert re.fullmatch(f"Error starting the server: .*(store|storage).*{reason}.*", done.stderr.splitlines()[-1]), output
+    assert re.fullmatch(f"Error starting the server: .*(store|storage).*{reason}.*", done.stderr.splitlines()[-1]), (
+        output
+    )
     assert not re.search(f"Traceback|hunter|{LOGIN[1]}", output)
 
 

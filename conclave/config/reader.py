@@ -248,7 +248,7 @@ class _Reader:
                     f"{error}; for the data of Vault or OpenBao, use `conclave operator import`"
                 ) from error
             values[key] = self._block(kind, blocks[0], "storage.")
-            values[key] = self._complete_storage(values[key], environment)
+            values[key] = self._complete_storage(_with_url(values[key], environment), environment)
         return MigrationConfig(**values)
 
     def finish(self, environment: Mapping[str, str]) -> ServerConfig:
@@ -443,6 +443,14 @@ def _check(config: ServerConfig) -> None:
         for name in ("leader_ca_cert", "leader_client_cert", "leader_client_key"):
             if getattr(target, name) and getattr(target, f"{name}_file"):
                 raise ConfigError(f"retry_join {target.leader_api_addr}: give {name} or {name}_file, not both")
+
+
+def _with_url(storage: Storage, environment: Mapping[str, str]) -> Storage:
+    """Fill in a missing `connection_url`. In a migration the variable does not override, because there are two blocks."""
+    if not isinstance(storage, PostgreSqlStorage) or storage.connection_url:
+        return storage
+    _, url = variable(environment, *(f"{prefix}PG_CONNECTION_URL" for prefix in ENVIRONMENT_PREFIXES))
+    return structs.replace(storage, connection_url=url)
 
 
 def _check_migration(config: MigrationConfig) -> None:

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from conclave.config.reader import load_migration
 from conclave.config.schema import MigrationConfig, RaftStorage
 from conclave.server.moving import destination, source
 from conclave.server.moving.common import MigrationFailed
@@ -101,6 +102,18 @@ def test_a_source_that_starts_meanwhile_leaves_the_destination_empty(migrate, tm
 
     assert "running" in migrate(SOURCE + DESTINATION).err
     assert list((tmp_path / "b").iterdir()) == []
+
+
+def test_the_variable_of_postgresql_fills_only_the_block_without_a_url(tmp_path):
+    file = tmp_path / "migrate.hcl"
+    file.write_text(
+        'storage_source "postgresql" { connection_url = "postgres:///a" }\nstorage_destination "postgresql" {}'
+    )
+
+    config, _ = load_migration(file, {"VAULT_PG_CONNECTION_URL": "postgres:///b"})
+
+    assert config.storage_source.connection_url == "postgres:///a"
+    assert config.storage_destination.connection_url == "postgres:///b"
 
 
 def test_the_data_of_a_vault_is_left_to_the_import(migrate, tmp_path):

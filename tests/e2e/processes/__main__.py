@@ -7,6 +7,7 @@ otherwise. A run that is told to end (SIGTERM, SIGINT) ends its nodes first.
 
 import argparse
 import asyncio
+import logging
 import shutil
 import signal
 import sys
@@ -29,6 +30,7 @@ from tests.e2e.processes.stores.run import running_on, store_chaos
 def main() -> int:
     """Make the runs that are asked for, and print their report."""
     options = _options()
+    logging.getLogger("conclave").setLevel(logging.ERROR)  # A store's driver would warn each time that a run reads it.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     try:
         return _play_orphans(options) if options.orphans else _play(options)

@@ -138,6 +138,7 @@ nav:
   - Internals:
       - Architecture: internals/architecture.md
       - Consensus: internals/consensus.md
+      - External stores: internals/external-stores.md
       - Storage: internals/storage.md
       - Writing an engine: internals/writing-an-engine.md
       - The web interface: internals/web-interface.md

@@ -12,6 +12,9 @@ from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
 from conclave.api.ui.pages.kv import form as kv_form
 from conclave.client.connection import RESPONSE_BYTES_MAX
+from conclave.cluster.external.node import CUT_OFF_SILENCES
+from conclave.cluster.external.stores.postgresql import statements, table
+from conclave.cluster.external.timing import StoreTiming
 from conclave.config.schema import REQUEST_SECONDS_MAX, Listener
 from conclave.core.audit import broker
 from conclave.core.identity import attributes, mfa, templates
@@ -21,6 +24,7 @@ from conclave.core.quotas.scopes import QUOTAS_MAX
 from conclave.core.routing import mounts, namespaces
 from conclave.core.search.indexes import INDEX_BYTES_MAX
 from conclave.core.search.searching import PAGE_BYTES_MAX
+from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens import roles as token_roles
 from conclave.crypto import primitives
 from conclave.engines import totp
@@ -50,7 +54,7 @@ from conclave.engines.ssh import keys as ssh_keys
 from conclave.engines.ssh import roles as ssh_roles
 from conclave.engines.ssh import rules as ssh_rules
 from conclave.engines.transit import batches, keyset
-from conclave.formats import dotenv, hcl
+from conclave.formats import dotenv, hcl, libpq
 from conclave.formats.gotemplate.budget import AGENT_BUDGET, SERVER_BUDGET
 from conclave.formats.text import FILE_BYTES_MAX
 from conclave.kubernetes.injector.annotations import ANNOTATIONS_MAX
@@ -211,6 +215,9 @@ FIGURES: dict[str, list[float]] = {
     ],
     "claims": [claims.TEMPLATE_CHARACTERS_MAX, claims.CLAIMS_BYTES_MAX],
     "parameter of `authorize` or `token`": [authorize.PARAMETER_CHARACTERS_MAX],
+    "request while the store is failing": [STORE_HOLD_SECONDS_MAX, StoreTiming().call_seconds],
+    "PostgreSQL": [libpq.HOSTS_MAX, table.NAME_BYTES_MAX - len(table.SUFFIX), int(statements.LOCK_TIMEOUT[:-1])],
+    "nodes without `ha_enabled`": [CUT_OFF_SILENCES * StoreTiming().silence_seconds],
     "form of a page": [submission.FORM_BYTES_MAX, submission.FORM_FIELDS_MAX, submission.ANONYMOUS_FORM_BYTES_MAX],
     "session": [session.IDLE_SECONDS_MAX // 3600, cookies.VALUE_CHARACTERS_MAX],
     "editors of a secret": [kv_form.ROWS_MAX, kv_form.KEYS_MAX],

@@ -25,8 +25,9 @@ import contextlib
 import logging
 import socket
 import ssl
+import traceback
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from msgspec import Struct
 from typing_extensions import override
@@ -572,3 +573,16 @@ def listen(address: tuple[str, int]) -> socket.socket:
         listener.close()
         raise
     return listener
+
+
+def report_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log an error of the event loop, unless it is the failed handshake of a dial that was cancelled.
+
+    uvloop abandons the future of the handshake if the dial is cancelled just as the TCP connection is made.
+    """
+    error = context.get("exception")
+    if "future" in context and isinstance(error, OSError):
+        frames = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
+        if frames and all(name == "uvloop/sslproto.pyx" for name in frames):
+            return
+    loop.default_exception_handler(context)

@@ -21,6 +21,7 @@ import uvloop
 
 import conclave
 from conclave import revision
+from conclave.cluster.transport.tls import report_loop_error
 from conclave.config.cpu_count import worker_count
 from conclave.config.display import banner
 from conclave.config.reader import ENVIRONMENT_PREFIXES, ConfigError, Loaded, load
@@ -90,6 +91,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
         DevFailed: development mode could not be prepared.
     """
     config, loop, stopped = loaded.config, asyncio.get_running_loop(), asyncio.Event()
+    loop.set_exception_handler(report_loop_error)
     signals.handle(loop, {signal.SIGTERM: stopped.set, signal.SIGINT: stopped.set})
     where = node_addresses(config)
     try:

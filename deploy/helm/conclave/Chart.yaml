@@ -1,6 +1,6 @@
 apiVersion: v2
 name: conclave
-description: A secrets server with HashiCorp Vault's API, as a Raft cluster, and an injector that puts secrets into pods
+description: A secrets server with HashiCorp Vault's API, on Raft, PostgreSQL or etcd, and an injector that puts secrets into pods
 type: application
 version: 0.2.0-dev0
 appVersion: "0.2.0.dev0"

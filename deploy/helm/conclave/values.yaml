@@ -41,23 +41,30 @@ server:
   dev: # one unsealed node in memory
     enabled: false
     devRootToken: root
-  ha: # a Raft cluster
+  ha: # a cluster, with Raft or on an external store
     enabled: false
     replicas: 3
     apiAddr: null # default: the pod's address
     clusterAddr: null # default: the pod's name in the headless Service
     config: ""
     raft:
-      enabled: false # true prefers raft.config to ha.config; the storage is Raft either way
+      enabled: false # true prefers raft.config to ha.config; the storage block in that text counts
       setNodeId: "-" # name members after their pods; "-": with the default configuration. Do not change it later.
       config: ""
     disruptionBudget:
       enabled: true
-      maxUnavailable: null # default: the largest minority
-  standalone: # one node with a volume
+      maxUnavailable: null # default: the largest minority; on an external store, also one of two
+  standalone: # one node
     enabled: "-"
     config: ""
-  configKind: Secret # or ConfigMap
+  # PostgreSQL or etcd has the data, and pods get no data volume. Pass credentials with extraSecretEnvironmentVars, and
+  # TLS files with extraVolumes.
+  externalStore:
+    # "-": if `config` has storage "postgresql" or "etcd". true: that block is in existingConfigSecret, or in a file that
+    # extraArgs names. false: replace it with Raft on the data volume.
+    enabled: "-"
+    cache: {} # the emptyDir for a pod's copy of the data: {sizeLimit: 2Gi}
+  configKind: Secret # or ConfigMap, except on an external store
   existingConfigSecret: "" # your Secret with the whole configuration in the key extraconfig-from-values.hcl
   extraArgs: ""
   logLevel: ""
@@ -83,7 +90,7 @@ server:
     resources: {} # also for the pod of `helm test`
 
   # Default: RollingUpdate if pods have a volume, are not ready while sealed, and are three or unseal automatically.
-  # Otherwise OnDelete.
+  # On an external store they need no volume, and two are enough. Otherwise OnDelete.
   updateStrategyType: ""
   includeConfigAnnotation: "-" # a checksum that restarts pods when the configuration changes; "-": with RollingUpdate
   podManagementPolicy: Parallel
@@ -107,12 +114,14 @@ server:
   livenessProbe:
     <<: *probe
     enabled: false
-    path: /v1/sys/health?standbyok=true # add &sealedcode=204&uninitcode=204, or sealed pods are restarted
+    # Add &sealedcode=204&uninitcode=204, or sealed pods are restarted. On an external store the chart adds these, and
+    # haunhealthycode=204, so that an outage restarts no pod.
+    path: /v1/sys/health?standbyok=true
     port: 8200
     execCommand: [] # overrides path
     initialDelaySeconds: 60
 
-  dataStorage: &storage
+  dataStorage: &storage # not on an external store
     enabled: true
     mountPath: /vault/data
     size: 10Gi
@@ -194,7 +203,7 @@ server:
     ingress:
       - from: [{namespaceSelector: {}}]
         ports: [{port: 8200, protocol: TCP}]
-    egress: [] # if you set rules, allow DNS and the API server too
+    egress: [] # if you set rules, allow DNS, the API server and an external store too
 
   ingress:
     <<: &route

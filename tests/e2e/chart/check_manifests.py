@@ -1,5 +1,6 @@
 """The rendered chart: strict schemas, Pod Security, a configuration that loads, and the chart's own decisions."""
 
+import json
 import os
 import re
 import subprocess
@@ -11,15 +12,17 @@ import pytest
 
 import conclave
 from conclave.config.reader import Loaded, load
-from conclave.config.schema import RaftStorage
+from conclave.config.schema import ExternalStorage, Listener, RaftStorage
 from conclave.telemetry.metrics import Metrics, prometheus_name
-from tests.e2e.chart.rendering import CHART, HA, KUBERNETES, TLS, Manifests, NotRendered, render
+from tests.e2e.chart.rendering import CHART, HA, KUBERNETES, POSTGRESQL, TLS, Manifests, NotRendered, render
 from tests.kubernetes.api_server import Json
 
 OWN = Path(__file__).parent / "values"
 DIRECTORIES = [Path(each) for each in (OWN, os.environ.get("CHART_VALUES")) if each]
 FILES = [file for directory in DIRECTORIES for file in sorted(directory.iterdir()) if file.suffix in {".yaml", ".yml"}]
 MODES = ["server.dev.enabled=true", "server.standalone.enabled=true", HA, f"{HA},{TLS}", "global.openshift=true"]
+ETCD = OWN / "vault-etcd.yaml"
+URL = "postgres://vault:s3cret@database/vault"
 WITHOUT_SCHEMA = ("cert-manager.io/", "gateway.networking.k8s.io/", "monitoring.coreos.com/", "route.openshift.io/")
 
 
@@ -33,11 +36,22 @@ def configurations(manifests: Manifests, directory: Path) -> Iterator[Loaded]:
     for each in manifests.values():
         if text := each.get("stringData", {}).get("extraconfig-from-values.hcl"):
             (directory / "node.hcl").write_text(text.replace("[POD_IP]", "[::1]"))
-            yield load([directory / "node.hcl"], {})
+            yield load([directory / "node.hcl"], {"VAULT_PG_CONNECTION_URL": URL})
 
 
 def server(*values: str | Path) -> Json:
     return dict(render(*values)["StatefulSet", "vault"]["spec"])
+
+
+def with_config(text: str, directory: Path) -> Path:
+    """Return a values file for a cluster with this configuration."""
+    file = directory / "values.json"
+    file.write_text(json.dumps({"server": {"ha": {"enabled": True, "config": text}}}))
+    return file
+
+
+def claims(spec: Json) -> list[str]:
+    return [each["metadata"]["name"] for each in spec.get("volumeClaimTemplates", [])]
 
 
 def test_helm_finds_no_fault() -> None:
@@ -55,7 +69,8 @@ def test_values_give_valid_objects_that_run_our_server(values: str | Path, tmp_p
         keys = [each.get("mountPath", each["name"]) for each in container["env"] + container.get("volumeMounts", [])]
         assert len(keys) == len(set(keys))
         assert container["image"] == f"conclave:{conclave.__version__}"
-    assert all(isinstance(each.config.storage, RaftStorage) for each in configurations(manifests, tmp_path))
+    for loaded in configurations(manifests, tmp_path):
+        assert isinstance(loaded.config.storage, RaftStorage | ExternalStorage)
 
 
 def test_every_pod_is_restricted() -> None:
@@ -107,6 +122,104 @@ def test_pods_roll_only_if_that_cannot_seal_them_all(values: str, strategy: str)
     assert server(OWN / "vault-consul.yaml", values)["updateStrategy"] == {"type": strategy}
 
 
+@pytest.mark.parametrize("file", [POSTGRESQL, ETCD], ids=lambda each: each.stem)
+def test_pods_on_a_store_have_a_cache_and_no_claim(file: Path, tmp_path: Path) -> None:
+    manifests = render(file, "server.externalStore.cache.sizeLimit=2Gi")
+
+    spec = manifests["StatefulSet", "vault"]["spec"]
+    (loaded,) = configurations(manifests, tmp_path)
+    assert claims(spec) == []
+    assert {"name": "conclave-cache", "emptyDir": {"sizeLimit": "2Gi"}} in spec["template"]["spec"]["volumes"]
+    assert isinstance(loaded.config.storage, ExternalStorage)
+    assert loaded.config.storage.ha_enabled
+
+
+@pytest.mark.parametrize(
+    ("config", "values", "expected"),
+    [
+        ('storage "postgresql" {}', HA, []),
+        ("backend etcd {}", "server.externalStore=null", []),
+        ('{"storage": [{"etcd": {"ha_enabled": "true"}}]}', HA, []),
+        ('storage "etcd" {}', "server.auditStorage.enabled=true", ["audit"]),
+        ("ui = true", "server.externalStore.enabled=true,server.extraArgs=-config=/vault/userconfig/store", []),
+        ("", "server.externalStore.enabled=true,server.existingConfigSecret=mine", []),
+        ('storage "etcd" {}', "server.existingConfigSecret=mine", ["data"]),
+        ('storage "etcd" {}', "server.ha.raft.enabled=true", ["data"]),
+        ('# storage "etcd" {}\nstorage "raft" {}', HA, ["data"]),
+        ('storage "file" { path = "/vault/data" }', HA, ["data"]),
+    ],
+)
+def test_the_storage_decides_on_the_claims(config: str, values: str, expected: list[str], tmp_path: Path) -> None:
+    assert claims(server(with_config(config, tmp_path), values)) == expected
+
+
+def test_a_store_can_be_replaced_with_raft(tmp_path: Path) -> None:
+    manifests = render(POSTGRESQL, "server.externalStore.enabled=false")
+
+    assert [type(each.config.storage) for each in configurations(manifests, tmp_path)] == [RaftStorage]
+    assert claims(manifests["StatefulSet", "vault"]["spec"]) == ["data"]
+
+
+def test_the_password_of_a_store_is_only_in_a_secret(tmp_path: Path) -> None:
+    values = with_config(f'storage "postgresql" {{ connection_url = "{URL}" }}', tmp_path)
+
+    manifests = render(values, "server.configKind=ConfigMap,server.init.enabled=true")
+
+    assert [key for key, each in manifests.items() if "s3cret" in json.dumps(each)] == [("Secret", "vault-config")]
+    volumes = manifests["StatefulSet", "vault"]["spec"]["template"]["spec"]["volumes"]
+    assert {"name": "config", "secret": {"secretName": "vault-config"}} in volumes
+
+
+def test_the_client_certificate_for_etcd_is_not_taken_for_the_listeners(tmp_path: Path) -> None:
+    manifests = render(ETCD)
+
+    ((listener,),) = (each.config.listener for each in configurations(manifests, tmp_path))
+    assert isinstance(listener, Listener)
+    assert listener.tls_cert_file == "/vault/server-tls/tls.crt"
+    assert ("Secret", "vault-server-tls") in manifests
+
+
+@pytest.mark.parametrize(
+    ("path", "added"),
+    [
+        ("/v1/sys/health", "?haunhealthycode=204&sealedcode=204&uninitcode=204"),
+        ("/v1/sys/health?standbyok=true&sealedcode=200", "&haunhealthycode=204&uninitcode=204"),
+        ("/v1/sys/leader", ""),
+    ],
+)
+def test_the_liveness_probe_tolerates_an_outage_of_the_store(path: str, added: str) -> None:
+    (container,) = server(POSTGRESQL, f"server.livenessProbe.path={path}")["template"]["spec"]["containers"]
+
+    assert container["livenessProbe"]["httpGet"]["path"] == path + added
+
+
+@pytest.mark.parametrize(
+    ("replicas", "strategy", "unavailable"), [(1, "OnDelete", 0), (2, "RollingUpdate", 1), (5, "RollingUpdate", 2)]
+)
+def test_pods_on_a_store_are_replaced_while_another_serves(replicas: int, strategy: str, unavailable: int) -> None:
+    manifests = render(POSTGRESQL, f"server.ha.replicas={replicas},server.dataStorage.enabled=false")
+
+    assert manifests["StatefulSet", "vault"]["spec"]["updateStrategy"] == {"type": strategy}
+    assert manifests["PodDisruptionBudget", "vault"]["spec"]["maxUnavailable"] == unavailable
+
+
+def test_pods_on_a_store_reach_it_and_each_other_under_a_network_policy() -> None:
+    rules = "server.networkPolicy.enabled=true,server.networkPolicy.egress[0].ports[0].port=5432"
+
+    spec = render(POSTGRESQL, rules)["NetworkPolicy", "vault"]["spec"]
+
+    assert [[each["port"] for each in rule["ports"]] for rule in spec["egress"]] == [[5432], [8200, 8201]]
+
+
+@pytest.mark.parametrize("config", ['storage "etcd" { ha_enabled = "false" }', '{"storage": {"postgresql": {}}}'])
+def test_several_pods_on_a_store_need_ha_enabled(config: str, tmp_path: Path) -> None:
+    values = with_config(config, tmp_path)
+
+    with pytest.raises(NotRendered, match="need ha_enabled = true"):
+        render(values)
+    assert server(values, "server.ha.replicas=1")["replicas"] == 1
+
+
 def test_a_new_configuration_restarts_pods_and_scaling_does_not() -> None:
     before = server(HA)["template"]
 
@@ -136,11 +249,12 @@ def test_hooks_are_deleted_after_their_success() -> None:
 
 
 def test_alerts_use_metrics_that_exist() -> None:
-    (group,) = render("serverTelemetry.prometheusRules.defaultRules=true")["PrometheusRule", "vault"]["spec"]["groups"]
+    manifests = render(POSTGRESQL, "serverTelemetry.prometheusRules.defaultRules=true")
+    (group,) = manifests["PrometheusRule", "vault"]["spec"]["groups"]
 
     used = {name for rule in group["rules"] for name in re.findall(r"vault_\w+", rule["expr"])}
 
-    assert set() < used <= {prometheus_name(metric.name) for metric in Metrics()}
+    assert {"vault_store_available"} < used <= {prometheus_name(metric.name) for metric in Metrics()}
 
 
 @pytest.mark.parametrize(
@@ -149,6 +263,9 @@ def test_alerts_use_metrics_that_exist() -> None:
         ("server.enabled=123", "enabled"),
         ("server.tls.secret=typo", "secret"),
         ("server.standalone.config.ui=true", "must be a string"),
+        ("server.externalStore.enabled=true", 'has storage "raft"'),
+        ("server.externalStore.enabled=postgresql", "externalStore"),
+        ("server.externalStore.cache.size=1Gi", "size"),
         ("server.annotations=word", "must be a map"),
         ("server.ha.raft.redundancyZones.enabled=true", "no redundancy zones"),
         (f"server.dev.enabled=true,{TLS}", "plain HTTP"),

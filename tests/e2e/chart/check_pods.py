@@ -13,14 +13,18 @@ from pathlib import Path
 
 import httpx
 import pytest
+from cryptography import x509
 
 from tests.e2e.chart.pods import GATEWAY, Pod, make_bridge, run
 from tests.e2e.chart.release import Release
-from tests.e2e.chart.rendering import HA, TLS
+from tests.e2e.chart.rendering import HA, POSTGRESQL, TLS
 from tests.e2e.processes.nodes import ask, wait_until
 from tests.kubernetes.api_server import NAMESPACE, Json, api_server
 from tests.kubernetes.proxy import proxy
 from tests.kubernetes.reviews import annotated_pod, patched, review_of
+from tests.support.certificates import issue
+from tests.support.database_servers import running
+from tests.support.stores.postgresql import LOGIN, PostgresStore
 
 START_SECONDS_MAX = 120
 READ = "vault kv get -field=password secret/database/config"
@@ -40,6 +44,21 @@ def release(tmp_path: Path) -> Iterator[Release]:
     ):
         yield release
     assert api.denied == []
+
+
+@pytest.fixture
+def database(release: Release) -> Iterator[PostgresStore]:
+    """Yield PostgreSQL with TLS behind the name `vault`, and store the Secrets that the values file names."""
+    issuer = issue("CN=databases", None, x509.BasicConstraints(ca=True, path_length=None))
+    own = issue("CN=database", issuer, x509.SubjectAlternativeName([x509.DNSName("vault")]))
+    url = "postgres://{}:{}@vault/postgres?sslmode=verify-full&sslrootcert=/vault/userconfig/database-tls/ca.crt"
+    release.api.add("Secret", "database", data={"url": base64.b64encode(url.format(*LOGIN).encode()).decode()})
+    release.api.add("Secret", "database-tls", data={"ca.crt": base64.b64encode(issuer.pem.encode()).decode()})
+    with (
+        running(PostgresStore((own.pem, own.key_pem, issuer.pem))) as store,
+        proxy((GATEWAY, 5432), lambda: ("127.0.0.1", store.port)),
+    ):
+        yield store
 
 
 def wait_ready(*pods: Pod) -> None:
@@ -187,6 +206,37 @@ def test_with_a_seal_a_replaced_pod_serves_by_itself(release: Release) -> None:
     wait_ready(pod)
     assert "cubbyhole/" in pod.exec(f"VAULT_TOKEN={keys['root_token']} vault secrets list")
     assert (len(keys["recovery_keys_b64"]), keys["unseal_keys_b64"]) == (5, [])
+
+
+def test_pods_on_postgresql_outlast_an_outage_and_need_no_volume(release: Release, database: PostgresStore) -> None:
+    pods = release.install(POSTGRESQL, TLS, "server.init.enabled=true")
+    job = release.start_from("jobs", "vault-init", "init")
+    assert job.wait(job.main) == 0
+    wait_ready(*pods)
+    keys = json.loads(release.api.secret("vault-keys")["init.json"])
+    shares, login = keys["unseal_keys_b64"][:3], f"export VAULT_TOKEN={keys['root_token']}"
+    leader(release)
+    pods[1].exec(f"{login}; vault secrets enable -path=secret kv; vault kv put secret/database/config password=s3cret")
+
+    database.crash()
+    wait_until(lambda: not any(pod.probe() for pod in pods), "no pod is ready")
+    assert all(pod.is_live() for pod in pods)
+    late = release.start_from("statefulsets", "vault", "vault-2")
+    wait_until(late.is_live, "a pod that starts during the outage is live", START_SECONDS_MAX)
+    assert not late.probe()  # or a rolling update would go on, and seal the others
+
+    database.resume()
+    wait_ready(*pods[:2])
+    unseal(release, late, shares)
+    assert late.exec(f"{login}; {READ}") == "s3cret"
+
+    for pod in release.pods.values():
+        pod.kill()
+    alone = release.start_from("statefulsets", "vault", "vault-0")
+    wait_until(alone.is_live, "the new pod runs", START_SECONDS_MAX)
+    unseal(release, alone, shares)
+    assert alone.exec(f"{login}; {READ}") == "s3cret"
+    assert alone.exec("find /vault/cache /vault/data /tmp -name data.mdb").startswith("/vault/cache/")
 
 
 def test_a_development_server_runs_as_any_user(release: Release) -> None:

@@ -78,16 +78,23 @@ class Pod:
     def probe(self) -> bool:
         """Run the readiness probe once."""
         assert self._processes[self.main["name"]].poll() is None, f"{self.name} has ended"
-        probe, is_ready = self.main["readinessProbe"], False
+        self.is_ready = self._passes(self.main["readinessProbe"])
+        return self.is_ready
+
+    def is_live(self) -> bool:
+        """Run the liveness probe once."""
+        return self._passes(self.main["livenessProbe"])
+
+    def _passes(self, probe: Json) -> bool:
+        has_passed = False
         with contextlib.suppress(httpx.TransportError, AssertionError):
             if get := probe.get("httpGet"):
                 url = f"{get['scheme']}://{self.address}:{get['port']}{get['path']}"
-                is_ready = httpx.get(url, verify=False, trust_env=False).is_success
+                has_passed = httpx.get(url, verify=False, trust_env=False).is_success
             else:
-                is_ready = bool(run("podman", "exec", self._named(self.main), *probe["exec"]["command"]))
-        self.is_ready = is_ready
-        time.sleep(0 if is_ready else 0.1)  # the period of the probe
-        return is_ready
+                has_passed = bool(run("podman", "exec", self._named(self.main), *probe["exec"]["command"]))
+        time.sleep(0 if has_passed else 0.1)  # the period of the probe
+        return has_passed
 
     def terminate(self, container: Json) -> int:
         """Run the preStop hook, send SIGTERM, and return the exit code."""

@@ -21,12 +21,12 @@ class Release:
         self.image = os.environ["CHART_IMAGE"]
         self.pods: dict[str, Pod] = {}
 
-    def apply(self, *values: str) -> None:
+    def apply(self, *values: str | Path) -> None:
         repository, _, tag = self.image.rpartition(":")
         for manifest in render(f"global.image.repository={repository},global.image.tag={tag}", *values).values():
             self.api.apply(manifest)
 
-    def install(self, *values: str) -> list[Pod]:
+    def install(self, *values: str | Path) -> list[Pod]:
         self.apply(*values)
         replicas = self.api.objects["statefulsets", "vault"]["spec"]["replicas"]
         return [self.start_from("statefulsets", "vault", f"vault-{number}") for number in range(replicas)]

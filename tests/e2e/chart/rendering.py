@@ -11,6 +11,7 @@ CHART = Path(__file__).resolve().parents[3] / "deploy" / "helm" / "conclave"
 KUBERNETES = "1.34.0"
 HA = "server.ha.enabled=true"
 TLS = "global.tlsDisable=false"
+POSTGRESQL = Path(__file__).parent / "values" / "vault-postgresql.yaml"
 
 Manifests = dict[tuple[str, str], Json]
 

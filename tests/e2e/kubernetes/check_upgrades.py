@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.chart.rendering import HA, TLS
+from tests.e2e.chart.rendering import HA, POSTGRESQL, TLS
 from tests.e2e.kubernetes.control_plane import ControlPlane, Rejected
 from tests.e2e.kubernetes.releases import CHARTS, RELEASED_CHART, Release
 
@@ -127,6 +127,25 @@ def test_members_keep_their_node_ids(release: Release) -> None:
 
     with pytest.raises(Rejected, match="other node ids"):
         release.upgrade(HA)
+
+
+def test_raft_in_place_of_a_store_is_not_dropped_by_an_upgrade(release: Release) -> None:
+    release.install(f"--values={POSTGRESQL}", chart=RELEASED_CHART)
+
+    with pytest.raises(Rejected, match="its data is not in the external store"):
+        release.upgrade("--reuse-values")
+    release.upgrade("--reuse-values", "server.externalStore.enabled=false")
+
+    assert release.statuses() == ["superseded", "deployed"]
+
+
+def test_a_release_on_a_store_shrinks_freely_and_stays_on_it(release: Release) -> None:
+    release.install(f"--values={POSTGRESQL}", "server.ha.replicas=5")
+
+    release.upgrade("--reuse-values", "server.ha.replicas=1")
+
+    with pytest.raises(Rejected, match="its data is in an external store"):
+        release.upgrade("--reuse-values", "server.externalStore.enabled=false,server.dataStorage.enabled=false")
 
 
 def test_the_checks_can_be_turned_off(release: Release) -> None:

@@ -19,6 +19,13 @@
   for: 5m
   labels: {severity: warning}
   annotations: {summary: A member does not keep up with the leader.}
+{{- if include "conclave.usesStore" . }}
+- alert: ConclaveStoreUnavailable
+  expr: vault_store_available{{ $pods }} == 0
+  for: 1m
+  labels: {severity: critical}
+  annotations: {summary: "A pod cannot use the external store. Repair the store, and do not restart the pods."}
+{{- end }}
 - alert: ConclaveFrequentElections
   expr: sum(increase(vault_raft_state_leader{{ $pods }}[15m])) > 5
   labels: {severity: warning}

@@ -124,7 +124,8 @@ the strategy cannot change to Recreate; delete the Deployment first
 {{- $root := first . }}
 {{- $new := (index . 1).spec }}
 {{- with (last .).spec }}
-  {{- $quorum := add1 (div .replicas 2) }}
+{{ include "conclave.storeFaults" (list $new .) }}
+  {{- $quorum := ternary (add1 (div .replicas 2)) 1 (empty (include "conclave.usesStore" $root)) }}
   {{- if and (gt (int $new.replicas) 0) (lt (int $new.replicas) (min $quorum (sub .replicas 1))) }}
 {{ $new.replicas }} of {{ .replicas }} members are no quorum; remove one member at a time
   {{- end }}

@@ -26,6 +26,7 @@
 
 {{- define "conclave.config" -}}
 {{- $text := include "conclave.givenConfig" . }}
+{{- if and (include "conclave.usesStore" .) (not .Values.server.existingConfigSecret) }}{{ include "conclave.checkStore" . }}{{ end }}
 {{- include (ternary "conclave.jsonConfig" "conclave.hclConfig" (hasPrefix "{" $text)) (list . $text) }}
 {{- end }}
 
@@ -36,11 +37,11 @@
 {{- if or $root.Values.server.seal.staticKeySecret $root.Values.server.seal.config }}
   {{- fail "server.seal needs a configuration in HCL; put the seal into your JSON instead" }}
 {{- end }}
-{{- if and (include "conclave.managesTls" $root) (not (contains "tls_cert_file" (last .))) }}
+{{- if and (include "conclave.managesTls" $root) (not (include "conclave.hasOwnCertificate" $root)) }}
   {{- fail "global.tlsDisable is false, but the configuration in JSON has no tls_cert_file" }}
 {{- end }}
 {{- if include "conclave.otherStorage" $root }}
-  {{- fail "the only storage is \"raft\": change the storage in your JSON" }}
+  {{- fail (printf "the chart cannot replace storage %q in JSON: change it to \"raft\"" (include "conclave.otherStorage" $root)) }}
 {{- end }}
 {{- set $config "disable_mlock" (dig "disable_mlock" true $config) | toJson }}
 {{- end }}
@@ -51,12 +52,14 @@
 {{- $server := $root.Values.server }}
 {{- if include "conclave.otherStorage" $root }}
   {{- $raft := printf "storage \"raft\" {\n  path = %q\n}" $server.dataStorage.mountPath }}
-  {{- $text = regexReplaceAllLiteral `\b(storage|backend)\s+"?\w+"?\s*\{("(\\.|[^"\\])*"|[^"}])*\}` $text $raft }}
+  {{- $text = regexReplaceAllLiteral (include "conclave.storagePattern" $root) $text $raft }}
 {{- end }}
-{{- if and (include "conclave.isHa" $root) (not (contains "leader_api_addr" $text)) }}
+{{- if and (include "conclave.isHa" $root) (include "conclave.usesStore" $root) }}
+  {{- $text = include "conclave.withPeers" $text }}
+{{- else if and (include "conclave.isHa" $root) (not (contains "leader_api_addr" $text)) }}
   {{- $text = include "conclave.withMembers" (list $root $text) }}
 {{- end }}
-{{- if and (include "conclave.managesTls" $root) (not (contains "tls_cert_file" $text)) }}
+{{- if and (include "conclave.managesTls" $root) (not (include "conclave.hasOwnCertificate" $root)) }}
   {{- $files := "\n  tls_cert_file = \"/vault/server-tls/tls.crt\"\n  tls_key_file = \"/vault/server-tls/tls.key\"\n  tls_auto_reload = true" }}
   {{- $text = regexReplaceAll `\s*\btls_disable\s*=\s*"?\w+"?` $text "" }}
   {{- $text = regexReplaceAll `\blistener\s+"?tcp"?\s*\{` $text (print "${0}" $files) }}
@@ -75,10 +78,22 @@ disable_mlock = true
 {{- end }}
 {{- end }}
 
-{{/* The type of the text's storage, if the server does not have it. */}}
+{{/* The type of the text's storage, if the chart replaces it with Raft on the pod's volume. */}}
 {{- define "conclave.otherStorage" -}}
-{{- $block := regexFind `\b(storage|backend)(\s+"?|"\s*:[\s\[]*\{\s*")\w+"?[\s:\[]*\{` (include "conclave.givenConfig" .) }}
-{{- without (regexFindAll `\w+` $block -1) "storage" "backend" "raft" "inmem" | join "" }}
+{{- $given := include "conclave.givenStorage" . }}
+{{- if not (or (has $given (list "raft" "inmem")) (include "conclave.usesStore" .)) }}{{ $given }}{{ end }}
+{{- end }}
+
+{{/* Matches a storage block in HCL that has no blocks within. */}}
+{{- define "conclave.storagePattern" -}}
+\b(storage|backend)\s+"?\w+"?\s*\{("(\\.|[^"\\])*"|[^"}])*\}
+{{- end }}
+
+{{/* A listener names a certificate. The blocks of etcd and Consul have the key tls_cert_file too. */}}
+{{- define "conclave.hasOwnCertificate" -}}
+{{- $text := include "conclave.givenConfig" . }}
+{{- if hasPrefix "{" $text }}{{ $text = toJson (omit (mustFromJson $text) "storage" "backend") }}{{ end }}
+{{- if contains "tls_cert_file" (regexReplaceAll (include "conclave.storagePattern" .) $text "") }}true{{ end }}
 {{- end }}
 
 {{/* Add a retry_join for each pod. They replace blocks with auto_join, and keep the TLS settings of those. */}}

@@ -62,7 +62,7 @@
 {{/* The chart mounts a certificate, unless the configuration brings its own. */}}
 {{- define "conclave.managesTls" -}}
 {{- if and (include "conclave.hasStorage" .) (not .Values.global.tlsDisable) }}
-  {{- $hasOwn := or .Values.server.existingConfigSecret (contains "tls_cert_file" (include "conclave.givenConfig" .)) }}
+  {{- $hasOwn := or .Values.server.existingConfigSecret (include "conclave.hasOwnCertificate" .) }}
   {{- if or .Values.server.tls.secretName .Values.server.tls.issuerRef (not $hasOwn) }}true{{ end }}
 {{- end }}
 {{- end }}
@@ -78,8 +78,9 @@
 {{- $probe := .Values.server.readinessProbe }}
 {{- $pathFailsSealed := and (contains "sys/health" (toString $probe.path)) (not (regexMatch "sealedcode=[23]" $probe.path)) }}
 {{- $waitsForUnseal := and $probe.enabled (ternary (ne $probe.readyWhen "running") $pathFailsSealed (empty $probe.path)) }}
-{{- $hasOthers := gt (int (include "conclave.replicas" .)) 2 }}
-{{- $keepsData := include "conclave.switch" (list .Values.server.dataStorage.enabled true) }}
+{{- $usesStore := include "conclave.usesStore" . }}
+{{- $hasOthers := gt (int (include "conclave.replicas" .)) (ternary 2 1 (empty $usesStore)) }}
+{{- $keepsData := or $usesStore (include "conclave.switch" (list .Values.server.dataStorage.enabled true)) }}
 {{- if .Values.server.updateStrategyType }}{{ trimAll `"` .Values.server.updateStrategyType }}
 {{- else if and $keepsData $waitsForUnseal (or $hasOthers (include "conclave.unsealsItself" .)) }}RollingUpdate
 {{- else }}OnDelete

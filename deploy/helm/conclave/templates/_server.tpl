@@ -21,11 +21,13 @@ exec vault server -dev {{ .Values.server.extraArgs }}
 {{- $scheme := include "conclave.scheme" . }}
 {{- $fields := dict "HOST_IP" "status.hostIP" "POD_IP" "status.podIP" "HOSTNAME" "metadata.name" "VAULT_K8S_POD_NAME" "metadata.name" "VAULT_K8S_NAMESPACE" "metadata.namespace" }}
 {{- if include "conclave.switch" (list $server.ha.raft.setNodeId (not (or $server.standalone.config $server.ha.raft.config $server.ha.config $server.existingConfigSecret))) }}
-  {{- if include "conclave.hasStorage" . }}{{ $_ := set $fields "VAULT_RAFT_NODE_ID" "metadata.name" }}{{ end }}
+  {{- if and (include "conclave.hasStorage" .) (not (include "conclave.usesStore" .)) }}{{ $_ := set $fields "VAULT_RAFT_NODE_ID" "metadata.name" }}{{ end }}
 {{- end }}
 {{- $host := "$(POD_IP)" }}
 {{- $literals := dict "HOME" "/home/vault" "VAULT_ADDR" (print $scheme "://127.0.0.1:8200") "VAULT_LOG_LEVEL" $server.logLevel "VAULT_LOG_FORMAT" $server.logFormat }}
 {{- if include "conclave.switch" (list .Values.ui.enabled .Values.global.enabled) }}{{ $_ := set $literals "VAULT_UI" "true" }}{{ end }}
+{{- /* The server keeps its cache in a temporary directory, unless its block has cache_path. */}}
+{{- if include "conclave.usesStore" . }}{{ $_ := set $literals "TMPDIR" "/vault/cache" }}{{ end }}
 {{- if include "conclave.managesTls" . }}
   {{- $host = print "$(HOSTNAME)." (include "conclave.podDomain" .) }}
   {{- $_ := set $literals "VAULT_CACERT" "/vault/server-tls/ca.crt" }}
@@ -57,12 +59,14 @@ exec vault server -dev {{ .Values.server.extraArgs }}
 {{- if include "conclave.hasStorage" . }}
 - name: config
   path: /vault/config
-  {{- if or $server.existingConfigSecret (eq $server.configKind "Secret") }}
+  {{- if or $server.existingConfigSecret (eq (include "conclave.configKind" .) "Secret") }}
   source: {secret: {secretName: {{ $server.existingConfigSecret | default (print (include "conclave.fullname" .) "-config") }}}}
   {{- else }}
   source: {configMap: {name: {{ include "conclave.fullname" . }}-config}}
   {{- end }}
-{{- if include "conclave.switch" (list $server.dataStorage.enabled true) }}
+{{- if include "conclave.usesStore" . }}
+- {name: conclave-cache, path: /vault/cache, source: {emptyDir: {{ ($server.externalStore).cache | default dict | toJson }}}}
+{{- else if include "conclave.switch" (list $server.dataStorage.enabled true) }}
 - {name: data, path: {{ $server.dataStorage.mountPath }}, claim: {{ toJson $server.dataStorage }}}
 {{- else }}
 - {name: conclave-data, path: {{ $server.dataStorage.mountPath }}, source: {emptyDir: {}}}

@@ -1,7 +1,7 @@
 {{- if and (include "conclave.hasStorage" .) (not .Values.server.existingConfigSecret) }}
 apiVersion: v1
-kind: {{ .Values.server.configKind }}
+kind: {{ include "conclave.configKind" . }}
 {{ include "conclave.metadata" (dict "root" . "suffix" "-config" "annotations" (list (include "conclave.checksum" .))) }}
-{{ ternary "stringData" "data" (eq .Values.server.configKind "Secret") }}:
+{{ ternary "stringData" "data" (eq (include "conclave.configKind" .) "Secret") }}:
   extraconfig-from-values.hcl: |- {{- include "conclave.config" . | nindent 4 }}
 {{- end }}

@@ -72,7 +72,7 @@ spec:
             {{- with $server.livenessProbe.execCommand }}
             exec: {command: {{ toJson . }}}
             {{- else }}
-            httpGet: {path: {{ quote $server.livenessProbe.path }}, port: {{ $server.livenessProbe.port }}, scheme: {{ upper $scheme }}}
+            httpGet: {path: {{ include "conclave.livenessPath" $ | quote }}, port: {{ $server.livenessProbe.port }}, scheme: {{ upper $scheme }}}
             {{- end }}
             {{- include "conclave.probeTimes" $server.livenessProbe | nindent 12 }}
           {{- end }}

@@ -137,8 +137,9 @@ pki-roles: tools ## try random pki roles and requests, also on OpenBao
 test-chart: tools ## validate the Helm chart and run its pods (VALUES)
 	CHART_VALUES="$(VALUES)" tests/e2e/chart/run
 
-test-compose: tools ## run the containers of docker-compose.yml
-	tests/e2e/compose/run
+test-compose: tools ## run the containers of both compose files
+	tests/e2e/compose/run raft
+	tests/e2e/compose/run postgresql
 
 test-systemd: tools ## run the service under systemd
 	tests/e2e/deploy/systemd

@@ -35,6 +35,13 @@ make_systemd_image() { # IMAGE: the base image with systemd
         podman build -q --runtime runc --network=host --isolation=chroot -t "$1" -
 }
 
+make_postgres_image() { # IMAGE: a stand-in for the official image, with Debian's PostgreSQL
+    make_base_image
+    podman image exists "$1" && return
+    say "adding PostgreSQL to the base image"
+    podman build -q --runtime runc --network=host --isolation=chroot -t "$1" tests/e2e/compose/postgres
+}
+
 pip_settings() { # what the build needs of this machine's pip: indexes that are reached by HTTP, and whom TLS trusts
     printf '[global]\ncert = /etc/ssl/pip-ca.pem\n'
     "$python" -m pip config get global.index-url 2>/dev/null | grep -E '^https?://' | sed 's/^/index-url = /' || true

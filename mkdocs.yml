@@ -71,6 +71,7 @@ nav:
           - Identity: guides/auth/identity.md
           - Namespaces: guides/auth/namespaces.md
       - Operate:
+          - Choose a storage: guides/operate/storage.md
           - Health, signals and logs: guides/operate/health.md
           - Restarts and upgrades: guides/operate/upgrades.md
           - Cluster members: guides/operate/members.md

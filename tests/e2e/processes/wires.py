@@ -14,6 +14,7 @@ import asyncio
 import contextlib
 import json
 import socket
+import struct
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Mapping
@@ -27,6 +28,8 @@ from msgspec import Struct
 from tests.e2e.processes.nodes import Node
 
 CHUNK_BYTES: Final = 64 * 1024
+NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1
+INODE_OFFSET: Final = 84
 
 Way = tuple[str, str]
 """From one node to another, by name."""
@@ -212,10 +215,9 @@ class Relays:
 
 def _opener(port: int, remote_port: int, ends: dict[str, End]) -> str:
     """Return the name of the node that has opened a connection between two loopback ports; empty if it is none of these."""
-    wanted = f"0100007F:{port:04X}", f"0100007F:{remote_port:04X}"
-    tables = Path("/proc/net").glob("tcp*")  # gRPC opens IPv6 sockets, whose addresses end in those of IPv4.
-    lines = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
-    inode = next((fields[9] for fields in lines if all(map(str.endswith, fields[1:3], wanted))), "")
+    inode = _inode(port, remote_port)
+    if not inode:
+        return ""
     names = {end.argument.encode(): name for name, end in ends.items() if end.argument}
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
@@ -226,7 +228,22 @@ def _opener(port: int, remote_port: int, ends: dict[str, End]) -> str:
     return ""
 
 
-def _holds(process: Path, inode: str) -> bool:
+def _inode(port: int, remote_port: int) -> int:
+    """Return the inode of a connection's socket; 0 if it is closed. Source: sock_diag(7).
+
+    /proc/net/tcp takes long on a busy machine, and etcd's members then open connections faster than they are looked up.
+    """
+    loopback = socket.inet_aton("127.0.0.1").ljust(16, b"\0")
+    identity = struct.pack("!HH16s16s4x8s", port, remote_port, loopback, loopback, b"\xff" * 8)
+    request = struct.pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, 0xFFFFFFFF) + identity
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(struct.pack("=IHH8x", 16 + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST) + request)
+        response = kernel.recv(4096)
+    is_found = struct.unpack_from("=H", response, 4)[0] == SOCK_DIAG_BY_FAMILY
+    return struct.unpack_from("=I", response, INODE_OFFSET)[0] if is_found else 0
+
+
+def _holds(process: Path, inode: int) -> bool:
     for file in (process / "fd").iterdir():
         with contextlib.suppress(OSError):
             if str(file.readlink()) == f"socket:[{inode}]":

@@ -32,6 +32,7 @@ WORDS = {
     "kv undelete": [["-versions=1", "p/x"]],
     "login": [["hvs.x"], ["-method=userpass", "username=a", "password=b"]],
     "operator generate-root": [["-init"], ["x"]],
+    "operator migrate": [["-config=missing.hcl"]],
     "operator raft join": [["provider=x"]],
     "operator rekey": [["-init"], ["x"]],
     "operator rotate-keys": [["-init"], ["x"]],

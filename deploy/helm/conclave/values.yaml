@@ -60,8 +60,8 @@ server:
   # PostgreSQL or etcd has the data, and pods get no data volume. Pass credentials with extraSecretEnvironmentVars, and
   # TLS files with extraVolumes.
   externalStore:
-    # "-": if `config` has storage "postgresql" or "etcd". true: that block is in existingConfigSecret, or in a file that
-    # extraArgs names. false: replace it with Raft on the data volume.
+    # "-": if `config` has storage "postgresql" or "etcd", unless Helm upgrades a release on Raft. true: that block is in
+    # existingConfigSecret, or in a file that extraArgs names. false: replace it with Raft on the data volume.
     enabled: "-"
     cache: {} # the emptyDir for a pod's copy of the data: {sizeLimit: 2Gi}
   configKind: Secret # or ConfigMap, except on an external store

@@ -133,10 +133,11 @@ def test_raft_in_place_of_a_store_is_not_dropped_by_an_upgrade(release: Release)
     release.install(f"--values={POSTGRESQL}", chart=RELEASED_CHART)
 
     with pytest.raises(Rejected, match="its data is not in the external store"):
-        release.upgrade("--reuse-values")
-    release.upgrade("--reuse-values", "server.externalStore.enabled=false")
+        release.upgrade("--reuse-values", "server.externalStore.enabled=true")
+    notes = release.upgrade(f"--values={POSTGRESQL}")
 
-    assert release.statuses() == ["superseded", "deployed"]
+    assert 'was replaced with storage "raft"' in notes
+    assert release.get("statefulset/vault")["spec"]["volumeClaimTemplates"]
 
 
 def test_a_release_on_a_store_shrinks_freely_and_stays_on_it(release: Release) -> None:

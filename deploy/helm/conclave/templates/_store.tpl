@@ -14,7 +14,19 @@
 {{- define "conclave.usesStore" -}}
 {{- if include "conclave.hasStorage" . }}
   {{- $wanted := dig "enabled" "-" (.Values.server.externalStore | default dict) }}
-  {{- include "conclave.switch" (list $wanted (and (not .Values.server.existingConfigSecret) (include "conclave.namesStore" .))) }}
+  {{- $isNamed := and (not .Values.server.existingConfigSecret) (include "conclave.namesStore" .) }}
+  {{- include "conclave.switch" (list $wanted (and $isNamed (not (include "conclave.runsOnRaft" .)))) }}
+{{- end }}
+{{- end }}
+
+{{/* Whether the release in the cluster has its data in Raft. Chart 0.1.0 replaced a store's block with Raft, and such values
+     must keep their data. */}}
+{{- define "conclave.runsOnRaft" -}}
+{{- if and .Release.IsUpgrade (include "conclave.checksUpgrades" .) }}
+  {{- if not (hasKey .Release "LiveServer") }}{{/* Many templates ask, and each lookup is slow. */}}
+    {{- $_ := set .Release "LiveServer" (lookup "apps/v1" "StatefulSet" (include "conclave.namespace" .) (include "conclave.fullname" .)) }}
+  {{- end }}
+  {{- with .Release.LiveServer }}{{ if not (contains `"name":"conclave-cache"` (toJson .spec.template)) }}true{{ end }}{{ end }}
 {{- end }}
 {{- end }}
 

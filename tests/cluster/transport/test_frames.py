@@ -14,6 +14,7 @@ from conclave.cluster.transport.frames import (
     Channel,
     ChunkReply,
     ChunkRequest,
+    Committed,
     Decoder,
     Forward,
     ForwardReply,
@@ -22,6 +23,8 @@ from conclave.cluster.transport.frames import (
     Hello,
     Messages,
     Outcome,
+    ReadIndex,
+    ReadIndexReply,
     Rejected,
     Rejection,
     Service,
@@ -46,6 +49,9 @@ GOLDEN: list[tuple[Frame, str]] = [
     (ChunkRequest(b"s", b"p"), "000000090107" + "92c40173c40170"),
     (ChunkReply(b"s", b"p", b"c"), "0000000c0108" + "93c40173c40170c40163"),
     (Rejected(Rejection.REMOVED, "t"), "000000060109" + "9206a174"),
+    (Committed(b"h", b"b"), "00000009010a" + "92c40168c40162"),
+    (ReadIndex(5), "00000004010b" + "9105"),
+    (ReadIndexReply(5, 9), "00000005010c" + "920509"),
 ]
 """Type numbers and fields as they are on the wire, for ever."""
 

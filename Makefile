@@ -105,7 +105,7 @@ fuzz-import: tools ## damage snapshots of Vault at each layer, and read them (MI
 	$(BIN)/python -m tests.migration.fuzz --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 ##@ Test with other programs
-.PHONY: test-vault test-import test-terraform test-acme test-kubernetes test-stores replay pki-roles
+.PHONY: test-vault test-import test-terraform test-acme test-kubernetes test-providers test-stores replay pki-roles
 
 test-vault: tools ## test with Vault's client, agent and proxy
 	tests/e2e/vault/run
@@ -121,6 +121,9 @@ test-acme: tools ## test with ACME clients
 
 test-kubernetes: tools ## test with a Kubernetes API server
 	tests/e2e/kubernetes/run
+
+test-providers: tools ## test with moto, Consul, Nomad and MongoDB, beside Vault
+	tests/e2e/providers/run
 
 test-stores: tools ## test nodes on PostgreSQL and etcd
 	tests/e2e/stores/run

@@ -1,7 +1,11 @@
-"""Fixtures for all rooms."""
+"""Fixtures for all tests."""
 
+import errno
 import os
+import re
+import socket
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import settings
@@ -10,6 +14,9 @@ from hypothesis import settings
 settings.register_profile("conclave", deadline=None, derandomize=True, database=None)
 settings.load_profile("conclave")
 
+_CLOUD_VARIABLE = re.compile(r"AWS_|AZURE_|CLOUDSDK_|GCE_|GOOGLE_|IDENTITY_|MSI_|(?i:https?_proxy)")
+_LOOPBACK = re.compile(r"localhost|127\.[\d.]+|::1")
+
 
 @pytest.fixture
 def permissive_umask() -> Iterator[None]:
@@ -17,3 +24,35 @@ def permissive_umask() -> Iterator[None]:
     before = os.umask(0)
     yield
     os.umask(before)
+
+
+@pytest.fixture
+def loopback_only(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
+    """Hide this machine's cloud credentials, and fail if this process looks up or connects to another host.
+
+    Cloud libraries seek default endpoints and metadata addresses by themselves.
+    """
+    for name in [name for name in os.environ if _CLOUD_VARIABLE.match(name)]:
+        monkeypatch.delenv(name)
+    for name, value in {"HOME": str(tmp_path), "AWS_EC2_METADATA_DISABLED": "true", "NO_GCE_CHECK": "true"}.items():
+        monkeypatch.setenv(name, value)
+    refused = []
+
+    def check(host):
+        if not _LOOPBACK.fullmatch(host.decode() if isinstance(host, bytes) else host or "localhost"):
+            refused.append(host)
+            raise OSError(errno.ENETUNREACH, "tests stay on loopback")
+
+    def getaddrinfo(host, *more, real=socket.getaddrinfo, **named):
+        check(host)
+        return real(host, *more, **named)
+
+    def connect(self, address, real=socket.socket.connect):
+        if self.family != socket.AF_UNIX:
+            check(address[0])
+        real(self, address)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(socket.socket, "connect", connect)
+    yield
+    assert refused == []

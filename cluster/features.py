@@ -43,6 +43,7 @@ class Feature(Enum):
     IMPORT = 4, "an import"
     VAULT_POLICIES = 4, "a policy with words or syntax that older nodes cannot parse"
     KUBERNETES_SIGNER = 4, "the kubernetes-signer engine"
+    PROVIDERS = 4, "this engine, auth method or database plugin"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

@@ -6,33 +6,23 @@ A new engine needs a line in `REGISTRY`. The key is `Mount.engine_key`: the moun
 
 from typing import Final
 
-from conclave.engines.cubbyhole import Cubbyhole
-from conclave.engines.database import Database
-from conclave.engines.identity import Identity
-from conclave.engines.kubernetes import Kubernetes
-from conclave.engines.kubernetes_signer import KubernetesSigner
-from conclave.engines.kv.v1 import KvV1
-from conclave.engines.kv.v2 import Kv
-from conclave.engines.ldap import Ldap
-from conclave.engines.pki import Pki
-from conclave.engines.rabbitmq import RabbitMq
-from conclave.engines.ssh import Ssh
-from conclave.engines.totp import Totp
-from conclave.engines.transit import Transit
 from conclave.sdk import Engine
+from conclave.sdk.registry import Registry
 
-REGISTRY: Final[dict[str, type[Engine]]] = {
-    "cubbyhole": Cubbyhole,
-    "database": Database,
-    "identity": Identity,
-    "kubernetes": Kubernetes,
-    "kubernetes-signer": KubernetesSigner,
-    "kv": KvV1,
-    "kv-v2": Kv,
-    "ldap": Ldap,
-    "pki": Pki,
-    "rabbitmq": RabbitMq,
-    "ssh": Ssh,
-    "totp": Totp,
-    "transit": Transit,
-}
+REGISTRY: Final = Registry[Engine](
+    {
+        "cubbyhole": "conclave.engines.cubbyhole:Cubbyhole",
+        "database": "conclave.engines.database:Database",
+        "identity": "conclave.engines.identity:Identity",
+        "kubernetes": "conclave.engines.kubernetes:Kubernetes",
+        "kubernetes-signer": "conclave.engines.kubernetes_signer:KubernetesSigner",
+        "kv": "conclave.engines.kv.v1:KvV1",
+        "kv-v2": "conclave.engines.kv.v2:Kv",
+        "ldap": "conclave.engines.ldap:Ldap",
+        "pki": "conclave.engines.pki:Pki",
+        "rabbitmq": "conclave.engines.rabbitmq:RabbitMq",
+        "ssh": "conclave.engines.ssh:Ssh",
+        "totp": "conclave.engines.totp:Totp",
+        "transit": "conclave.engines.transit:Transit",
+    }
+)

@@ -5,24 +5,19 @@ Start with `userpass/`. `docs/internals/writing-an-engine.md` explains how to ad
 
 from typing import Final
 
-from conclave.methods.approle import AppRole
-from conclave.methods.cert import Cert
-from conclave.methods.jwt import Jwt, Oidc
-from conclave.methods.kubernetes import Kubernetes
-from conclave.methods.ldap import Ldap
-from conclave.methods.radius import Radius
-from conclave.methods.tokens import TokenMethod
-from conclave.methods.userpass import Userpass
 from conclave.sdk import Engine
+from conclave.sdk.registry import Registry
 
-REGISTRY: Final[dict[str, type[Engine]]] = {
-    "approle": AppRole,
-    "cert": Cert,
-    "jwt": Jwt,
-    "kubernetes": Kubernetes,
-    "ldap": Ldap,
-    "oidc": Oidc,
-    "radius": Radius,
-    "token": TokenMethod,
-    "userpass": Userpass,
-}
+REGISTRY: Final = Registry[Engine](
+    {
+        "approle": "conclave.methods.approle:AppRole",
+        "cert": "conclave.methods.cert:Cert",
+        "jwt": "conclave.methods.jwt:Jwt",
+        "kubernetes": "conclave.methods.kubernetes:Kubernetes",
+        "ldap": "conclave.methods.ldap:Ldap",
+        "oidc": "conclave.methods.jwt:Oidc",
+        "radius": "conclave.methods.radius:Radius",
+        "token": "conclave.methods.tokens:TokenMethod",
+        "userpass": "conclave.methods.userpass:Userpass",
+    }
+)

@@ -15,7 +15,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 * `importing`: the translation of an engine's records from a snapshot of Vault or OpenBao
 * `names`: the names that Vault's API fixes
 
-Start reading with `engine.py`.
+Start reading with `engine/`.
 """
 
 from conclave.sdk.cooperative import cooperatively

@@ -3,7 +3,7 @@
     plan        the namespace, mount and declared operation         planning.py
     authorize   the token, and whether its policies permit this     authorization.py
     audit       the record of the request                           request_audit.py
-    run         the engine's handler, with its decoded fields       sdk/engine.py
+    run         the engine's handler, with its decoded fields       sdk/engine/
     complete    the token of a login, a wrapped response            completion.py
 
 The steps run within one transaction and without waiting, so they see a single state. The caller in `core/node` decides what

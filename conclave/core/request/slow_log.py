@@ -1,7 +1,7 @@
 """Logs requests that block the event loop, with their mount and path pattern, but never the path itself.
 
 A node serves all requests, and leads the cluster, on one event loop, so nothing may block it for long: a handler has 5 ms
-(`sdk/engine.py`). All of the core's work for a request counts: planning, policies, the handler, the audit log, the
+(`sdk/engine/`). All of the core's work for a request counts: planning, policies, the handler, the audit log, the
 response. A coroutine is measured from one `await` to the next.
 """
 

@@ -1,0 +1,198 @@
+"""The base class of secrets engines and auth methods: their routes, and the methods that the core calls."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import ClassVar
+
+from conclave.cluster.features import Feature
+from conclave.sdk.engine.contexts import Context, HeldLease, JobResult, MountContext
+from conclave.sdk.engine.declarations import Declaration, Match, compile_pattern, declared_on, generality
+from conclave.sdk.engine.responses import IssuedToken, Renewal
+from conclave.sdk.engine.storage import Storage
+from conclave.sdk.errors import InvalidRequest, unsupported_operation
+from conclave.sdk.jwt import PublicKey
+from conclave.sdk.messages import Lease, Operation
+from conclave.sdk.search import Searchable, Summary
+
+
+class Engine:
+    """A secrets engine or auth method; all its state is in `ctx.storage`."""
+
+    type: ClassVar[str]
+    importer: ClassVar[str] = ""
+    """Its `sdk.importing.Importer`, as "module:Class"; only an import loads it. Without one, its mounts are left out."""
+    feature: ClassVar[Feature | None] = None
+    """What every member of the cluster needs before it can be mounted."""
+    swept: ClassVar[str] = ""
+    """A directory of its storage ("secret/") with records that expire; empty for none."""
+    searchable: ClassVar[Searchable | None] = None
+    """How `sys/search` finds its secrets; None if it does not. It then implements `summarize`."""
+    costly: ClassVar[frozenset[str]] = frozenset()
+    """The names of writing handlers that compute for much longer than a read takes; see `core/request/pacing.py`."""
+    preparable: ClassVar[frozenset[str]] = frozenset()
+    """The names of writing handlers that a worker process may execute. They must have no effect outside their transaction,
+    because they run a second time on the leader if a record that they have read changes before the commit."""
+    calls_outside: ClassVar[bool] = False
+    """Whether it works with external systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
+    pending work in such a system is disabled, its records are kept until that is done."""
+    has_roles: ClassVar[bool] = False
+    """Whether its logins have roles, which quotas can name. It then implements `login_role` and sets `Login.role`."""
+    reads_certificates: ClassVar[bool] = False
+    """Whether it needs `Request.client_certificates`. Listeners provide them while such an engine is mounted."""
+    has_lockout: ClassVar[bool] = False
+    """Whether failed logins lock a user of this auth method: true if it implements `login_alias`."""
+    plugins: ClassVar[tuple[str, ...]] = ()
+    """The names of its database plugins, for the catalog. It then implements `reload_plugin`."""
+    sets_any_header: ClassVar[bool] = False
+    """Whether its responses may have headers that the mount's `allowed_response_headers` does not list."""
+    prefers_specific_patterns: ClassVar[bool] = False
+    """Whether the matching pattern with the most literal characters applies, instead of the first in the source."""
+    unlisted: ClassVar[tuple[str, ...]] = ()
+    """The starts of patterns that the web interface does not offer: those for machines, or with pages elsewhere."""
+    _routes: ClassVar[list[tuple[re.Pattern[str], dict[Operation, Declaration]]]]
+
+    def __init_subclass__(cls) -> None:
+        """Collect the declared operations, in the order of the source; the first matching pattern applies."""
+        super().__init_subclass__()
+        if cls.login_alias is not Engine.login_alias:
+            cls.has_lockout = True
+        routes: dict[str, dict[Operation, Declaration]] = {}
+        for base in reversed(cls.__mro__):
+            for member in vars(base).values():
+                for declared in declared_on(member):
+                    routes.setdefault(declared.pattern, {})[declared.operation] = declared
+        patterns = sorted(routes, key=generality) if cls.prefers_specific_patterns else routes
+        cls._routes = [(compile_pattern(pattern), routes[pattern]) for pattern in patterns]
+
+    @classmethod
+    def declarations(cls) -> Iterator[Declaration]:
+        """Yield every declared operation."""
+        for _, by_operation in cls._routes:
+            yield from by_operation.values()
+
+    @classmethod
+    def declarations_of(cls, path: str) -> list[Declaration]:
+        """Return the declarations for a path relative to the mount, one per operation; the first matching pattern applies."""
+        found: dict[Operation, Declaration] = {}
+        for pattern, by_operation in cls._routes:
+            if pattern.fullmatch(path) is not None:
+                found = {**by_operation, **found}
+        return list(found.values())
+
+    @classmethod
+    def match(cls, path: str, kind: Operation) -> Match | None:
+        """Return the handler of `kind` for a path relative to the mount.
+
+        None means that the engine has no such path; if only the operation is missing, this raises.
+
+        Raises:
+            UnsupportedOperation: the path does not support it.
+        """
+        found = False
+        for pattern, by_operation in cls._routes:
+            fits = pattern.fullmatch(path)
+            if fits is None:
+                continue
+            declared = by_operation.get(kind)
+            if declared is not None:
+                return Match(declared, fits.groupdict())
+            found = True
+        if found:
+            raise unsupported_operation()
+        return None
+
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        """Tell whether a write to this path would update a record; None if create and update are the same."""
+        del ctx, path
+        return None
+
+    def renewal(self, ctx: MountContext, token: IssuedToken) -> Renewal:
+        """Decide, as an auth method, whether a token may be renewed, and return the role's current settings.
+
+        May be a coroutine function, to call an external system.
+
+        Raises:
+            InvalidRequest: it may not; the message says why.
+        """
+        del ctx, token
+        raise InvalidRequest("this auth type doesn't support renew")
+
+    def end_lease(self, ctx: MountContext, lease: HeldLease) -> JobResult:
+        """Revoke the secret of a lease; if it no longer exists, that counts as success.
+
+        It is called again until it succeeds, and may be called for a lease without a secret. It may be a coroutine function,
+        which may return a last step; its changes share the entry that removes the lease.
+
+        Raises:
+            Unavailable, OSError, TimeoutError: the external system is unreachable. Further work on the same target waits.
+            RequestError: it rejected the call; operators see the message.
+        """
+        del ctx, lease
+        return None
+
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Extend the secret of a lease, and return `ctx.renewed(lease, …)`.
+
+        Raises:
+            RequestError: it cannot be extended.
+        """
+        return ctx.renewed(lease)
+
+    def run_task(self, ctx: MountContext, task: str) -> JobResult:
+        """Run a task scheduled with `MountContext.schedule`; return values and errors as for `end_lease`."""
+        raise NotImplementedError(f"{type(self).__name__} has no tasks, but {ctx} scheduled {task}")
+
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove a record below `swept` if it has expired. Called for each record, about once a minute."""
+        raise NotImplementedError(f"{type(self).__name__} has no records to sweep at {storage}, {path}, {now_ns}")
+
+    def summarize(self, storage: Storage, directory: str, path: str, record: bytes) -> Summary:
+        """Return the searchable parts of the secret at a path, from its record in one of `searchable.directories`.
+
+        It is called again whenever that record changes, on any node, so the result must change only with the record.
+        """
+        del storage, record
+        raise NotImplementedError(f"{type(self).__name__} is not searchable, but has a record at {directory}{path}")
+
+    def reload_plugin(self, ctx: MountContext, plugin: str) -> int:
+        """Reopen the connections that use one of `plugins`, and return their number."""
+        del ctx, plugin
+        return 0
+
+    def public_keys(self, ctx: Context) -> Sequence[PublicKey] | None:
+        """Return the keys that verify the tokens that this mount signs; None if the engine publishes none.
+
+        Other mounts of the namespace get them from `MountContext.public_keys_of`, without a policy.
+        """
+        del ctx
+        return None
+
+    def take_over(self, ctx: MountContext) -> None:
+        """Take over the storage of a mount from the engine's earlier version, in the step that changes the mount."""
+        del ctx
+
+    def login_alias(self, ctx: Context, path: str) -> str:
+        """Return the user name in a login request to this path, for counting failures; empty if it is not a login."""
+        del ctx, path
+        return ""
+
+    def login_role(self, ctx: Context, path: str) -> str:
+        """Return the role that a login request to this path names, for rate limits; empty if there is none.
+
+        It is called on any node, before the credentials are checked.
+
+        Raises:
+            RequestError: the request is malformed.
+        """
+        del ctx, path
+        return ""
+
+    def knows_login(self, ctx: Context, alias: str) -> bool:
+        """Tell whether a name returned by `login_alias` exists; only called for failed logins and locked names.
+
+        Failures of unknown names are counted separately, so that a later user with the same name is not locked.
+        """
+        del ctx, alias
+        return True

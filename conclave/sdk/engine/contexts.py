@@ -1,0 +1,229 @@
+"""The `ctx` of a handler: an engine's only access to the server. `core/context/request_context.py` implements it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final, Protocol, TypeAlias, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from conclave.cluster.features import Feature
+from conclave.sdk.engine.responses import Response
+from conclave.sdk.engine.storage import Storage
+from conclave.sdk.jwt import PublicKey
+from conclave.sdk.messages import Lease, Request
+
+CALL_SECONDS_MAX: Final = 10
+"""Time limit for an engine that calls external systems: slightly less than a standby waits for the leader."""
+
+T = TypeVar("T")
+S = TypeVar("S", bound=Struct)
+R = TypeVar("R", bound="Resource")
+Step: TypeAlias = Callable[["MountContext"], "Response"]
+"""One atomic step of a coroutine, with a new context for the latest state."""
+JobResult: TypeAlias = "Awaitable[Step | None] | None"
+"""The result of an engine's work without a request: an ordinary function returns None, a coroutine may return a last step."""
+
+
+class MountInfo(Struct, frozen=True):
+    """The data of its mount that an engine may see."""
+
+    path: str  # with a trailing slash: "secret/", "auth/approle/"
+    accessor: str
+    uuid: str
+    options: Mapping[str, str]
+    default_lease_ttl_seconds: int  # the effective ones: the mount's, or else the system's
+    max_lease_ttl_seconds: int
+    request_headers: frozenset[str] = frozenset()  # those passed to its engine, names in lower case
+    response_headers: frozenset[str] = frozenset()  # those that its engine may set
+
+
+class TokenView(Struct, frozen=True):
+    """The data of the client's token that an engine may see."""
+
+    accessor: str
+    policies: Sequence[str]
+    display_name: str
+    entity_id: str
+    is_root: bool
+
+
+class HeldLease(Struct, frozen=True):
+    """A lease of an engine that must be revoked or renewed."""
+
+    id: str
+    issued_ns: int
+    expires_ns: int
+    data: bytes
+    target: str = ""
+    increment_seconds: int = 0  # the requested increment of a renewal; 0: none
+
+    def read(self, as_type: type[T]) -> T:
+        """Return the data that the engine stored at the beginning of the lease."""
+        return msgspec.msgpack.decode(self.data, type=as_type)
+
+
+class Context(Protocol):
+    """The complete interface of an operation; tests can pass a fake, and need no server."""
+
+    @property
+    def storage(self) -> Storage:
+        """This mount's storage; read-only in an operation that does not write."""
+
+    @property
+    def request(self) -> Request:
+        """The request."""
+
+    @property
+    def mount(self) -> MountInfo:
+        """The engine's mount."""
+
+    @property
+    def token(self) -> TokenView | None:
+        """The client's token; None in an unauthenticated operation."""
+
+    @property
+    def now_ns(self) -> int:
+        """Nanoseconds since 1970; never goes back, even after a failover."""
+
+    @property
+    def cluster_version(self) -> int:
+        """The lowest protocol version among the members of the cluster."""
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Whether every member runs this program's protocol. It is false during each upgrade; prefer `supports`."""
+
+    def supports(self, feature: Feature) -> bool:
+        """Tell whether every member of the cluster has a feature."""
+
+    def require(self, feature: Feature, subject: str = "") -> None:
+        """Raise `Unavailable` unless every member has a feature; `subject` replaces its name in the message."""
+
+    def random(self, length: int) -> bytes:
+        """Return this many bytes from the system's random source."""
+
+    def warn(self, text: str) -> None:
+        """Add a warning to the response."""
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Run a computation that takes longer than 5 ms (key generation, password hashing); only for coroutines.
+
+        Namespaces and clients share the threads fairly. A check of a password raises `InvalidCredentials` within
+        `work`, so that a burst of failed logins does not delay good ones.
+
+        Raises:
+            TooManyRequests: the request has no token, and too many such requests are waiting.
+        """
+
+    async def atomically(self, step: Step) -> Response:
+        """Run one atomic step on the latest state, and return its response after the commit.
+
+        A coroutine must use this for all changes before its last step, because changes through its own `storage` are lost.
+        The token is checked again, because it may have expired or been revoked. The last step is returned instead.
+
+        Raises:
+            RequestError: the step rejected the request, or this node has lost leadership after an earlier step was committed.
+        """
+
+
+class Resource(Protocol):
+    """A resource that stays open with its mount: a connection pool, an HTTP client."""
+
+    async def aclose(self) -> None:
+        """Close it; operations in progress may fail."""
+
+
+class MountContext(Context, Protocol):
+    """The interface for engines beyond storage: leases, scheduled tasks, open resources, external systems.
+
+    `target` is the engine's name for an external system (a configured connection). If a target is unreachable, only its
+    own work waits.
+    """
+
+    @property
+    def headers(self) -> Mapping[str, Sequence[str]]:
+        """The request headers that the mount passes on (`passthrough_request_headers`), names in lower case."""
+
+    async def begin_lease(
+        self,
+        data: Struct,
+        *,
+        ttl_seconds: int = 0,
+        max_ttl_seconds: int = 0,
+        is_renewable: bool = True,
+        target: str = "",
+    ) -> Lease:
+        """Begin a lease before creating anything in an external system; for coroutines.
+
+        It is committed when this returns. The request's response must contain it (`Response.lease`); otherwise
+        `Engine.end_lease` reverts whatever may have been created.
+
+        Args:
+            data: the data for `end_lease`. It is stored, so new fields go last, with defaults.
+            ttl_seconds: its lifetime; 0: the mount's default.
+            max_ttl_seconds: its maximum age with renewals; 0: the mount's maximum.
+            is_renewable: whether it can be renewed.
+            target: the external system, see above.
+
+        Raises:
+            InvalidRequest: this request is the token's last use.
+        """
+
+    def lease(
+        self,
+        data: Struct,
+        *,
+        ttl_seconds: int = 0,
+        max_ttl_seconds: int = 0,
+        is_renewable: bool = True,
+        target: str = "",
+    ) -> Lease:
+        """Create a lease for something in the mount's storage, within this atomic step; arguments as for `begin_lease`."""
+
+    def renewed(self, lease: HeldLease, *, ttl_seconds: int = 0, max_ttl_seconds: int = 0) -> Lease:
+        """Return a lease after a renewal, as the result of `Engine.extend_lease`; arguments as for `begin_lease`.
+
+        Raises:
+            InvalidRequest: it has reached its maximum age.
+        """
+
+    def schedule(self, task: str, due_ns: int, *, target: str = "") -> None:
+        """Schedule a task within this atomic step: `Engine.run_task` is called with its name at that time or soon after.
+
+        A task that is already scheduled is moved. After its execution, it is no longer scheduled.
+        """
+
+    def unschedule(self, task: str) -> None:
+        """Cancel a scheduled task."""
+
+    def planned(self, task: str) -> int | None:
+        """Return when a task is due; None if it is not scheduled."""
+
+    def resource(self, name: str, settings: S, make: Callable[[S], R]) -> R:
+        """Return a resource that stays open between requests, on the leader.
+
+        `make` opens it at its first use. With other settings, the old resource is closed and a new one opened. All are closed
+        when the mount is disabled or this node loses leadership.
+        """
+
+    async def call(self, work: Callable[[], T]) -> T:
+        """Run a blocking call to an external system in a thread. Threads cannot be stopped, so it needs a timeout."""
+
+    def fill_identity(self, text: str, forbidden: str = "") -> str | None:
+        """Return a string with its `{{identity.…}}` templates filled for the client's entity; None if one has no value.
+
+        Raises:
+            InvalidRequest: a value contains one of the `forbidden` characters.
+        """
+
+    def public_keys_of(self, mount_path: str) -> Sequence[PublicKey] | None:
+        """Return the `Engine.public_keys` of a secrets engine in this namespace; None if no such engine is at the path."""
+
+    def password(self, policy: str = "") -> str:
+        """Return a new password that follows a password policy; by default, 20 letters, digits and dashes.
+
+        Raises:
+            InvalidRequest: the policy does not exist.
+        """

@@ -1,0 +1,184 @@
+"""`@operation`, which declares a handler's path, fields and rules, and the patterns of paths."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Callable, Iterable
+from typing import Any, Final, Literal, TypeAlias, TypeVar
+
+from msgspec import Struct
+
+from conclave.sdk.messages import Operation
+
+Handler = TypeVar("Handler", bound=Callable[..., Any])
+AuthKind: TypeAlias = Literal["", "new", "renewed"]
+
+
+class Declaration(Struct, frozen=True):
+    """The declaration of one operation of one path; `operation` explains the options."""
+
+    pattern: str
+    operation: Operation
+    handler_name: str
+    fields: type[Struct] | None = None  # the fields of the body or query; None if there are none
+    writes: bool = False  # runs on the leader, may change state
+    only_creates: bool = False  # changes nothing if `Engine.exists` returns True
+    authenticated: bool = True
+    is_granted: bool = False  # every valid token may use it, unless a rule denies that
+    sudo: bool = False
+    while_sealed: bool = False  # also available on a sealed or detached node; the addressed node always handles it
+    before_init: str = ""  # the handler on a node without any state; it needs no token
+    is_local: bool = False  # about the addressed node: never forwarded
+    needs_quorum: bool = True
+    applies_locally: bool = False
+    returns_auth: AuthKind = ""
+    body_bytes_max: int = 0  # limit of the body's size; 0: depends on the fields
+    audited_in_clear: tuple[str, ...] = ()  # fields of the response that audit devices do not hash
+    summary: str = ""
+
+
+_DECLARATIONS: Final = "__conclave_operations__"
+PLACEHOLDER: Final = re.compile(r"\{(\w+)(\.\.\.)?\}")
+
+
+def operation(
+    pattern: str,
+    *,
+    read: type[Struct] | bool = False,
+    update: type[Struct] | bool = False,
+    patch: type[Struct] | bool = False,
+    delete: type[Struct] | bool = False,
+    list: type[Struct] | bool = False,  # noqa: A002  (Vault's name of the operation)
+    scan: type[Struct] | bool = False,
+    writes: bool | None = None,
+    only_creates: bool = False,
+    authenticated: bool = True,
+    is_granted: bool = False,
+    sudo: bool = False,
+    while_sealed: bool = False,
+    before_init: str = "",
+    is_local: bool = False,
+    needs_quorum: bool = True,
+    applies_locally: bool = False,
+    returns_auth: AuthKind = "",
+    body_bytes_max: int = 0,
+    audited_in_clear: tuple[str, ...] = (),
+) -> Callable[[Handler], Handler]:
+    """Declare a method as the handler of one or more operations of a path.
+
+    Args:
+        pattern: "keys/{name}": `{name}` is one segment without a slash; `{path...}` is the rest, including slashes, and may
+            be empty only for LIST.
+        read: True, or the Struct with the fields; the handler gets it as the keyword argument `body`. The fields come from
+            the query for read, delete, list and scan, from the body for the others.
+        update: likewise.
+        patch: likewise.
+        delete: likewise.
+        list: likewise.
+        scan: likewise.
+        writes: whether it can change state, and so runs on the leader; by default True for all but read, list and scan.
+        only_creates: it changes state only to create the named record; if `Engine.exists` returns True, any node serves it
+            like a read.
+        authenticated: False for the few paths that need no token.
+        is_granted: whether a token needs no rule for it. `deny` and the conditions of a matching rule still apply.
+        sudo: whether the policy must also grant `sudo`.
+        while_sealed: whether a sealed node serves it, too.
+        before_init: the name of another method, which serves it without a token on a node that has no state yet.
+        is_local: whether it concerns the addressed node (seal, health), so that it is never forwarded.
+        needs_quorum: False if a node that is cut off serves this local operation from its last known state.
+        applies_locally: whether a standby applies this write before it responds. That is for settings that a node uses
+            without a read barrier.
+        returns_auth: whether its `Response.auth` is a new or a renewed token, for the counts of tokens and clients. Logins
+            are counted without this.
+        body_bytes_max: the limit of the body's size. A standby rejects larger ones instead of forwarding them.
+        audited_in_clear: the fields of its response, or of an error's `data`, that audit devices do not hash, in addition to
+            the mount's `audit_non_hmac_response_keys`. They must never contain a secret.
+
+    Raises:
+        TypeError: the method does not match the declaration.
+    """
+
+    def declare(handler: Handler) -> Handler:
+        summary = (handler.__doc__ or "").strip().partition("\n")[0]
+        chosen = {
+            Operation.READ: read,
+            Operation.UPDATE: update,
+            Operation.PATCH: patch,
+            Operation.DELETE: delete,
+            Operation.LIST: list,
+            Operation.SCAN: scan,
+        }
+        for kind, fields in chosen.items():
+            if fields is False:
+                continue
+            declared = Declaration(
+                pattern=pattern,
+                operation=kind,
+                handler_name=handler.__name__,
+                fields=None if fields is True else fields,
+                writes=writes if writes is not None else kind is not Operation.READ and not kind.is_listing,
+                only_creates=only_creates,
+                authenticated=authenticated,
+                is_granted=is_granted,
+                sudo=sudo,
+                while_sealed=while_sealed,
+                before_init=before_init,
+                is_local=is_local,
+                needs_quorum=needs_quorum,
+                applies_locally=applies_locally,
+                returns_auth=returns_auth,
+                body_bytes_max=body_bytes_max,
+                audited_in_clear=audited_in_clear,
+                summary=summary,
+            )
+            _check(declared, handler)
+            handler.__dict__.setdefault(_DECLARATIONS, []).append(declared)
+        return handler
+
+    return declare
+
+
+def _check(declared: Declaration, handler: Callable[..., Any]) -> None:
+    """Reject a declaration that would fail at its first request."""
+    where = f"{handler.__qualname__}, {declared.operation.value} of {declared.pattern!r}"
+    if inspect.iscoroutinefunction(handler):
+        if not (declared.writes or declared.is_local or declared.while_sealed):
+            raise TypeError(f"{where}: a coroutine function runs on the leader and needs writes=True")
+        if declared.only_creates:
+            raise TypeError(f"{where}: a coroutine function cannot have only_creates=True")
+        if declared.is_local and not (declared.authenticated or declared.while_sealed):
+            raise TypeError(f"{where}: a coroutine function about one node needs a token, or while_sealed=True")
+    given = {name for name, _ in PLACEHOLDER.findall(declared.pattern)}
+    if declared.fields is not None:
+        given.add("body")
+    taken = list(inspect.signature(handler).parameters.values())[2:]  # after `self` and `ctx`
+    needed = {each.name for each in taken if each.default is each.empty}
+    if not needed <= given <= {each.name for each in taken}:
+        raise TypeError(f"{where}: the method takes {sorted(needed)}, and is given {sorted(given)}")
+
+
+class Match(Struct, frozen=True):
+    """A matching declaration, and the values of its placeholders."""
+
+    declaration: Declaration
+    arguments: dict[str, str]
+
+
+def declared_on(member: object) -> Iterable[Declaration]:
+    """Return the declarations of a member of a class; none unless it is a handler."""
+    return getattr(member, _DECLARATIONS, ())
+
+
+def generality(pattern: str) -> tuple[int, int, str]:
+    """Return a sort key that puts the patterns with the most literal characters first."""
+    return -len(PLACEHOLDER.sub("", pattern)), pattern.count("...}"), pattern
+
+
+def compile_pattern(pattern: str) -> re.Pattern[str]:
+    """Return the regular expression of a pattern, with a named group for each placeholder."""
+    parts = PLACEHOLDER.split(pattern)
+    expression = re.escape(parts[0])
+    for name, rest, literal in zip(parts[1::3], parts[2::3], parts[3::3], strict=True):
+        expression += f"(?P<{name}>{'.*' if rest else '[^/]+'})" + re.escape(literal)
+    return re.compile(expression, re.DOTALL)

@@ -1,0 +1,98 @@
+"""What an engine returns: responses, and the results of an auth method's logins and renewals."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from typing import Any, TypeAlias
+
+import msgspec
+from msgspec import Struct
+
+from conclave.sdk.engine.storage import Storage
+from conclave.sdk.messages import Auth, Download, Lease, WrapInfo
+
+
+class Response(Struct):
+    """A response. Without `data` and `auth`, it only means success."""
+
+    data: Any = None  # JSON data; msgspec.Raw contains JSON text to send unchanged
+    auth: Auth | None = None
+    lease: Lease | None = None
+    login: Login | None = None  # the result of an auth method's login; the pipeline converts it to `auth`
+    wrap_info: WrapInfo | None = None
+    warnings: list[str] = []
+    is_bare: bool = False  # the body consists of `data` only, without the envelope (sys/health, sys/init …)
+    is_doubled: bool = False  # each key of `data` is repeated at the top level (sys/mounts …)
+    status: int = 0  # HTTP status; 0: 200, or 204 for an empty response
+    raw: bytes | None = None  # the complete body (a certificate, a revocation list), with its content type
+    content_type: str = ""
+    download: Download | None = None  # a streamed body; only for operations about one node
+    headers: Mapping[str, str] = {}  # additional headers by name; for engines, only those that the mount allows
+    mount_type: str = ""  # of the mount that handled the request; the pipeline sets it
+
+
+Later: TypeAlias = Coroutine[Any, Any, "Response"]
+"""The response of a coroutine."""
+
+
+def raw_json(text: bytes) -> msgspec.Raw:
+    """Return JSON text as a value that is sent unchanged."""
+    return msgspec.Raw(text)
+
+
+class TokenParameters(Struct, frozen=True, array_like=True):
+    """The settings of an auth method's role for its tokens: Vault's `token_*` fields. 0 means not set."""
+
+    policies: list[str] = []
+    ttl_seconds: int = 0
+    max_ttl_seconds: int = 0
+    explicit_max_ttl_seconds: int = 0
+    period_seconds: int = 0
+    num_uses: int = 0
+    bound_cidrs: list[str] = []
+    no_default_policy: bool = False
+    type: str = ""  # "service", "batch", "default-service", "default-batch"; "" and "default": the mount's setting
+    strictly_binds_ip: bool = False  # its tokens can only be used from the login's address
+    older_names: list[str] = []  # fields last written with an older name ("policies"), and also shown with it
+    alias_metadata: dict[str, str] = {}  # the `custom_metadata` of an alias that a login creates
+
+
+class ParametersWithGroups(TokenParameters, frozen=True):
+    """The result of a renewal that has also read the user's groups again; see `Login.groups`."""
+
+    groups: list[str] = []
+
+
+class Login(Struct, frozen=True):
+    """The result of an auth method's login: the identity, and the settings of the token, which the pipeline creates."""
+
+    alias_name: str  # the user's name at this mount: finds or creates the entity
+    display_name: str  # "bob"; the mount's name is added as a prefix
+    parameters: TokenParameters
+    metadata: dict[str, str] = {}
+    is_renewable: bool = True
+    confirm: Callable[[Storage], None] | None = None
+    """Called in the step that creates the token: raises if the result of the login is no longer valid. A login that
+    waits for a second factor fails if a record that this function reads is changed."""
+    groups: Sequence[str] | None = None
+    """The user's groups in the external system; None counts as none. The entity becomes a member of the external groups with
+    these aliases at the mount, and leaves that mount's other groups. Each renewal repeats this with the same names."""
+    alias_metadata: Mapping[str, str] | None = None
+    """The metadata of the entity's alias, instead of `metadata`, which can differ between logins."""
+    evidence: str = ""
+    """Confidential data for the method, to repeat its checks when the token is renewed."""
+    role: str = ""
+    """The role that the user logged in with, for lease-count quotas."""
+
+
+class IssuedToken(Struct, frozen=True):
+    """A token of this auth method that is being renewed."""
+
+    path: str  # of the login, below the mount: "login/bob"
+    policies: Sequence[str]  # without those of its entity
+    metadata: Mapping[str, str]  # from the login
+    evidence: str = ""  # likewise
+
+
+Renewal: TypeAlias = "TokenParameters | Awaitable[TokenParameters | None] | None"
+"""The new settings of a token, or a coroutine for them; None if the method cannot renew it."""

@@ -1,0 +1,37 @@
+"""The storage of a mount, as an engine sees it. `sdk/records.py` implements it."""
+
+from __future__ import annotations
+
+from typing import Protocol, TypeVar, overload
+
+from msgspec import Struct
+
+T = TypeVar("T")
+
+
+class Storage(Protocol):
+    """A part of the encrypted tree: a mount's storage, or a directory in it."""
+
+    @overload
+    def get(self, path: str) -> bytes | None: ...
+    @overload
+    def get(self, path: str, as_type: type[T]) -> T | None: ...
+    def recall(self, path: str, as_type: type[T]) -> T | None:
+        """Return a record like `get`, but cached while it stays the same; the caller must not change it.
+
+        With `bytes`, it is the raw record.
+
+        For frequently read records that may stay in memory unencrypted: settings and keys, not clients' secrets.
+        """
+
+    def exists(self, path: str) -> bool:
+        """Whether a record exists, without decrypting it; with a trailing slash, whether a directory has any content."""
+
+    def put(self, path: str, value: bytes | Struct) -> None:
+        """Store bytes, or a struct as msgpack."""
+
+    def delete(self, path: str) -> bool:
+        """Remove a record; return False if it does not exist."""
+
+    def list(self, path: str = "", *, after: str = "", limit: int | None = None) -> list[str]:
+        """Return the sorted names in a directory; sub-directories have a trailing slash."""

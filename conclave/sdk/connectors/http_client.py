@@ -86,6 +86,7 @@ class Reply(Struct, frozen=True):
     status: int
     reason: str
     body: bytes
+    headers: Mapping[str, str] = {}  # names in lower case; repeated headers are joined with commas
 
     @property
     def is_success(self) -> bool:
@@ -184,7 +185,7 @@ class HttpClient:
                     method, self._address + path, content=content, data=form, headers=sent, extensions=tls
                 ) as reply,
             ):
-                return Reply(reply.status_code, reply.reason_phrase, await self._body(reply))
+                return Reply(reply.status_code, reply.reason_phrase, await self._body(reply), dict(reply.headers))
         except (TimeoutError, httpx.TimeoutException):
             raise Unavailable(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None
         except RuntimeError:

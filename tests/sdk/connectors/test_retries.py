@@ -1,0 +1,61 @@
+"""Calls are repeated while a provider throttles or fails, never earlier than it asks for, and within limits."""
+
+import pytest
+
+from conclave.sdk.connectors import retries
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply
+from conclave.sdk.connectors.retries import is_throttled, reset_after, retry_after, with_retries
+from tests.support.fakes import on_loop
+from tests.support.outside import outside_server
+
+DATE = "Sun, 09 Sep 2001 01:46:40 GMT"  # 1,000,000,000
+
+
+@pytest.fixture(autouse=True)
+def short_pauses(monkeypatch):
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0.0)
+
+
+@pytest.mark.parametrize(
+    ("statuses", "options", "calls"),
+    [
+        ([200], {}, 1),
+        ([403, 200], {}, 1),
+        ([429, 503, 200], {}, 3),
+        ([500] * 9, {}, retries.ATTEMPTS_MAX),
+        ([429, 503, 200], {"when": is_throttled}, 2),
+        ([429, 200], {"pause": lambda _: 60.0}, 1),
+    ],
+)
+@on_loop
+async def test_the_last_response_is_returned(statuses, options, calls):
+    left = list(statuses)
+
+    async def call():
+        return Reply(left.pop(0), "", b"")
+
+    reply = await with_retries(call, **options)
+
+    assert (reply.status, left) == (statuses[calls - 1], statuses[calls:])
+
+
+@on_loop
+async def test_a_provider_that_asks_for_a_long_pause_is_not_called_again():
+    with outside_server(lambda _: (429, None, {"Retry-After": "60"})) as server:
+        client = HttpClient(HttpSettings(server.address))
+        reply = await with_retries(lambda: client.call("GET", "/"))
+        await client.aclose()
+
+    assert (reply.status, len(server.asked)) == (429, 1)
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [("7", 7), ("Sun, 09 Sep 2001 01:46:45 GMT", 5), ("", 0), ("-1", 0), ("nan", 0), ("1 Jan 99999999999 0:0", 0)],
+)
+def test_retry_after_is_a_number_or_a_date(text, seconds):
+    assert retry_after(Reply(429, "", b"", {"retry-after": text, "date": DATE})) == seconds
+
+
+def test_a_reset_is_measured_by_the_clock_of_the_provider():
+    assert reset_after(Reply(429, "", b"", {"reset": "1000000003", "date": DATE}), "reset") == 3

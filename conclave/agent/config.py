@@ -108,6 +108,7 @@ METHODS: Final[dict[str, type[Struct]]] = {
     "token_file": TokenFile,
     "userpass": Password,
 }
+"""The methods whose credentials are files. Those of clouds are in `conclave.client.cloud_logins`."""
 
 
 class Method(Struct, frozen=True):

@@ -15,6 +15,7 @@ from msgspec import Struct, structs
 from conclave.agent import config as blocks
 from conclave.agent.config import METHODS, Config
 from conclave.agent.errors import AgentError
+from conclave.client.cloud_logins import CLOUDS, CloudLogin, login_type
 from conclave.config.address_templates import TemplateError, resolve
 from conclave.config.values import WrongValue, convert, is_empty
 from conclave.formats.hcl import HclError, Item, Object, parse
@@ -162,8 +163,10 @@ class _Reader:
 
 
 def _method_config(name: str) -> type[Struct]:
+    if name in CLOUDS:
+        return login_type(name)
     if name not in METHODS:
-        raise WrongValue(f"the method's type {name!r} is not one of {', '.join(METHODS)}")
+        raise WrongValue(f"the method's type {name!r} is not one of {', '.join(sorted({*METHODS, *CLOUDS}))}")
     return METHODS[name]
 
 
@@ -172,6 +175,8 @@ def _fault(block: Struct) -> str:
     match block:
         case blocks.AnyTemplate() if bool(block.source) == bool(block.contents):
             return "set either source or contents"
+        case CloudLogin():
+            return block.fault()
         case blocks.Vault() if block.url and block.addresses:
             return "set either address or addresses"
         case blocks.Wait() if 0 < block.max_seconds < block.min_seconds:

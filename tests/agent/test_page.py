@@ -13,6 +13,7 @@ from conclave.agent import config
 from conclave.agent.config_reader import load
 from conclave.agent.metrics import COUNTERS
 from conclave.agent.templates.functions import FUNCTIONS
+from conclave.client.cloud_logins import CLOUDS, login_type
 from tests.agent.stand import Server
 from tests.e2e.processes.nodes import environment
 
@@ -44,7 +45,8 @@ def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None
 def test_every_key_function_and_metric_is_named() -> None:
     spans = set(re.findall(r"`([\w.]+)", REFERENCE))
     blocks = [each for each in vars(config).values() if isinstance(each, type) and issubclass(each, Struct)]
+    blocks += map(login_type, CLOUDS)
     keys = {field.encode_name for block in blocks for field in structs.fields(block)}
     functions = {name.removeprefix("sprig_") for name in FUNCTIONS if not name.startswith("sprig_must")}
 
-    assert {*keys, *functions, *COUNTERS, *config.METHODS} - spans - set(".".join(spans).split(".")) == set()
+    assert {*keys, *functions, *COUNTERS, *config.METHODS, *CLOUDS} - spans - set(".".join(spans).split(".")) == set()

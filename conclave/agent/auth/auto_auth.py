@@ -69,7 +69,7 @@ class AutoAuth(Worker):
         now = time.time()
         if now >= self._look_at:
             self._look_at = now + self._login.period_seconds
-            if self._login.credential.has_changed():
+            if self._login.has_new_credential():
                 self._paused_until = 0.0
                 self._needs_login |= self._settings.enable_reauth_on_new_credentials
         if self.lease and now >= self.lease.due_at:

@@ -1,6 +1,10 @@
-"""Logs in with each auth method. Credentials come from files, and are kept in memory once their file is gone."""
+"""Logs in with each auth method.
+
+Credentials from files are kept in memory once their file is gone. A cloud is asked for new ones at each login.
+"""
 
 import logging
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -10,6 +14,8 @@ from conclave.agent import config, files
 from conclave.agent.errors import AgentError
 from conclave.agent.threads import NEVER
 from conclave.agent.upstream import Document, Upstream
+from conclave.client.cloud_logins import CloudLogin, login_body
+from conclave.client.errors import CommandError
 
 log = logging.getLogger(__name__)
 
@@ -70,7 +76,7 @@ class Login:
     """The configured way to get a token.
 
     Attributes:
-        credential: the secret part.
+        credential: the secret part, unless it comes from a cloud.
         period_seconds: how often to look for a new credential.
     """
 
@@ -102,6 +108,10 @@ class Login:
                 self.credential = Credential(upstream.settings.client_cert)
                 self.period_seconds = given.period_seconds if given.reload else NEVER
 
+    def has_new_credential(self) -> bool:
+        """Look for the credential, and tell whether it has changed."""
+        return self.credential.has_changed()
+
     def perform(self) -> Document:
         """Log in, and return the server's response.
 
@@ -123,6 +133,11 @@ class Login:
             case config.Cert():
                 self._upstream.trust.reload()
                 body = {"name": given.name} if given.name else {}
+            case CloudLogin():
+                try:
+                    body = login_body(given, os.environ)
+                except CommandError as error:
+                    raise AgentError(str(error)) from error
             case _:
                 return look_up(self._upstream, self.credential.read())
         return self._upstream.call("PUT", path, body=body, wrap_seconds=method.wrap_seconds)

@@ -79,21 +79,22 @@ def _authenticate(call: Call) -> Secret:
         if len(call.arguments) > 1 or (call.arguments and "=" in call.arguments[0]):
             raise UsageError('the method "token" takes one token and no K=V pairs')
         return _look_up(call)
-    if method not in _BODIES and method != "oidc":
+    request = _BODIES.get(method) or _cloud_request(method)
+    if request is None and method != "oidc":
         raise UsageError(
             f'Unknown auth method: {method}. Use "conclave auth list" to see which are enabled; '
             "some can only be used with the HTTP API."
         )
     data = parse_data(["password=-" if word == "-" else word for word in call.arguments], call.stdin, call.warn)
     path = (call.flags.text("path") or data.pop("mount", "") or method).strip("/")
-    if method == "oidc":
+    if request is None:
         from conclave.cli.login.browser import browser_login
 
         return browser_login(call, path, data)
     if isinstance(data.get("password"), str):
         data["password"] = data["password"].rstrip("\r\n")  # from `echo PASSWORD |`, or from a file
-    suffix, body = _BODIES[method](call, data)
     with doing("Error authenticating"):
+        suffix, body = request(call, data)
         secret = call.client.replaced(token="").write(f"auth/{path}/login{suffix}", body)
     return secret or Secret()
 
@@ -154,6 +155,20 @@ def _as_given(_call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
 
 def _certificate(_call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     return "", {"name": data.get("name", "")}
+
+
+def _cloud_request(method: str) -> _Body | None:
+    """Return the request of a cloud's method; None for any other."""
+    from conclave.client.cloud_logins import CLOUDS, login_body, login_type
+
+    def request(call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+        for key, value in data.items():
+            if not isinstance(value, str):
+                raise UsageError(f"Error authenticating: {key!r} must be given once, as a string")
+        pairs = {key: clean_value(value) for key, value in data.items() if key != "mount"}
+        return "", login_body(login_type(method).from_pairs(pairs), call.environment)
+
+    return request if method in CLOUDS else None
 
 
 _BODIES: Final[dict[str, _Body]] = {

@@ -7,7 +7,7 @@ If the key is known, a login needs no call to the provider.
 * `roles`              the fields of a role, and their validation
 * `logins`             the steps from a token to a login
 * `claims`             checks of a token's claims against a role
-* `key_sources`        the keys of a mount; `provider` has the endpoints and keys of one provider
+* `key_sources`        the keys of a mount; `sdk.auth.identity_provider` has those of one provider
 * `browser`            login through a browser; `form_post` is its second response mode
 * `completion`         groups and fields from a directory: `entra`, or `gsuite` with `google_credentials`
 * `importing`          the records of Vault and OpenBao
@@ -31,7 +31,6 @@ from conclave.methods.jwt.completion import DIRECTORY
 from conclave.methods.jwt.form_post import POSTED_CODE, POSTED_SUFFIX, Posted, posted_path
 from conclave.methods.jwt.key_sources import health, problem_of, providers_of, status_of
 from conclave.methods.jwt.logins import Attempt, browser_login, token_login
-from conclave.methods.jwt.provider import LOGIN_ENDPOINTS, USERINFO
 from conclave.methods.jwt.roles import BROWSER, Role, WriteRole, changed
 from conclave.methods.jwt.roles import described as described_role
 from conclave.methods.jwt.settings import FORM_POST, Config, WriteConfig, checked, described
@@ -54,6 +53,7 @@ from conclave.sdk import (
     unsupported_operation,
 )
 from conclave.sdk.auth.checks import check_origin
+from conclave.sdk.auth.identity_provider import LOGIN_ENDPOINTS, USERINFO
 from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.formats import NANOSECONDS, clean_value

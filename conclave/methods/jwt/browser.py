@@ -20,11 +20,11 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Struct
 
-from conclave.methods.jwt.provider import USERINFO, Provider
 from conclave.methods.jwt.roles import Role
 from conclave.methods.jwt.settings import FORM_POST, Config
 from conclave.sdk import Unavailable
 from conclave.sdk.auth import redirect_uris
+from conclave.sdk.auth.identity_provider import USERINFO, Provider
 from conclave.sdk.connectors.http_client import rejected
 from conclave.sdk.jwt import BadToken, Leeways, audiences, check_audience, check_times
 

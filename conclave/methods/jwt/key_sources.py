@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 
-from conclave.methods.jwt.provider import Provider, ProviderSettings
 from conclave.methods.jwt.settings import Config
 from conclave.sdk import MountContext, Unavailable
+from conclave.sdk.auth.identity_provider import Provider, ProviderSettings, fitting_keys
 from conclave.sdk.auth.provider_health import ProviderHealth, health_of
-from conclave.sdk.jwt import BadToken, Claims, PublicKey, SignedToken, read_public_key, verified_claims
+from conclave.sdk.jwt import BadToken, Claims, SignedToken, read_public_key, verified_claims
 
 
 def health(ctx: MountContext) -> ProviderHealth:
@@ -29,7 +29,7 @@ def proven_by_known_key(
 ) -> Claims:
     """Return the claims of a token that is signed with a static or cached key, or raise `BadToken`."""
     keys = [*map(read_public_key, config.public_keys), *(key for provider in providers for key in provider.keys)]
-    return verified_claims(token, _fitting(token, keys), algorithms)
+    return verified_claims(token, fitting_keys(token, keys), algorithms)
 
 
 async def proven_by_new_key(providers: Sequence[Provider], token: SignedToken, algorithms: Sequence[str]) -> Claims:
@@ -46,7 +46,7 @@ async def proven_by_new_key(providers: Sequence[Provider], token: SignedToken, a
     try:
         for fetch in asyncio.as_completed(fetches):
             try:
-                return verified_claims(token, _fitting(token, await fetch), algorithms)
+                return verified_claims(token, fitting_keys(token, await fetch), algorithms)
             except BadToken as error:
                 failure = failure or error
             except Unavailable as error:
@@ -86,8 +86,3 @@ async def _problem(settings: ProviderSettings) -> str:
     finally:
         await provider.aclose()
     return ""
-
-
-def _fitting(token: SignedToken, keys: Sequence[PublicKey]) -> list[PublicKey]:
-    """Return the candidates for a token's signature: keys with its key id, or without any."""
-    return [key for key in keys if not (key.id and token.header.kid) or key.id == token.header.kid]

@@ -11,11 +11,11 @@ from conclave.methods.jwt.browser import BegunLogin, Returned
 from conclave.methods.jwt.claims import check_bound, check_bound_cooperatively, group_names, mapped, user_name
 from conclave.methods.jwt.completion import from_directory, needs_directory, with_split_groups
 from conclave.methods.jwt.key_sources import proven_by_known_key, proven_by_new_key, providers_of
-from conclave.methods.jwt.provider import LOGIN_ENDPOINTS, Provider
 from conclave.methods.jwt.roles import Role
 from conclave.methods.jwt.settings import Config
 from conclave.sdk import InvalidRequest, Later, Login, MountContext, Response, Storage, Unavailable
 from conclave.sdk.auth.checks import check_unchanged
+from conclave.sdk.auth.identity_provider import LOGIN_ENDPOINTS, Provider
 from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.jwt import (

@@ -10,9 +10,9 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from conclave.methods.jwt.google_credentials import check_credentials
-from conclave.methods.jwt.provider import ProviderSettings
 from conclave.methods.jwt.provider_config import GSUITE, ProviderConfig, read_provider_config, without_secrets
 from conclave.sdk import HIDDEN, MULTILINE, Feature, InvalidRequest, common, confidential, needs, redacted_in_reads
+from conclave.sdk.auth.identity_provider import ProviderSettings
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address
 from conclave.sdk.jwt import ALGORITHMS, KEYS_MAX, read_public_key
 

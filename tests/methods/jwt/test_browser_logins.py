@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from conclave.core.request.outcomes import Outcome
-from conclave.methods.jwt import provider
+from conclave.sdk.auth import identity_provider
 from conclave.sdk.auth.redirect_uris import is_allowed
 from conclave.sdk.engine import Operation, Response
 from tests.clients import Client, auth_of, client, is_done, rejection
@@ -58,7 +58,7 @@ class World:
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    monkeypatch.setattr(provider, "PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(identity_provider, "PAUSE_SECONDS", 0.0)
     idp = IdentityProvider()
     with outside_server(idp.respond) as server, client() as vault:
         idp.address = server.address

@@ -12,7 +12,7 @@ import pytest
 from cryptography import x509
 
 from conclave.core.request.outcomes import Outcome
-from conclave.methods.jwt import provider as provider_module
+from conclave.sdk.auth import identity_provider as provider_module
 from conclave.sdk.engine import Operation
 from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.certificates import CA, LOOPBACK, issue

@@ -9,7 +9,7 @@ from conclave.core.audit.devices import DeviceFailed
 from conclave.core.node.execution import OVERLOADED
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
 from conclave.core.state.state_machine import RESTORING, SETTLE_SECONDS_MAX
-from conclave.methods.jwt import provider
+from conclave.sdk.auth import identity_provider
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import NotFound
 from conclave.server.declared_audit import DeclaredAudit
@@ -264,7 +264,7 @@ def test_a_role_that_was_locked_meanwhile_gets_no_token(worker):
 
 @pytest.fixture
 def idp(worker, monkeypatch):
-    monkeypatch.setattr(provider, "PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(identity_provider, "PAUSE_SECONDS", 0.0)
     idp, main = IdentityProvider(), worker.main
     with outside_server(idp.respond) as server:
         main.write("sys/auth/jwt", {"type": "jwt"})

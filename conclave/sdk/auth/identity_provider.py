@@ -9,19 +9,20 @@ Source: OpenID Connect Discovery 1.0, section 4; RFC 7517 (key sets).
 
 import asyncio
 import hashlib
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import Struct
 from typing_extensions import override
 
-from conclave.sdk import RequestError, Unavailable
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.connectors.http_client import HttpClients, Reply
 from conclave.sdk.connectors.resources import Copyable
+from conclave.sdk.errors import RequestError, Unavailable
 from conclave.sdk.formats import shown_address
-from conclave.sdk.jwt import PublicKey, read_key_set
+from conclave.sdk.jwt import BadToken, Claims, PublicKey, SignedToken, read_key_set, verified_claims
 
 T = TypeVar("T")
 
@@ -46,6 +47,7 @@ class ProviderSettings(Struct, frozen=True):
         is_discovered: whether the address is the provider's, whose discovery document has the address of the key set.
         tolerated_extensions: OIDs of unknown critical extensions that its certificates may have.
         number: its position among several key sets, from 1; otherwise 0.
+        has_other_issuer: whether the discovery document may name another issuer than the address, as Entra ID's does.
     """
 
     address: str
@@ -53,6 +55,7 @@ class ProviderSettings(Struct, frozen=True):
     is_discovered: bool = False
     tolerated_extensions: tuple[str, ...] = ()
     number: int = 0
+    has_other_issuer: bool = False
 
     @property
     def key_set(self) -> str:
@@ -101,6 +104,8 @@ class Provider(Copyable):
         self._fetching: asyncio.Task[RequestError | None] | None = None
         self.status = "valid"
         """"valid", or the error of the last attempt to fetch the keys."""
+        self.issuer = ""
+        """That of the last discovery document; it stays known while the provider is down."""
 
     @property
     def keys(self) -> list[PublicKey]:
@@ -128,6 +133,17 @@ class Provider(Copyable):
             raise Unavailable(*error.messages)
         return self._published.keys
 
+    async def verified(self, token: SignedToken, algorithms: Sequence[str]) -> Claims:
+        """Check the signature of a token, and return its claims. The keys are fetched if no cached one fits.
+
+        Raises:
+            BadToken: the provider has not signed it.
+            Unavailable: as for `newest_keys`.
+        """
+        with suppress(BadToken):
+            return verified_claims(token, fitting_keys(token, self.keys), algorithms)
+        return verified_claims(token, fitting_keys(token, await self.newest_keys()), algorithms)
+
     async def endpoints(self) -> Discovered:
         """Return the discovery document, which is fetched once.
 
@@ -137,11 +153,11 @@ class Provider(Copyable):
         if self._discovered is None:
             address = self._settings.address
             found = await self._document(address.rstrip("/") + DISCOVERY_PATH, Discovered)
-            if found.issuer.rstrip("/") != address.rstrip("/"):
+            if not self._settings.has_other_issuer and found.issuer.rstrip("/") != address.rstrip("/"):
                 raise Unavailable(
                     f'issuer did not match: expected "{shown_address(address)}", got "{found.issuer[:200]}"'
                 )
-            self._discovered = found
+            self._discovered, self.issuer = found, found.issuer
         return self._discovered
 
     async def login_page(self) -> str:
@@ -190,6 +206,11 @@ class Provider(Copyable):
         if not reply.is_success:
             raise Unavailable(f"{shown_address(address)}: {reply.status} {reply.reason}")
         return reply.read(as_type)
+
+
+def fitting_keys(token: SignedToken, keys: Sequence[PublicKey]) -> list[PublicKey]:
+    """Return the candidates for a token's signature: keys with its key id, or without any."""
+    return [key for key in keys if not (key.id and token.header.kid) or key.id == token.header.kid]
 
 
 def _now_seconds() -> float:

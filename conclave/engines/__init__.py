@@ -1,13 +1,17 @@
 """The secrets engines, each a module or a package that is built on `conclave.sdk`. `kv/v1.py` is a small one to start with.
 
 A new engine needs a line in `REGISTRY`. The key is `Mount.engine_key`: the mount's type, but "kv-v2" for a versioned kv.
+A new plugin of the database engine needs one in `DATABASES`.
 `docs/internals/writing-an-engine.md` is the guide, and lists the entries that tests and the manual need.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from conclave.sdk import Engine
 from conclave.sdk.registry import Registry
+
+if TYPE_CHECKING:
+    from conclave.sdk.databases import Plugin
 
 REGISTRY: Final = Registry[Engine](
     {
@@ -24,5 +28,16 @@ REGISTRY: Final = Registry[Engine](
         "ssh": "conclave.engines.ssh:Ssh",
         "totp": "conclave.engines.totp:Totp",
         "transit": "conclave.engines.transit:Transit",
+    }
+)
+DATABASES: Final["Registry[Plugin]"] = Registry(
+    {
+        "postgresql-database-plugin": "conclave.engines.database.postgresql:PostgreSql",
+        "mysql-database-plugin": "conclave.engines.database.mysql:MySql",
+        "mysql-aurora-database-plugin": "conclave.engines.database.mysql:OldMySql",
+        "mysql-rds-database-plugin": "conclave.engines.database.mysql:OldMySql",
+        "mysql-legacy-database-plugin": "conclave.engines.database.mysql:OldMySql",
+        "redis-database-plugin": "conclave.engines.database.redis:Redis",
+        "valkey-database-plugin": "conclave.engines.database.redis:Redis",
     }
 )

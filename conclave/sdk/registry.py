@@ -1,32 +1,158 @@
-"""A table of classes by name that imports each class at its first use, so that a node pays only for what it mounts."""
+"""A table of classes by name that imports each class at its first use, so that a node pays only for what it mounts.
 
+* `load` imports in a thread, so a slow import delays only the requests that need it.
+* A plugin is never imported on the event loop. Whatever its import does, the result is the class or `NotLoaded`.
+* A failed import is tried again after a pause, because its cause may pass.
+"""
+
+import asyncio
+import contextlib
+import importlib
+import logging
 import pkgutil
-from collections.abc import Iterator, Mapping, MutableMapping
-from typing import TypeVar
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping, MutableMapping
+from concurrent import futures
+from typing import Final, NamedTuple, TypeVar
 
 from typing_extensions import override
 
+from conclave.formats.redaction import redacted
+from conclave.sdk.errors import Unavailable
+
+log = logging.getLogger(__name__)
+
 T = TypeVar("T")
+
+LOAD_SECONDS_MAX: Final = 10.0
+"""How long after the start of an import anybody waits for it. The import itself goes on."""
+RETRY_SECONDS: Final = 10.0
+"""Pause after a failed import."""
+REASON_CHARACTERS_MAX: Final = 500
+
+
+class NotLoaded(Unavailable):
+    """This node cannot use a class; another node, or a later attempt, may."""
+
+
+class Unfit(Exception):
+    """An entry point names something that cannot serve as a plugin; the message says why."""
+
+
+class EntryPoint(NamedTuple):
+    """A plugin, as an installed package declares it."""
+
+    group: str
+    name: str
+    reference: str  # "module:Class"
+    package: str
+    version: str
+
+    def __str__(self) -> str:
+        return f'the plugin "{self.name}" of {self.package} {self.version}'
+
+
+class _Attempt(NamedTuple):
+    """An import in a thread. Its result is the reason of its failure, or empty."""
+
+    ended: futures.Future[str]
+    until_seconds: float  # while it runs, the end of the wait; after a failure, the end of the pause
 
 
 class Registry(MutableMapping[str, type[T]]):
     """Classes by name. Testing for a name and listing the names import nothing.
 
     Args:
-        references: "module:Class" by name, as in an entry point.
+        references: the built-in classes, as "module:Class" by name.
+
+    Attributes:
+        plugins: the entry points of the other classes, by name.
     """
 
     def __init__(self, references: Mapping[str, str]) -> None:
+        self.plugins: dict[str, EntryPoint] = {}
         self._entries: dict[str, str | type[T]] = dict(references)
+        self._checks: dict[str, Callable[[str, object], None]] = {}
+        self._attempts: dict[str, _Attempt] = {}
+        self._lock = threading.Lock()
+
+    def add_plugin(self, point: EntryPoint, check: Callable[[str, object], None]) -> None:
+        """Add a plugin without importing it. `check` gets its name and the imported object, and may raise `Unfit`."""
+        assert point.name not in self, "a plugin replaces nothing"
+        self._entries[point.name] = point.reference
+        self.plugins[point.name], self._checks[point.name] = point, check
+
+    async def load(self, name: str) -> None:
+        """Wait until a name can be looked up without an import. Failures are reported by the lookup."""
+        if not self.is_loading(name):
+            return
+        attempt = self._attempts[name]
+        ended = asyncio.wrap_future(attempt.ended)
+        try:
+            await asyncio.wait([ended], timeout=max(0, attempt.until_seconds - time.monotonic()))
+        finally:
+            ended.cancel()
+
+    def is_loading(self, name: str) -> bool:
+        """Start the import of a class if it needs one, and tell whether `load` would wait for it."""
+        if not isinstance(self._entries.get(name), str):
+            return False
+        attempt = self._attempt(name)
+        return not attempt.ended.done() and time.monotonic() < attempt.until_seconds
 
     @override
     def __getitem__(self, name: str) -> type[T]:
+        """Return a class. Without an earlier `load`, a built-in one is imported here; only threads wait for a plugin.
+
+        Raises:
+            NotLoaded: its import has failed, or has not ended.
+        """
         entry = self._entries[name]
         if not isinstance(entry, str):
             return entry
-        loaded: type[T] = pkgutil.resolve_name(entry)
-        self._entries[name] = loaded
-        return loaded
+        if name not in self.plugins:
+            built_in: type[T] = _resolved(entry)
+            self._entries[name] = built_in
+            return built_in
+        attempt = self._attempt(name)
+        if not _is_on_event_loop():
+            futures.wait([attempt.ended], max(0, attempt.until_seconds - time.monotonic()))
+        reason = attempt.ended.result() if attempt.ended.done() else "its import has not ended yet"
+        if isinstance(entry := self._entries[name], str):
+            raise NotLoaded(f"this node cannot load {self.plugins[name]}: {reason}")
+        return entry
+
+    def _attempt(self, name: str) -> _Attempt:
+        """Return the current import of a class; start one if there is none, or the pause after a failure is over."""
+        with self._lock:
+            last, now = self._attempts.get(name), time.monotonic()
+            if last is not None and not (last.ended.done() and last.ended.result() and now >= last.until_seconds):
+                return last
+            attempt = _Attempt(futures.Future(), now + LOAD_SECONDS_MAX)
+            attempt.ended.set_running_or_notify_cancel()
+            # A daemon, because an import that hangs must not keep the process alive.
+            threading.Thread(target=self._import, args=(name, attempt, last), name="import", daemon=True).start()
+            self._attempts[name] = attempt
+            return attempt
+
+    def _import(self, name: str, attempt: _Attempt, last: _Attempt | None) -> None:
+        reason = ""
+        try:
+            if last is not None:
+                importlib.invalidate_caches()  # a missing library may have been installed
+            if isinstance(reference := self._entries[name], str):
+                found = _resolved(reference)
+                if name in self._checks:
+                    self._checks[name](name, found)
+                self._entries[name] = found
+        except BaseException as error:  # noqa: BLE001  # the edge of a plugin, which may also call sys.exit
+            reason = cause_of(error)
+            if last is None or last.ended.result() != reason:
+                log.error("cannot load a plugin", extra={"plugin": name, "reason": reason})  # noqa: TRY400  (one line)
+        with self._lock:
+            self._attempts[name] = attempt._replace(until_seconds=time.monotonic() + RETRY_SECONDS)
+            attempt.ended.set_result(reason)
 
     @override
     def __setitem__(self, name: str, loaded: type[T]) -> None:
@@ -35,6 +161,8 @@ class Registry(MutableMapping[str, type[T]]):
     @override
     def __delitem__(self, name: str) -> None:
         del self._entries[name]
+        for table in (self.plugins, self._checks, self._attempts):
+            table.pop(name, None)
 
     @override
     def __contains__(self, name: object) -> bool:
@@ -47,3 +175,28 @@ class Registry(MutableMapping[str, type[T]]):
     @override
     def __len__(self) -> int:
         return len(self._entries)
+
+
+def cause_of(error: BaseException) -> str:
+    """Return an exception of a plugin's code as one short line."""
+    text = " ".join(redacted(str(error)[: 4 * REASON_CHARACTERS_MAX]).split())[:REASON_CHARACTERS_MAX]
+    if isinstance(error, SystemExit):
+        return f"it calls sys.exit({text})"
+    return text if isinstance(error, Unfit) else f"{type(error).__name__}: {text}".removesuffix(": ")
+
+
+def _resolved(reference: str) -> type:
+    while True:
+        try:
+            return pkgutil.resolve_name(reference)  # type: ignore[no-any-return]  # plugins are checked by the caller
+        except RuntimeError as error:
+            # Python fails one of two threads that import a package and its module in opposite order; the other one goes on.
+            if type(error).__name__ != "_DeadlockError":
+                raise
+
+
+def _is_on_event_loop() -> bool:
+    with contextlib.suppress(RuntimeError):
+        asyncio.get_running_loop()
+        return True
+    return False

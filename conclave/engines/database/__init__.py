@@ -1,7 +1,7 @@
 """The database engine: dynamic accounts that are deleted with their lease, and password rotation for existing accounts.
 
-Start here, with the operations; `rotation.py` rotates passwords. `plugins.py` has the interface that `postgresql.py`,
-`mysql.py` and `redis.py` implement. `statements.py` puts names and passwords safely into the operator's SQL.
+Start here, with the operations; `rotation.py` rotates passwords. `postgresql.py` and the other databases implement
+the interface in `conclave.sdk.databases`; `plugins.py` finds them.
 
 Source: Vault's page "Database secrets engine (API)".
 """
@@ -11,6 +11,7 @@ from typing import Any, Final
 from msgspec import structs
 from typing_extensions import override
 
+from conclave.engines import DATABASES
 from conclave.engines.database import rotation
 from conclave.engines.database.fields import (
     WriteConnection,
@@ -26,11 +27,9 @@ from conclave.engines.database.fields import (
     is_allowed,
 )
 from conclave.engines.database.mysql_address import hosts_in
-from conclave.engines.database.plugins import PLUGINS, NameTaken, Plugin, open_plugin, plugin_class, scanned
-from conclave.engines.database.pool import OPEN_MAX
+from conclave.engines.database.plugins import check_name, load_plugin, open_plugin, plugin_class
 from conclave.engines.database.records import Account, Connection, PreexistingAccount, Role, StaticRole
 from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
-from conclave.engines.database.statements import has_statements, plain_name, takes_any_name
 from conclave.sdk import (
     Context,
     Engine,
@@ -49,6 +48,9 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.databases import NameTaken, Plugin, scanned
+from conclave.sdk.databases.pool import OPEN_MAX
+from conclave.sdk.databases.statements import has_statements, plain_name, takes_any_name
 from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.formats import NANOSECONDS
 
@@ -64,14 +66,18 @@ class Database(Engine):
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     swept = "spared/"
-    plugins = tuple(PLUGINS)
+    plugins = tuple(DATABASES)
 
     # -- connections --
 
     @operation("config/{name}", update=WriteConnection)
     async def configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Step:
         """Create or change a connection."""
-        connection = changed_connection(ctx.storage.get(connection_path(name), Connection), body)
+        before = ctx.storage.get(connection_path(name), Connection)
+        await DATABASES.load(body.plugin_name or (before.plugin if before else ""))
+        connection = changed_connection(before, body)
+        if (feature := plugin_class(connection.plugin).feature) is not None:
+            ctx.require(feature)
         try:
             opened = open_plugin(structs.replace(settings_of(ctx, connection), is_new=True))
         except InvalidRequest as error:
@@ -130,7 +136,7 @@ class Database(Engine):
     @operation("reload/{plugin}", update=True)
     def reload(self, ctx: Context, plugin: str) -> Response:
         """Close all connections of a plugin and open them again."""
-        plugin_class(plugin)
+        check_name(plugin)
         names = []
         for name in ctx.storage.list("config"):
             connection = ctx.storage.get(connection_path(name), Connection)
@@ -191,9 +197,8 @@ class Database(Engine):
         connection = rotation.connection_of(ctx, role.db_name, name)
         if role.credential_type != "password":
             raise InvalidRequest(f'unsupported credential_type: "{role.credential_type}"')
-        statements = role.creation_statements
-        if not has_statements(statements):
-            statements = plugin_class(connection.plugin).default_creation
+        plugin = await load_plugin(connection.plugin)
+        statements = role.creation_statements if has_statements(role.creation_statements) else plugin.default_creation
         if not statements:
             raise InternalError("empty creation statements")
         username = account_name(ctx, connection, name, await _display_name(ctx, connection, role))
@@ -221,7 +226,7 @@ class Database(Engine):
             role = Role(account.db_name, revocation_statements=account.revocation_statements)
         # The leases of older programs have no hosts.
         hosts = account.hosts or await scanned(role.creation_statements, lambda: hosts_in(role.creation_statements))
-        await self._open(ctx, account.db_name).delete(account.name, role.revocation_statements, hosts)
+        await (await self._open(ctx, account.db_name)).delete(account.name, role.revocation_statements, hosts)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -231,7 +236,7 @@ class Database(Engine):
             raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
         renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
         statements = role.renew_statements if role.db_name == account.db_name else []
-        await self._open(ctx, account.db_name).renew(account.name, renewed.expires_ns, statements)
+        await (await self._open(ctx, account.db_name)).renew(account.name, renewed.expires_ns, statements)
         return renewed
 
     @override
@@ -240,10 +245,11 @@ class Database(Engine):
         if marker is not None and marker.expires_ns <= now_ns:
             storage.delete(path)
 
-    def _open(self, ctx: MountContext, name: str) -> Plugin:
+    async def _open(self, ctx: MountContext, name: str) -> Plugin:
         connection = ctx.storage.get(connection_path(name), Connection)
         if connection is None:
             raise InvalidRequest(f"failed to find entry for connection with name: {name!r}")
+        await load_plugin(connection.plugin)
         return database(ctx, name, connection)
 
     # -- existing accounts --

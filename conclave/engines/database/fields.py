@@ -4,10 +4,9 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.engines.database.plugins import plugin_class
+from conclave.engines.database.plugins import check_name, plugin_class
 from conclave.engines.database.records import Connection, Role, StaticRole
 from conclave.engines.database.shown_address import REDACTION, shown_address
-from conclave.engines.database.statements import statement_list
 from conclave.sdk import (
     HIDDEN,
     MULTILINE,
@@ -21,6 +20,7 @@ from conclave.sdk import (
     read_as,
     redacted_in_reads,
 )
+from conclave.sdk.databases.statements import statement_list
 from conclave.sdk.fields.cron import next_ns
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import Seconds, matches_glob, rfc3339
@@ -64,7 +64,7 @@ class WriteConnection(RootRotation):
     plugin_name: Annotated[
         str | None, Meta(description="The kind of database, for example postgresql-database-plugin.")
     ] = None
-    plugin_version: Annotated[str | None, ignored("plugins are part of the server")] = None
+    plugin_version: Annotated[str | None, ignored("each node runs the version that is installed")] = None
     verify_connection: Annotated[
         bool | None, Meta(description="Whether to log in before the write succeeds; true by default.")
     ] = None
@@ -198,6 +198,8 @@ def changed_connection(before: Connection | None, sent: WriteConnection) -> Conn
     plugin = sent.plugin_name or (before.plugin if before else "")
     if not plugin:
         raise InvalidRequest("empty plugin name")
+    if before is None or plugin != before.plugin:
+        check_name(plugin)
     _check_supported(sent, plugin)
     given = {
         name: value for name, value in structs.asdict(sent).items() if name not in OWN_FIELDS and value is not None
@@ -240,7 +242,8 @@ def _check_supported(sent: WriteConnection, plugin: str) -> None:
     for name in TLS_FIELDS:
         if getattr(sent, name) and name not in applied:
             raise InvalidRequest(
-                f"{plugin} does not use {name}; TLS is set in connection_url, and by {', '.join(applied)}"
+                f"{plugin} does not use {name}; TLS is set in connection_url"
+                + (f", and by {', '.join(applied)}" if applied else "")
             )
     if len(sent.connection_url or "") > ADDRESS_CHARACTERS_MAX:
         raise InvalidRequest(f"connection_url has more than {ADDRESS_CHARACTERS_MAX} characters")

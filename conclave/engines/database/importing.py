@@ -5,6 +5,7 @@ from typing import Final
 from msgspec import structs
 from typing_extensions import override
 
+from conclave.engines import DATABASES
 from conclave.engines.database import account_name
 from conclave.engines.database.fields import (
     OWN_FIELDS,
@@ -15,10 +16,10 @@ from conclave.engines.database.fields import (
     changed_static_role,
 )
 from conclave.engines.database.mysql_address import hosts_in
-from conclave.engines.database.plugins import PLUGINS, check_driver, open_plugin, plugin_class
+from conclave.engines.database.plugins import check_driver, open_plugin, plugin_class
 from conclave.engines.database.records import Account, Connection, Role, StaticRole
 from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, connection_path, due_ns, settings_of, static_path
-from conclave.engines.database.statements import statement_list
+from conclave.sdk.databases.statements import statement_list
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.cron import next_ns
 from conclave.sdk.formats import NANOSECONDS
@@ -68,7 +69,7 @@ class DatabaseImporter(Importer):
 
 def _import_connection(ctx: ImportContext, name: str, record: Record) -> None:
     path, plugin = connection_path(name), record.text("plugin_name")
-    if plugin not in PLUGINS:
+    if plugin not in DATABASES:
         raise Unsupported(f"Conclave has no plugin {plugin}", _KEEP_SOURCE)
     details = record.child("connection_details")
     unused = set(TLS_FIELDS) - set(plugin_class(plugin).tls_fields)  # the source stores any field

@@ -18,8 +18,9 @@ from typing import Any, ClassVar, Final
 from typing_extensions import override
 
 from conclave.engines.database.mysql_address import Address, address_of
-from conclave.engines.database.placeholders import MYSQL
-from conclave.engines.database.plugins import (
+from conclave.sdk import Unavailable
+from conclave.sdk.connectors.http_client import cause_of
+from conclave.sdk.databases import (
     NameTaken,
     NotReached,
     Plugin,
@@ -31,11 +32,10 @@ from conclave.engines.database.plugins import (
     prepared,
     reason,
 )
-from conclave.engines.database.pool import Pool, limits
-from conclave.engines.database.statements import expanded, expiration, has_statements
-from conclave.engines.database.tls import tls_context
-from conclave.sdk import Unavailable
-from conclave.sdk.connectors.http_client import cause_of
+from conclave.sdk.databases.placeholders import MYSQL
+from conclave.sdk.databases.pool import Pool, limits
+from conclave.sdk.databases.statements import expanded, expiration, has_statements
+from conclave.sdk.databases.tls import tls_context
 
 CONNECT_SECONDS_MAX: Final = 6
 ROTATION: Final = "ALTER USER '{{username}}'@'%' IDENTIFIED BY '{{password}}';"
@@ -61,6 +61,8 @@ class MySql(Plugin):
     syntax = MYSQL
     name_bytes_max = 0
     tls_fields = ("tls_ca", "tls_certificate_key", "tls_server_name", "tls_skip_verify")
+    library = ("aiomysql", "mysql")
+    feature = None
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._address = settings, address_of(settings)

@@ -16,10 +16,10 @@ from urllib.parse import unquote, unquote_plus
 
 from msgspec import Struct
 
-from conclave.engines.database.plugins import Settings
-from conclave.engines.database.statements import expanded
-from conclave.engines.database.tls import certificates_of, key_of
 from conclave.sdk import InvalidRequest
+from conclave.sdk.databases import Settings
+from conclave.sdk.databases.statements import expanded
+from conclave.sdk.databases.tls import certificates_of, key_of
 from conclave.sdk.formats import Tls, clean_value
 
 PORT: Final = 3306

@@ -1,217 +1,47 @@
-"""Database plugins: their interface and their registry.
+"""Finds the plugin of a connection in `conclave.engines.DATABASES`. `conclave.sdk.databases` has their interface.
 
-A new plugin is a subclass of `Plugin` and a line in `PLUGINS`. Drivers are optional: each is imported when a connection
-is first opened.
+Drivers are optional: each is imported when a connection is first opened.
 """
 
-import asyncio
-import importlib
-import re
-from collections.abc import Callable, Sequence
-from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
-
-from msgspec import Struct
-
-from conclave.engines.database.placeholders import Syntax
-from conclave.engines.database.statements import filled
-from conclave.sdk import InvalidRequest, RequestError, Unavailable
-
-T = TypeVar("T")
-INLINE_CHARACTERS_MAX: Final = 2_048
-"""Longer statements are scanned in a thread, because that can take more than 5 ms."""
-MESSAGE_CHARACTERS_MAX: Final = 1_000
-FRAGMENT_CHARACTERS_MIN: Final = 6
-"""The shortest part of a new password that is hidden in a message."""
-_ABOUT_ACCOUNTS: Final = re.compile(r"\b(?:role|user)\b", re.IGNORECASE)
+from conclave.engines import DATABASES
+from conclave.sdk import InvalidRequest
+from conclave.sdk.databases import Plugin, Settings, driver
+from conclave.sdk.registry import NotLoaded
 
 
-class Settings(Struct, frozen=True):
-    """What a connection is opened with.
-
-    Attributes:
-        details: the plugin's fields, as they were written.
-        username: of the engine's account.
-        passwords: of that account; the first that opens the database counts.
-        opened: see `records.Connection`.
-        is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
-        is_new: whether it is being written. Stored connections keep working with parameters that a write rejects.
-    """
-
-    plugin: str
-    details: dict[str, Any]
-    username: str
-    passwords: tuple[str, ...]
-    opened: int = 0
-    is_confined: bool = False
-    is_new: bool = False
-
-    def __repr__(self) -> str:
-        return f"Settings({self.plugin!r})"
-
-
-class NotReached(Unavailable):
-    """Nothing was sent to the database: it is unreachable, or rejects the engine's login."""
-
-
-class Rejected(InvalidRequest):
-    """The database rejects a statement.
-
-    Attributes:
-        code: the database's code of the error; empty if the statement was not sent.
-    """
-
-    def __init__(self, message: str, code: str = "") -> None:
-        super().__init__(message)
-        self.code = code
-
-
-class NameTaken(Rejected):
-    """An account of this name existed before, and nothing has changed."""
-
-
-class Plugin(Protocol):
-    """An open database. Each method can raise `NotReached`, `Rejected`, or `Unavailable` if the outcome is unknown."""
-
-    name_template: ClassVar[str]
-    default_creation: ClassVar[list[str]]
-    """Statements for roles that have none; none: such a role is rejected."""
-    syntax: ClassVar[Syntax | None]
-    """How its statements are read by default; None if they are not SQL."""
-    name_bytes_max: ClassVar[int]
-    """Where the database would cut a name off; 0 if it does not."""
-    tls_fields: ClassVar[tuple[str, ...]]
-    """The fields about TLS that it applies."""
-    needs_upgrade: bool
-    """Whether programs before `Feature.VAULT_FIELDS` would misread its settings."""
-
-    def __init__(self, settings: Settings) -> None:
-        """Take the settings; nothing is opened yet.
-
-        Raises:
-            InvalidRequest: a field is missing or cannot be used.
-        """
-
-    async def verify(self) -> str:
-        """Log in, and return the password that is valid."""
-
-    async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """Create an account.
-
-        Raises:
-            NameTaken: it exists already.
-        """
-
-    async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
-        """Extend the lifetime of an account."""
-
-    async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
-        """Delete an account, if it is there. If that is rejected, take as much of its access away as possible.
-
-        `hosts` are those that its creation has named, in MySQL.
-        """
-
-    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
-        """Give an existing account another password."""
-
-    async def aclose(self) -> None:
-        """Close all connections."""
-
-
-PLUGINS: Final[dict[str, tuple[str, str]]] = {
-    "postgresql-database-plugin": ("postgresql", "PostgreSql"),
-    "mysql-database-plugin": ("mysql", "MySql"),
-    "mysql-aurora-database-plugin": ("mysql", "OldMySql"),
-    "mysql-rds-database-plugin": ("mysql", "OldMySql"),
-    "mysql-legacy-database-plugin": ("mysql", "OldMySql"),
-    "redis-database-plugin": ("redis", "Redis"),
-    "valkey-database-plugin": ("redis", "Redis"),
-}
-"""Module and class of each plugin name."""
-_DRIVERS: Final = {"postgresql": "asyncpg", "mysql": "aiomysql", "redis": "redis"}
-"""The driver of each module; the extra that brings it has the module's name."""
-
-
-def plugin_class(name: str) -> type[Plugin]:
-    """Return the class of a plugin.
+def check_name(name: str) -> None:
+    """Check the name of a plugin in a request.
 
     Raises:
         InvalidRequest: there is no such plugin.
     """
-    if name not in PLUGINS:
-        known = ", ".join(PLUGINS)
-        raise InvalidRequest(f"unknown plugin {name!r}; this server has {known}")
-    module, kind = PLUGINS[name]
-    return cast("type[Plugin]", getattr(importlib.import_module(f"conclave.engines.database.{module}"), kind))
+    if name not in DATABASES:
+        raise InvalidRequest(f"unknown plugin {name!r}; this server has {', '.join(DATABASES)}")
 
 
-def driver(module: str, extra: str) -> Any:
-    """Import a database's driver.
+def plugin_class(name: str) -> type[Plugin]:
+    """Return the class of a connection's plugin.
 
     Raises:
-        InvalidRequest: it is not installed; the message names the extra that brings it.
+        NotLoaded: this node does not have it, or cannot import it.
     """
-    try:
-        return importlib.import_module(module)
-    except ImportError:
-        raise InvalidRequest(
-            f"the driver {module!r} is not installed on this node: install Conclave with the extra '{extra}'"
-        ) from None
+    if name not in DATABASES:
+        raise NotLoaded(f'this node does not have the database plugin "{name}"; name its package in the key "plugins"')
+    return DATABASES[name]
+
+
+async def load_plugin(name: str) -> type[Plugin]:
+    """Return `plugin_class`; the first call waits for its import in a thread."""
+    await DATABASES.load(name)
+    return plugin_class(name)
 
 
 def check_driver(plugin: str) -> None:
     """Check that this node has the driver of a plugin; raises like `driver`."""
-    module, _ = PLUGINS[plugin]
-    driver(_DRIVERS[module], module)
+    if library := plugin_class(plugin).library:
+        driver(*library)
 
 
 def open_plugin(settings: Settings) -> Plugin:
     """Return a database that opens its connections when they are needed."""
     return plugin_class(settings.plugin)(settings)
-
-
-def reason(error: BaseException) -> str:
-    """Return the message of a driver's error, or of the system's."""
-    if isinstance(error, RequestError):
-        return str(error)
-    return str(error) or type(error).__name__
-
-
-def hidden(text: str, passwords: Sequence[str], new_passwords: Sequence[str] = ()) -> str:
-    """Return a message of a database without the passwords that it may quote.
-
-    Args:
-        passwords: of the engine's account.
-        new_passwords: those in statements. Messages quote them with escapes, or cut off, so their parts are hidden too.
-    """
-    size = FRAGMENT_CHARACTERS_MIN
-    forms = [form for each in new_passwords for form in (each, re.sub(r"""['\\]""", r"\g<0>\g<0>", each))]
-    parts = {form[at : at + size] for form in forms for at in range(len(form) - size + 1)}
-    characters = list(text[:MESSAGE_CHARACTERS_MAX])
-    for secret in filter(None, {*passwords, *forms, *parts}):
-        at = text.find(secret, 0, len(characters) + len(secret))
-        while 0 <= at < len(characters):
-            characters[at : at + len(secret)] = "\0" * len(secret)
-            at = text.find(secret, at + len(secret), MESSAGE_CHARACTERS_MAX + len(secret))
-    return re.sub("\0+", "[password]", "".join(characters))
-
-
-async def scanned(statements: Sequence[str], work: Callable[[], T]) -> T:
-    """Return the result of work on statements, without delaying other requests."""
-    return work() if sum(map(len, statements)) <= INLINE_CHARACTERS_MAX else await asyncio.to_thread(work)
-
-
-async def prepared(statements: Sequence[str], values: dict[str, str], syntax: Syntax) -> list[str]:
-    """Return the single statements of a field with their values; see `statements.filled`.
-
-    Raises:
-        Rejected: a value cannot be quoted.
-    """
-    try:
-        return await scanned(statements, lambda: filled(statements, values, syntax))
-    except InvalidRequest as error:
-        raise Rejected(str(error)) from None
-
-
-def is_about_accounts(statements: Sequence[str]) -> bool:
-    """Tell whether expanded statements manage the database's own accounts, rather than rows of an application's table."""
-    return any(_ABOUT_ACCOUNTS.search(statement) for statement in statements)

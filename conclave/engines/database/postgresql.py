@@ -23,8 +23,9 @@ from typing import Any, ClassVar, Final
 
 from typing_extensions import override
 
-from conclave.engines.database.placeholders import POSTGRESQL, Syntax
-from conclave.engines.database.plugins import (
+from conclave.engines.database.postgresql_address import Address, address_of
+from conclave.sdk import InvalidRequest, Unavailable
+from conclave.sdk.databases import (
     NameTaken,
     NotReached,
     Plugin,
@@ -36,11 +37,10 @@ from conclave.engines.database.plugins import (
     prepared,
     reason,
 )
-from conclave.engines.database.pool import Pool, limits
-from conclave.engines.database.postgresql_address import Address, address_of
-from conclave.engines.database.statements import expanded, expiration, has_statements
-from conclave.engines.database.tls import tls_context
-from conclave.sdk import InvalidRequest, Unavailable
+from conclave.sdk.databases.placeholders import POSTGRESQL, Syntax
+from conclave.sdk.databases.pool import Pool, limits
+from conclave.sdk.databases.statements import expanded, expiration, has_statements
+from conclave.sdk.databases.tls import tls_context
 
 GRACE_NS: Final = 5 * 10**9
 """How much longer than its lease the database lets an account live."""
@@ -99,6 +99,8 @@ class PostgreSql(Plugin):
     syntax = POSTGRESQL
     name_bytes_max = 63
     tls_fields = ("tls_ca", "tls_certificate", "private_key")
+    library = ("asyncpg", "postgresql")
+    feature = None
 
     def __init__(self, settings: Settings) -> None:
         self._addresses = {password: address_of(settings, password) for password in settings.passwords}

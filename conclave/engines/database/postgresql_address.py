@@ -15,9 +15,9 @@ from urllib.parse import unquote
 
 from msgspec import structs
 
-from conclave.engines.database.plugins import Settings
-from conclave.engines.database.tls import certificates_of, key_of
 from conclave.sdk import InvalidRequest
+from conclave.sdk.databases import Settings
+from conclave.sdk.databases.tls import certificates_of, key_of
 from conclave.sdk.formats import Tls, clean_value, libpq
 
 _TEMPLATE: Final = re.compile(r"\{\{(username|password)\}\}")

@@ -13,11 +13,11 @@ from urllib.parse import parse_qsl, urlsplit
 
 from typing_extensions import override
 
-from conclave.engines.database.plugins import NotReached, Plugin, Rejected, Settings, driver, hidden, reason
-from conclave.engines.database.pool import limits
-from conclave.engines.database.statements import expanded
-from conclave.engines.database.tls import certificates_of
 from conclave.sdk import InvalidRequest, Unavailable
+from conclave.sdk.databases import NotReached, Plugin, Rejected, Settings, driver, hidden, reason
+from conclave.sdk.databases.pool import limits
+from conclave.sdk.databases.statements import expanded
+from conclave.sdk.databases.tls import certificates_of
 from conclave.sdk.formats import clean_value
 
 CALL_SECONDS_MAX: Final = 6
@@ -32,6 +32,8 @@ class Redis(Plugin):
     syntax = None
     name_bytes_max = 0
     tls_fields = ("tls", "ca_cert", "insecure_tls")
+    library = ("redis", "redis")
+    feature = None
 
     def __init__(self, settings: Settings) -> None:
         details = dict(settings.details)

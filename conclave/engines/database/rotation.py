@@ -13,9 +13,10 @@ from typing import Any, Final
 from msgspec import structs
 
 from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
-from conclave.engines.database.plugins import NotReached, Plugin, Rejected, Settings, open_plugin
+from conclave.engines.database.plugins import load_plugin, open_plugin
 from conclave.engines.database.records import Connection, StaticRole
 from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Response, Step
+from conclave.sdk.databases import NotReached, Plugin, Rejected, Settings
 from conclave.sdk.fields.cron import next_ns
 from conclave.sdk.formats import NANOSECONDS
 
@@ -105,6 +106,9 @@ async def rotate(ctx: MountContext, name: str, *, new_role: StaticRole | None = 
             step.schedule(STATIC_TASK + name, step.now_ns + RESUME_NS, target=role.db_name)
         return Response({"role": role, "connection": connection})
 
+    known = new_role or ctx.storage.get(static_path(name), StaticRole)
+    if known is not None:  # without its plugin, a rotation does not even begin
+        await load_plugin(connection_of(ctx, known.db_name, name).plugin)
     written = (await ctx.atomically(write_down)).data
     role: StaticRole = written["role"]
     try:
@@ -193,6 +197,7 @@ async def rotate_root(ctx: MountContext, name: str) -> Step:
         raise InvalidRequest("unable to rotate root credentials: no username and password in configuration")
     if has_password_in_address(connection) and "{{password}}" not in connection.details["connection_url"]:
         raise InvalidRequest("unable to rotate root credentials: write {{password}} for the password in connection_url")
+    await load_plugin(connection.plugin)
     valid = await database(ctx, name, connection).verify()
 
     def write_down(step: MountContext) -> Response:
@@ -230,6 +235,7 @@ async def run_task(ctx: MountContext, task: str) -> Step | None:
         connection = ctx.storage.get(connection_path(name), Connection)
         if connection is None or not connection.next_password:
             return None
+        await load_plugin(connection.plugin)
         valid = await database(ctx, name, connection).verify()
         return lambda step: _commit_root(step, name, connection, valid)
     name = task.removeprefix(STATIC_TASK)

@@ -4,15 +4,16 @@ import sys
 
 import pytest
 
-from conclave.engines.database.plugins import PLUGINS, check_driver
+from conclave.engines import DATABASES
+from conclave.engines.database.plugins import check_driver
 from conclave.sdk import InvalidRequest
 
 
-@pytest.mark.parametrize("plugin", PLUGINS)
+@pytest.mark.parametrize("plugin", DATABASES)
 def test_a_missing_driver_is_named_with_its_extra(plugin, monkeypatch):
     check_driver(plugin)
-    for module in ("asyncpg", "aiomysql", "redis"):
-        monkeypatch.setitem(sys.modules, module, None)
+    module, extra = DATABASES[plugin].library
+    monkeypatch.setitem(sys.modules, module, None)
 
-    with pytest.raises(InvalidRequest, match=f"with the extra '{PLUGINS[plugin][0]}'"):
+    with pytest.raises(InvalidRequest, match=f"with the extra '{extra}'"):
         check_driver(plugin)

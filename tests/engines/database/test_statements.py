@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from conclave.engines.database.placeholders import MYSQL, POSTGRESQL, Syntax
-from conclave.engines.database.plugins import hidden
-from conclave.engines.database.statements import MARKS_MAX, expanded, filled, plain_name, statement_list
+from conclave.sdk.databases import hidden
+from conclave.sdk.databases.placeholders import MYSQL, POSTGRESQL, Syntax
+from conclave.sdk.databases.statements import MARKS_MAX, expanded, filled, plain_name, statement_list
 from conclave.sdk.errors import InvalidRequest
 
 ODD = 'O\'Hara "x" `y` \\ $$ ; --'

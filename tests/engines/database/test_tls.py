@@ -2,9 +2,9 @@
 
 import ssl
 
-from conclave.engines.database.plugins import Settings
 from conclave.engines.database.redis import Redis
-from conclave.engines.database.tls import tls_context
+from conclave.sdk.databases import Settings
+from conclave.sdk.databases.tls import tls_context
 from conclave.sdk.formats import Tls
 from tests.support.certificates import CA, issue
 

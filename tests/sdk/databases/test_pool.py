@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from conclave.engines.database.pool import WAIT_SECONDS_MAX, Limits, Pool
+from conclave.sdk.databases.pool import WAIT_SECONDS_MAX, Limits, Pool
 from conclave.sdk.errors import Unavailable
 from tests.support.fakes import on_loop
 
@@ -69,7 +69,7 @@ async def test_a_process_that_was_frozen_gives_no_order_that_is_too_old(monkeypa
     driver = Driver()
     pool = driver.pool(Limits())
     clock = iter((0.0, 1.0, WAIT_SECONDS_MAX + 2))  # asked, connected, and then it is looked at
-    monkeypatch.setattr("conclave.engines.database.pool.time", SimpleNamespace(monotonic=lambda: next(clock)))
+    monkeypatch.setattr("conclave.sdk.databases.pool.time", SimpleNamespace(monotonic=lambda: next(clock)))
 
     with pytest.raises(Unavailable):
         async with pool.connection():

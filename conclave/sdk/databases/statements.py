@@ -17,8 +17,8 @@ from typing import Any, Final
 
 import msgspec
 
-from conclave.engines.database.placeholders import QUOTES, Kind, Span, Syntax, scan
 from conclave.sdk import InvalidRequest
+from conclave.sdk.databases.placeholders import QUOTES, Kind, Span, Syntax, scan
 from conclave.sdk.formats import NANOSECONDS, TextError, clean_value, decode_text
 
 STATEMENTS_MAX: Final = 100

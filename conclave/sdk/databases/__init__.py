@@ -1,0 +1,194 @@
+"""Plugins of the database engine: their interface, `Plugin`, and what they share.
+
+`statements.py` puts names and passwords safely into the operator's SQL, `pool.py` reuses connections, and `tls.py` reads a
+connection's certificates.
+"""
+
+import asyncio
+import importlib
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from typing import Any, ClassVar, Final, TypeVar
+
+from msgspec import Struct
+
+from conclave.sdk import Feature, InvalidRequest, RequestError, Unavailable
+from conclave.sdk.databases.placeholders import Syntax
+from conclave.sdk.databases.statements import filled
+
+T = TypeVar("T")
+INLINE_CHARACTERS_MAX: Final = 2_048
+"""Longer statements are scanned in a thread, because that can take more than 5 ms."""
+MESSAGE_CHARACTERS_MAX: Final = 1_000
+FRAGMENT_CHARACTERS_MIN: Final = 6
+"""The shortest part of a new password that is hidden in a message."""
+_ABOUT_ACCOUNTS: Final = re.compile(r"\b(?:role|user)\b", re.IGNORECASE)
+
+
+class Settings(Struct, frozen=True):
+    """What a connection is opened with.
+
+    Attributes:
+        details: the plugin's fields, as they were written.
+        username: of the engine's account.
+        passwords: of that account; the first that opens the database counts.
+        opened: see `records.Connection`.
+        is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
+        is_new: whether it is being written. Stored connections keep working with parameters that a write rejects.
+    """
+
+    plugin: str
+    details: dict[str, Any]
+    username: str
+    passwords: tuple[str, ...]
+    opened: int = 0
+    is_confined: bool = False
+    is_new: bool = False
+
+    def __repr__(self) -> str:
+        return f"Settings({self.plugin!r})"
+
+
+class NotReached(Unavailable):
+    """Nothing was sent to the database: it is unreachable, or rejects the engine's login."""
+
+
+class Rejected(InvalidRequest):
+    """The database rejects a statement.
+
+    Attributes:
+        code: the database's code of the error; empty if the statement was not sent.
+    """
+
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class NameTaken(Rejected):
+    """An account of this name existed before, and nothing has changed."""
+
+
+class Plugin(ABC):
+    """An open database. Each method can raise `NotReached`, `Rejected`, or `Unavailable` if the outcome is unknown."""
+
+    name_template: ClassVar[str] = (
+        '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (random 20) (unix_time) }}'
+    )
+    """The names of accounts, unless the connection has a `username_template`."""
+    default_creation: ClassVar[list[str]] = []
+    """Statements for roles that have none; none: such a role is rejected."""
+    syntax: ClassVar[Syntax | None] = None
+    """How its statements are read by default; None if they are not SQL."""
+    name_bytes_max: ClassVar[int] = 0
+    """Where the database would cut a name off; 0 if it does not."""
+    tls_fields: ClassVar[tuple[str, ...]] = ()
+    """The fields about TLS that it applies."""
+    library: ClassVar[tuple[str, str] | None] = None
+    """The module of an optional driver, and the extra that brings it."""
+    feature: ClassVar[Feature | None] = Feature.PROVIDERS
+    """What every member of the cluster needs before a connection can use it."""
+    needs_upgrade: bool = False
+    """Whether programs before `Feature.VAULT_FIELDS` would misread its settings."""
+
+    @abstractmethod
+    def __init__(self, settings: Settings) -> None:
+        """Take the settings; nothing is opened yet.
+
+        Raises:
+            InvalidRequest: a field is missing or cannot be used.
+        """
+
+    @abstractmethod
+    async def verify(self) -> str:
+        """Log in, and return the password that is valid."""
+
+    @abstractmethod
+    async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """Create an account.
+
+        Raises:
+            NameTaken: it exists already.
+        """
+
+    @abstractmethod
+    async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """Extend the lifetime of an account."""
+
+    @abstractmethod
+    async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
+        """Delete an account, if it is there. If that is rejected, take as much of its access away as possible.
+
+        `hosts` are those that its creation has named, in MySQL.
+        """
+
+    @abstractmethod
+    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
+        """Give an existing account another password."""
+
+    @abstractmethod
+    async def aclose(self) -> None:
+        """Close all connections."""
+
+
+def driver(module: str, extra: str) -> Any:
+    """Import a database's driver.
+
+    Raises:
+        InvalidRequest: it is not installed; the message names the extra that brings it.
+    """
+    try:
+        return importlib.import_module(module)
+    except ImportError:
+        raise InvalidRequest(
+            f"the driver {module!r} is not installed on this node: install Conclave with the extra '{extra}'"
+        ) from None
+
+
+def reason(error: BaseException) -> str:
+    """Return the message of a driver's error, or of the system's."""
+    if isinstance(error, RequestError):
+        return str(error)
+    return str(error) or type(error).__name__
+
+
+def hidden(text: str, passwords: Sequence[str], new_passwords: Sequence[str] = ()) -> str:
+    """Return a message of a database without the passwords that it may quote.
+
+    Args:
+        passwords: of the engine's account.
+        new_passwords: those in statements. Messages quote them with escapes, or cut off, so their parts are hidden too.
+    """
+    size = FRAGMENT_CHARACTERS_MIN
+    forms = [form for each in new_passwords for form in (each, re.sub(r"""['\\]""", r"\g<0>\g<0>", each))]
+    parts = {form[at : at + size] for form in forms for at in range(len(form) - size + 1)}
+    characters = list(text[:MESSAGE_CHARACTERS_MAX])
+    for secret in filter(None, {*passwords, *forms, *parts}):
+        at = text.find(secret, 0, len(characters) + len(secret))
+        while 0 <= at < len(characters):
+            characters[at : at + len(secret)] = "\0" * len(secret)
+            at = text.find(secret, at + len(secret), MESSAGE_CHARACTERS_MAX + len(secret))
+    return re.sub("\0+", "[password]", "".join(characters))
+
+
+async def scanned(statements: Sequence[str], work: Callable[[], T]) -> T:
+    """Return the result of work on statements, without delaying other requests."""
+    return work() if sum(map(len, statements)) <= INLINE_CHARACTERS_MAX else await asyncio.to_thread(work)
+
+
+async def prepared(statements: Sequence[str], values: dict[str, str], syntax: Syntax) -> list[str]:
+    """Return the single statements of a field with their values; see `statements.filled`.
+
+    Raises:
+        Rejected: a value cannot be quoted.
+    """
+    try:
+        return await scanned(statements, lambda: filled(statements, values, syntax))
+    except InvalidRequest as error:
+        raise Rejected(str(error)) from None
+
+
+def is_about_accounts(statements: Sequence[str]) -> bool:
+    """Tell whether expanded statements manage the database's own accounts, rather than rows of an application's table."""
+    return any(_ABOUT_ACCOUNTS.search(statement) for statement in statements)

@@ -18,9 +18,9 @@ from conclave.config.reader import ENVIRONMENT_PREFIXES, ConfigError, load_seal_
 from conclave.formats.text import TextError
 from conclave.migration.errors import Unreadable
 from conclave.migration.keys import Blob, Seal, aes_gcm_open
+from conclave.sdk.seals import SealFailed
 from conclave.storage.barrier.seal import StoredKey
 from conclave.system.seals import load_service
-from conclave.system.seals.service import SealFailed
 from conclave.system.seals.static import StaticKey
 
 _CLIENT_VARIABLES: Final = frozenset(

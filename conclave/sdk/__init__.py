@@ -10,7 +10,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 * `fields`: the bodies of requests, and kinds of values such as address ranges and schedules
 * `auth`: the `token_…` fields, roles and checks of auth methods
 * `connectors`: clients of external systems
-* `databases`: the interface of the database engine's plugins
+* `databases`, `seals`: the interfaces of the database engine's plugins, and of automatic seals
 * `hints`: what the web interface cannot derive from an operation's declaration
 * `search`: the declaration of secrets that `sys/search` finds
 * `importing`: the translation of an engine's records from a snapshot of Vault or OpenBao

@@ -33,6 +33,7 @@ from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
+from conclave.sdk.seals import SealFailed
 from conclave.server.declared_audit import DeclaredAudit, check
 from conclave.server.directories import CACHE_MARKER
 from conclave.server.gauges import Gauges
@@ -53,7 +54,6 @@ from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes import System
 from conclave.system.seals import load_seals
-from conclave.system.seals.service import SealFailed
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
 from conclave.workers.pool.fork_server import ForkServer

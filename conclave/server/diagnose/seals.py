@@ -5,6 +5,7 @@ import os
 from collections.abc import Iterator
 
 from conclave.config.schema import ServerConfig
+from conclave.sdk.seals import SealFailed
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.diagnose.storage import known_state
 from conclave.server.options import StartFailed
@@ -13,7 +14,6 @@ from conclave.server.self_init.values import Sources
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import SHAMIR, SealConfig
 from conclave.system.seals import load_seals
-from conclave.system.seals.service import SealFailed
 
 
 def encryption(config: ServerConfig, name: str) -> Iterator[Result]:

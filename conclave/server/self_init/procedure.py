@@ -28,12 +28,12 @@ from conclave.cluster.errors import ClusterError, NoQuorum
 from conclave.config.schema import ExternalStorage, Initialize, ServerConfig
 from conclave.sdk.engine import Request
 from conclave.sdk.errors import RequestError, Unavailable
+from conclave.sdk.seals import SealFailed
 from conclave.server.options import StartFailed
 from conclave.server.self_init.values import BadValue, Sources, converted
 from conclave.storage.environment import sync_directory
 from conclave.system.join.requests import JoinTarget, has_cluster
 from conclave.system.lifecycle import ALREADY_INITIALIZED, Lifecycle
-from conclave.system.seals.service import SealFailed
 
 log = logging.getLogger(__name__)
 

@@ -1,6 +1,6 @@
 """Automatic seals: the key services that encrypt the unseal key.
 
-    Start with `service.py`, the interface. `choice.py` decides which seal opens a state; each other file is one service.
+`sdk/seals.py` is their interface. `choice.py` decides which seal opens a state; each other file is one service.
 For a new service, add a file here, a block in `config/seals.py`, and a line in `_SERVICES`.
 """
 
@@ -11,8 +11,8 @@ from typing import Final
 from conclave.config.seals import Seal, ShamirSeal
 from conclave.formats.text import TextError
 from conclave.sdk.errors import RequestError
+from conclave.sdk.seals import KeyService, SealFailed
 from conclave.system.seals.choice import Seals
-from conclave.system.seals.service import KeyService, SealFailed
 
 _SERVICES: Final = {
     "static": "static:StaticKey",

@@ -7,8 +7,8 @@ import botocore.config
 import botocore.session
 
 from conclave.config.seals import AwsSeal
+from conclave.sdk.seals import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_header, silence
 from conclave.storage.barrier.seal import StoredKey
-from conclave.system.seals.service import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_header, silence
 
 DEFAULT_REGION: Final = "us-east-1"
 
@@ -26,12 +26,12 @@ class AwsKms(BlockingService):
         if block.shared_creds_filename:
             self._session.set_config_variable("credentials_file", block.shared_creds_filename)
 
-    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+    def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         with contextlib.closing(self._client()) as client:
             response = client.encrypt(KeyId=self._block.kms_key_id, Plaintext=plaintext)
         return response["KeyId"], response["CiphertextBlob"]
 
-    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+    def decrypt_blocking(self, stored: StoredKey) -> bytes:
         # The ciphertext names its key. So it still opens after an alias has moved, and in another region of the key.
         with contextlib.closing(self._client()) as client:
             return bytes(client.decrypt(CiphertextBlob=stored.ciphertext)["Plaintext"])

@@ -10,8 +10,8 @@ from azure.keyvault.keys import KeyClient
 from azure.keyvault.keys.crypto import KeyWrapAlgorithm
 
 from conclave.config.seals import AzureSeal
+from conclave.sdk.seals import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
 from conclave.storage.barrier.seal import StoredKey
-from conclave.system.seals.service import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
 
 _CLOUDS: Final = {
     "azurepubliccloud": ("vault.azure.net", "login.microsoftonline.com"),
@@ -40,14 +40,14 @@ class AzureKeyVault(BlockingService):
             raise SealFailed("client_secret needs tenant_id and client_id")
         silence("azure", "msal", "urllib3")
 
-    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+    def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         name = self._block.key_name
         with self._client() as client:
             version = client.get_key(name).properties.version
             key = client.get_cryptography_client(name, key_version=version)
             return f"{name}/{version}", key.wrap_key(KeyWrapAlgorithm.rsa_oaep_256, plaintext).encrypted_key
 
-    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+    def decrypt_blocking(self, stored: StoredKey) -> bytes:
         named = _KEY_ID.fullmatch(stored.key_id)
         if named is None:
             raise SealFailed("the stored key id is not a name with a version")

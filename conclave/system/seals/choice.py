@@ -13,8 +13,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from conclave.sdk.seals import KeyService, SealFailed
 from conclave.storage.barrier.seal import SHAMIR, SealConfig
-from conclave.system.seals.service import KeyService, SealFailed
 
 NOT_CONFIGURED: Final = (
     'the data is protected by seal "{type}", which this node\'s configuration lacks: add that block and restart; '

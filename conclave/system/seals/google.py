@@ -7,8 +7,8 @@ from google.cloud import kms_v1
 
 from conclave.config.seals import GoogleSeal
 from conclave.formats.text import TextError
+from conclave.sdk.seals import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
 from conclave.storage.barrier.seal import StoredKey
-from conclave.system.seals.service import NETWORK_SECONDS_MAX, BlockingService, SealFailed, secret_text, silence
 
 
 class GoogleKms(BlockingService):
@@ -22,12 +22,12 @@ class GoogleKms(BlockingService):
         super().__init__(block, self._name)
         silence("google", "urllib3")
 
-    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+    def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         with self._client() as client:
             response = client.encrypt(name=self._name, plaintext=plaintext, retry=None, timeout=NETWORK_SECONDS_MAX)
         return response.name, response.ciphertext
 
-    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+    def decrypt_blocking(self, stored: StoredKey) -> bytes:
         with self._client() as client:
             response = client.decrypt(
                 name=self._name, ciphertext=stored.ciphertext, retry=None, timeout=NETWORK_SECONDS_MAX

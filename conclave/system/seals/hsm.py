@@ -15,9 +15,9 @@ import pkcs11
 from pkcs11 import MGF, Attribute, KeyType, Mechanism, ObjectClass
 
 from conclave.config.seals import Pkcs11Seal
+from conclave.sdk.seals import BlockingService, SealFailed, secret_text
 from conclave.storage.barrier.keyring import NONCE_BYTES
 from conclave.storage.barrier.seal import StoredKey
-from conclave.system.seals.service import BlockingService, SealFailed, secret_text
 
 T = TypeVar("T")
 
@@ -79,7 +79,7 @@ class Hsm(BlockingService):
         self._classes = [_CLASSES[_mechanism(block.mechanism)]] if block.mechanism else list(_CLASSES.values())
         self._rejected_pin: str | None = None
 
-    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+    def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         def encrypt(session: Any) -> tuple[str, bytes]:
             key = self._encryption_key(session)
             is_aes = key.object_class == ObjectClass.SECRET_KEY
@@ -89,7 +89,7 @@ class Hsm(BlockingService):
 
         return _login.run(self, encrypt)
 
-    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+    def decrypt_blocking(self, stored: StoredKey) -> bytes:
         method, key_id, label = stored.key_id.split(":", 2)
         kind, start = (ObjectClass.SECRET_KEY, NONCE_BYTES) if method == _GCM else (ObjectClass.PRIVATE_KEY, 0)
 

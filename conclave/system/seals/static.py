@@ -7,10 +7,10 @@ from typing import Final
 
 from conclave.config.seals import StaticSeal
 from conclave.formats.text import TextError, decode_text, one_word
+from conclave.sdk.seals import BlockingService, SealFailed, secret_bytes
 from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
 from conclave.storage.barrier.seal import StoredKey
 from conclave.storage.errors import WrongKey
-from conclave.system.seals.service import BlockingService, SealFailed, secret_bytes
 
 PURPOSE: Final = b"conclave unseal key under static key"
 _MISTYPED_SOURCE: Final = re.compile(r"[.~]*/[a-z0-9_.-]{3,}/[\w./-]+|(file|env):(?!//).*|\$(\{\w+\}|[A-Z0-9_]+)")
@@ -36,7 +36,7 @@ class StaticKey(BlockingService):
         """Return the failure itself: it quotes no external system, only the id that the operator chose."""
         return error
 
-    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+    def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
         return self._block.current_key_id, wrap(self._current, PURPOSE, plaintext)
 
     def key_with_id(self, key_id: str) -> bytes:
@@ -52,7 +52,7 @@ class StaticKey(BlockingService):
             raise SealFailed(f"the data needs the key with the id {key_id!r}; set it as current or previous key")
         return _read(block.previous_key, "previous_key")
 
-    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
+    def decrypt_blocking(self, stored: StoredKey) -> bytes:
         key = self.key_with_id(stored.key_id)
         try:
             plaintext = unwrap(key, PURPOSE, stored.ciphertext)

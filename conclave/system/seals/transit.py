@@ -17,8 +17,8 @@ from conclave.config.seals import TransitSeal
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, read_file
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address
+from conclave.sdk.seals import KeyService, SealFailed, secret_header, silence
 from conclave.storage.barrier.seal import StoredKey
-from conclave.system.seals.service import KeyService, SealFailed, secret_header, silence
 
 log = logging.getLogger(__name__)
 
@@ -57,12 +57,12 @@ class Transit(KeyService):
         super().__init__(block, self._address, block.namespace.strip("/"), self._mount, block.key_name)
         silence("httpx", "httpcore")
 
-    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+    async def encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
         data = await self._use_key("encrypt", {"plaintext": base64.b64encode(plaintext).decode()})
         version = data.ciphertext.partition(":")[2].partition(":")[0]  # vault:v1:…
         return self._block.key_id_prefix + version, data.ciphertext.encode()
 
-    async def _decrypt(self, stored: StoredKey) -> bytes:
+    async def decrypt(self, stored: StoredKey) -> bytes:
         return (await self._use_key("decrypt", {"ciphertext": stored.ciphertext.decode()})).plaintext
 
     async def cluster_id(self) -> str:

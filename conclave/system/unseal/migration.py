@@ -27,12 +27,12 @@ from conclave.core.seal.unseal_public_key import put_unseal_key
 from conclave.core.state.view import AREA_CLUSTER, StateView
 from conclave.sdk.engine import Feature
 from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.seals import KeyService, SealFailed
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import ROOT_KEY_KEY, SEAL_CONFIG_KEY, SealConfig, unwrap_root_key, wrap_root_key
 from conclave.storage.errors import WrongKey
 from conclave.system.join.joiner import WRONG_KEY
 from conclave.system.seals.choice import Seals
-from conclave.system.seals.service import KeyService, SealFailed
 from conclave.system.unseal.recovery_keys import Recovery
 from conclave.system.unseal.retrying import Retrying
 from conclave.system.unseal.root_key_rotation import CHANGING, RootKeyRotation, RootKeyWriter

@@ -19,10 +19,10 @@ from conclave.core.node.vault import Vault
 from conclave.core.seal import join_proofs
 from conclave.core.seal.shares import Progress, parse_share
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.seals import SealFailed
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.system.join.joiner import Joiner
 from conclave.system.seals.choice import Seals
-from conclave.system.seals.service import SealFailed
 from conclave.system.unseal.migration import SealManager
 from conclave.system.unseal.opening import Opening
 from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS, Recovery

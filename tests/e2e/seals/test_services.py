@@ -19,10 +19,10 @@ from conclave.config.schema import ServerConfig
 from conclave.config.seals import SEALS, AwsSeal, Pkcs11Seal, Seal, StaticSeal, TransitSeal
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.errors import Unavailable
+from conclave.sdk.seals import KeyService, SealFailed
 from conclave.server.sockets import node_addresses
 from conclave.system import seals
 from conclave.system.seals import hsm, load_seals, transit
-from conclave.system.seals.service import KeyService, SealFailed
 from tests.e2e.seals.services import SECRET, Service, SoftHsm, Transit, key_service, pem_of
 from tests.system.snapshot_files import come_true
 

@@ -13,12 +13,12 @@ from conclave.api.restrictions import REKEY_PREFIX, Restrictions, Rules
 from conclave.cluster.features import PROTOCOL
 from conclave.config.seals import StaticSeal
 from conclave.core.request.outcomes import Outcome
+from conclave.sdk import seals as service_module
 from conclave.sdk.engine import Operation
+from conclave.sdk.seals import SealFailed
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig, StoredKey
 from conclave.system.lifecycle import UnsafeOptions
-from conclave.system.seals import service as service_module
 from conclave.system.seals.choice import Seals
-from conclave.system.seals.service import SealFailed
 from conclave.system.seals.static import StaticKey
 from conclave.system.unseal import retrying
 from conclave.system.unseal.migration import MIGRATING, NOT_UPGRADED
@@ -45,15 +45,15 @@ class Key(StaticKey):
             )
         )
 
-    async def _decrypt(self, stored: StoredKey) -> bytes:
+    async def decrypt(self, stored: StoredKey) -> bytes:
         if self.hangs:
             await asyncio.Event().wait()
         if self.is_down:
             raise SealFailed("down")
-        return self._decrypt_blocking(stored)
+        return self.decrypt_blocking(stored)
 
-    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
-        return self._encrypt_blocking(plaintext)
+    async def encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+        return self.encrypt_blocking(plaintext)
 
 
 @pytest.fixture(autouse=True)
@@ -400,10 +400,10 @@ class RemoteKey(Key):
 
     in_public = service_module.KeyService.in_public
 
-    async def _decrypt(self, stored: StoredKey) -> bytes:
+    async def decrypt(self, stored: StoredKey) -> bytes:
         if self.is_down:
             raise SealFailed("https://kms.internal returned 403: role/canary may not use key/unseal")
-        return await super()._decrypt(stored)
+        return await super().decrypt(stored)
 
 
 @on_loop

@@ -1,4 +1,4 @@
-"""The interface of a key service, which encrypts and decrypts one small value: the unseal key.
+"""Automatic seals: the interface of a key service, which encrypts and decrypts one small value: the unseal key.
 
 Rules it enforces:
 
@@ -13,16 +13,18 @@ import logging
 import os
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import blake2b
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import ClassVar, Final, Protocol, TypeVar
 
-from conclave.config.seals import Seal
+from msgspec import Struct
+
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value, decode_text, read_file
 from conclave.sdk.errors import Unavailable
+from conclave.sdk.registry import cause_of
 from conclave.storage.barrier.seal import StoredKey
 
 T = TypeVar("T")
@@ -34,6 +36,8 @@ NETWORK_SECONDS_MAX: Final = 8
 REASON_CHARACTERS_MAX: Final = 500
 SECRET_BYTES_MAX: Final = 64 * 1024
 """Limit of a file with a key, a token or a PIN."""
+STORED_BYTES_MAX: Final = 64 * 1024
+"""Limit of a ciphertext with its key id."""
 _KINDS: Final = {
     "the certificate is not trusted": "certificate",
     "no response in time": "within|timed? ?out|deadline",
@@ -62,6 +66,28 @@ class SealFailedInPublic(SealFailed):
         return self._cause
 
 
+class Block(Protocol):
+    """A `seal` block of the configuration."""
+
+    @property
+    def type(self) -> str:
+        """Its label."""
+
+
+class SealBlock(Struct, frozen=True):
+    """The block of a plugin's seal, which its class is called with.
+
+    Attributes:
+        settings: those of the class's `keys` that the block sets. Read secrets with `secret_text` or `secret_bytes`.
+    """
+
+    type: str
+    settings: Mapping[str, str]
+
+    def __repr__(self) -> str:
+        return f'seal "{self.type}"'  # the settings may be secret
+
+
 class KeyService(ABC):
     """One key in an external system.
 
@@ -72,7 +98,10 @@ class KeyService(ABC):
         fingerprint: tells two seals of one type apart during a migration.
     """
 
-    def __init__(self, block: Seal, *location: str) -> None:
+    keys: ClassVar[tuple[str, ...]] = ()
+    """The keys of a plugin's block; others are rejected."""
+
+    def __init__(self, block: Block, *location: str) -> None:
         self.type = block.type
         self.fingerprint = blake2b("\0".join((block.type, *location)).encode(), digest_size=16).digest()
 
@@ -82,8 +111,7 @@ class KeyService(ABC):
         Raises:
             SealFailed: one of the two failed.
         """
-        key_id, ciphertext = await self._bounded("encrypt", self._encrypt(unseal_key))
-        stored = StoredKey(ciphertext, key_id, self.fingerprint)
+        stored = await self._bounded("encrypt", self._encrypted(unseal_key))
         if await self.fetch(stored) != unseal_key:
             raise SealFailed(f'seal "{self.type}" decrypts its own ciphertext to a different value')
         return stored
@@ -94,7 +122,7 @@ class KeyService(ABC):
         Raises:
             SealFailed: the service cannot be reached, or rejects.
         """
-        return await self._bounded("decrypt", self._decrypt(stored))
+        return await self._bounded("decrypt", self._decrypted(stored))
 
     def in_public(self, error: SealFailed) -> SealFailed:
         """Return a failure of `fetch` without the addresses, accounts and names of keys that it may quote."""
@@ -110,12 +138,26 @@ class KeyService(ABC):
         return ""
 
     @abstractmethod
-    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+    async def encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
         """Return the id of the key's newest version, and the ciphertext."""
 
     @abstractmethod
-    async def _decrypt(self, stored: StoredKey) -> bytes:
+    async def decrypt(self, stored: StoredKey) -> bytes:
         """Return the plaintext."""
+
+    async def _encrypted(self, plaintext: bytes) -> StoredKey:
+        match await self.encrypt(plaintext):
+            case (str(key_id), bytes(ciphertext)) if 0 < len(ciphertext) <= STORED_BYTES_MAX - len(key_id.encode()):
+                if plaintext in ciphertext:
+                    raise SealFailed("its ciphertext contains the unseal key in clear")
+                return StoredKey(ciphertext, key_id, self.fingerprint)
+        raise SealFailed(f"it returns no key id and ciphertext of at most {STORED_BYTES_MAX >> 10} KiB")
+
+    async def _decrypted(self, stored: StoredKey) -> bytes:
+        plaintext: object = await self.decrypt(stored)
+        if not isinstance(plaintext, bytes):
+            raise SealFailed(f"it returns {type(plaintext).__name__} instead of bytes")
+        return plaintext
 
     async def _bounded(self, action: str, work: Awaitable[T]) -> T:
         try:
@@ -123,6 +165,8 @@ class KeyService(ABC):
                 return await work
         except TimeoutError:
             reason = f"no response within {CALL_SECONDS_MAX:g} seconds"
+        except SystemExit as error:
+            reason = cause_of(error)
         except Exception as error:  # noqa: BLE001  # the edge of vendors' libraries, whose errors have no common base
             reason = " ".join(redacted(str(error)).split())[:REASON_CHARACTERS_MAX] or type(error).__name__
         raise SealFailed(f'seal "{self.type}" cannot {action}: {reason}')
@@ -131,23 +175,23 @@ class KeyService(ABC):
 class BlockingService(KeyService):
     """A service with a blocking library. It has one thread, so that calls that hang cannot use up the node's threads."""
 
-    def __init__(self, block: Seal, *location: str) -> None:
+    def __init__(self, block: Block, *location: str) -> None:
         super().__init__(block, *location)
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="seal")
 
     @abstractmethod
-    def _encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
-        """Do the work of `_encrypt`, in the thread."""
+    def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
+        """Do the work of `encrypt`, in the thread."""
 
     @abstractmethod
-    def _decrypt_blocking(self, stored: StoredKey) -> bytes:
-        """Do the work of `_decrypt`, in the thread."""
+    def decrypt_blocking(self, stored: StoredKey) -> bytes:
+        """Do the work of `decrypt`, in the thread."""
 
-    async def _encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
-        return await self._in_thread(lambda: self._encrypt_blocking(plaintext))
+    async def encrypt(self, plaintext: bytes) -> tuple[str, bytes]:
+        return await self._in_thread(lambda: self.encrypt_blocking(plaintext))
 
-    async def _decrypt(self, stored: StoredKey) -> bytes:
-        return await self._in_thread(lambda: self._decrypt_blocking(stored))
+    async def decrypt(self, stored: StoredKey) -> bytes:
+        return await self._in_thread(lambda: self.decrypt_blocking(stored))
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)

@@ -14,10 +14,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from conclave.engines.ldap.calls import TARGET, call_directory, locked
+from conclave.engines.ldap.calls import TARGET, call_directory
 from conclave.engines.ldap.config import RESUME_SECONDS, configured, new_password
 from conclave.sdk import Context, InvalidRequest, MountContext, RequestError, Response, Step, Storage
 from conclave.sdk.connectors.ldap_client import Directory
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.formats import NANOSECONDS
 

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from conclave.engines.ldap.calls import TARGET, call_directory, failure, locked
+from conclave.engines.ldap.calls import TARGET, call_directory, failure
 from conclave.sdk import (
     HIDDEN,
     MULTILINE,
@@ -39,6 +39,7 @@ from conclave.sdk.connectors.ldap_client import (
     has_paths,
     password_changes,
 )
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from conclave.core.request.outcomes import Outcome
-from conclave.engines.ldap.calls import call_directory, locked
+from conclave.engines.ldap.calls import call_directory
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine import Operation, Response
 from tests.clients import is_done, rejection
 from tests.core.node.test_forwarding import Pair

@@ -1,0 +1,48 @@
+"""Locks of a mount on the leader, which serialize changes of one account in an external system."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Final
+from weakref import WeakValueDictionary
+
+from msgspec import Struct
+
+from conclave.sdk.connectors.resources import Lasting
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import Unavailable
+
+LOCK_SECONDS_MAX: Final = 1.5
+"""How long a request waits for a lock: with one external call, it still finishes within `CALL_SECONDS_MAX`."""
+
+
+class _NoSettings(Struct, frozen=True):
+    """The locks need no settings."""
+
+
+class _Locks(Lasting):
+    """A lock for each account that is being changed."""
+
+    def __init__(self, _: _NoSettings) -> None:
+        self.locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    async def aclose(self) -> None:
+        """Nothing is open."""
+
+
+@asynccontextmanager
+async def locked(ctx: MountContext, names: Iterable[str], subject: str = "the password") -> AsyncIterator[None]:
+    """Lock these accounts against other changes: the last secret that is set must be the one that is stored.
+
+    Raises:
+        Unavailable: that takes too long; the message names `subject`.
+    """
+    held = ctx.resource("locks", _NoSettings(), _Locks)
+    async with AsyncExitStack() as stack:
+        try:
+            async with asyncio.timeout(LOCK_SECONDS_MAX):
+                for name in sorted(set(names)):
+                    await stack.enter_async_context(held.locks.setdefault(name, asyncio.Lock()))
+        except TimeoutError:
+            raise Unavailable(f"{subject} is being changed by another request; try again") from None
+        yield

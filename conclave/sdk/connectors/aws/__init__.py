@@ -1,0 +1,36 @@
+"""Calls to AWS IAM and STS, and the rotation of access keys, for the `aws` engine and auth method.
+
+Start with `client.py`. botocore is imported at the first call, in a thread.
+"""
+
+from conclave.sdk.connectors.aws.client import AwsClient, Fields, session_key
+from conclave.sdk.connectors.aws.replies import AwsError, Result, is_retryable, parse_reply
+from conclave.sdk.connectors.aws.root_key import ROOT_TASK, RootKey
+from conclave.sdk.connectors.aws.settings import (
+    GLOBAL_STS,
+    AwsSettings,
+    Endpoint,
+    Key,
+    check_settings,
+    iam_endpoint,
+    sts_endpoint,
+)
+
+__all__ = [
+    "GLOBAL_STS",
+    "ROOT_TASK",
+    "AwsClient",
+    "AwsError",
+    "AwsSettings",
+    "Endpoint",
+    "Fields",
+    "Key",
+    "Result",
+    "RootKey",
+    "check_settings",
+    "iam_endpoint",
+    "is_retryable",
+    "parse_reply",
+    "session_key",
+    "sts_endpoint",
+]

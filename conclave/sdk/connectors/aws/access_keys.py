@@ -1,0 +1,78 @@
+"""Access keys of existing IAM users, created so that none stays without a record.
+
+IAM chooses a key's id and secret, so they cannot be stored first. An `Intent` is stored instead, with the keys that the user
+had before. If the response is lost, or the leader dies before storing it, the new key is the one that the intent lacks.
+"""
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.sdk.connectors.aws.client import AwsClient
+from conclave.sdk.connectors.aws.replies import AwsError
+from conclave.sdk.connectors.aws.settings import KEY_TEXT, Key
+
+KEYS_MAX: Final = 2
+"""IAM's limit for one user."""
+RESUME_SECONDS: Final = 30
+"""When a task continues an unfinished change: by then, its calls have timed out, and IAM lists their effects."""
+SKEW_SECONDS_MAX: Final = 15 * 60
+"""AWS rejects a signature that is older than this."""
+
+
+class Intent(Struct, frozen=True, array_like=True):
+    """A key that is about to be created. New fields go last, with defaults.
+
+    Attributes:
+        known_ids: the user's keys before.
+        created_before: seconds since 1970; a later key is somebody else's.
+    """
+
+    username: str
+    known_ids: list[str]
+    created_before: int
+
+
+def new_intent(username: str, known_ids: list[str]) -> Intent:
+    """Return the intent to create a key now, by the clock that the signatures use."""
+    return Intent(username, known_ids, int(time.time()) + SKEW_SECONDS_MAX)
+
+
+async def list_keys(client: AwsClient, username: str) -> dict[str, float]:
+    """Return the ids of a user's keys with their times of creation, the oldest first."""
+    members = await client.iam_list("ListAccessKeys", {"UserName": username}, "AccessKeyMetadata/member")
+    keys = [(member.text("AccessKeyId", KEY_TEXT), member.time("CreateDate")) for member in members]
+    return dict(sorted(keys, key=lambda each: each[1]))
+
+
+async def create_key(client: AwsClient, username: str, *, retry_on: tuple[str, ...] = ()) -> Key:
+    """Create a key; `retry_on` as for `AwsClient.iam`."""
+    result = await client.iam("CreateAccessKey", {"UserName": username}, retry_on=retry_on)
+    return Key(result.text("AccessKey/AccessKeyId", KEY_TEXT), result.text("AccessKey/SecretAccessKey", KEY_TEXT))
+
+
+async def delete_key(client: AwsClient, username: str, key_id: str) -> None:
+    """Delete a key; a missing one counts as success."""
+    with missing_ok():
+        await client.iam("DeleteAccessKey", {"UserName": username, "AccessKeyId": key_id})
+
+
+async def delete_unrecorded(client: AwsClient, intent: Intent, in_use: str = "") -> None:
+    """Delete the key that an unfinished intent may have created, but never the key `in_use`."""
+    with missing_ok():
+        for key_id, created in (await list_keys(client, intent.username)).items():
+            if key_id not in (in_use, *intent.known_ids) and created < intent.created_before:
+                await delete_key(client, intent.username, key_id)
+
+
+@contextmanager
+def missing_ok() -> Iterator[None]:
+    """End the block without an error if IAM does not have the entity."""
+    try:
+        yield
+    except AwsError as error:
+        if error.code != "NoSuchEntity":
+            raise

@@ -1,0 +1,169 @@
+"""A client of IAM and STS, which an engine or auth method keeps open with its mount.
+
+    client = ctx.resource("aws", settings, AwsClient)
+    arn = (await client.iam("GetUser", {"UserName": "web"})).text("User/Arn")
+
+Rules it enforces, beside those of `http_client.py`:
+
+* Requests go only to the endpoints of the settings. All fields are sent as a form, so no value can change a URL or header.
+* Throttled and failed calls are repeated with back-off. A call that creates something is repeated only if it had no effect.
+* A mount in a namespace never uses the node's credentials.
+
+Source: the API references of IAM and STS; AWS SDKs and Tools Reference Guide, "Retry behavior".
+"""
+
+import asyncio
+import copy
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from typing import Any, Final, TypeAlias
+from urllib.parse import quote, urlencode
+
+from conclave.sdk.connectors.aws.replies import AwsError, Result, error_code, is_deferred, is_retryable, parse_reply
+from conclave.sdk.connectors.aws.settings import KEY_TEXT, AwsSettings, Endpoint, Key, iam_endpoint, sts_endpoints
+from conclave.sdk.connectors.aws.signing import NodeCredentials, load_botocore, signed_headers
+from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients, Reply
+from conclave.sdk.connectors.retries import ATTEMPTS_MAX, with_retries
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+Fields: TypeAlias = Mapping[str, Any]
+"""The parameters of an action: strings, numbers, and lists of those or of mappings. Empty ones are left out."""
+
+PAGES_MAX: Final = 20
+"""Limit of the pages of one list; each has up to 100 items."""
+SESSIONS_MAX: Final = 256
+"""Limit of the cached sessions of assumed roles."""
+SESSION_SECONDS: Final = 900
+"""The lifetime of such a session: the least that STS allows. It is used for two thirds of that."""
+PROPAGATION_ATTEMPTS: Final = 6
+"""How often a call is sent while IAM does not know a new entity yet, whatever `max_retries` says."""
+_VERSIONS: Final = {"iam": "2010-05-08", "sts": "2011-06-15"}
+
+
+class AwsClient:
+    """Connections to IAM and STS, and the credentials for them."""
+
+    def __init__(self, settings: AwsSettings) -> None:
+        self._settings = settings
+        self._http = HttpClients()
+        self._node = NodeCredentials()
+        self._sessions: dict[tuple[str, ...], tuple[Key, float]] = {}
+        self._key: Callable[[], Awaitable[Key]] = self._configured_key
+        self._is_loaded = False
+
+    async def iam(self, action: str, fields: Fields | None = None, *, retry_on: Collection[str] = ()) -> Result:
+        """Call an action of IAM.
+
+        Args:
+            retry_on: error codes that only mean that IAM has not propagated an earlier change yet.
+
+        Raises:
+            AwsError: IAM rejected the call.
+            InvalidRequest: there are no credentials, or botocore is missing.
+            Unavailable: IAM is unreachable, throttles the calls, or sends something unexpected.
+        """
+        return await self._call("iam", iam_endpoint(self._settings), action, fields or {}, retry_on)
+
+    async def iam_list(self, action: str, fields: Fields, path: str) -> list[Result]:
+        """Return the items at `path` from all pages of a list; errors as for `iam`."""
+        items: list[Result] = []
+        marker = ""
+        for _ in range(PAGES_MAX):
+            page = await self.iam(action, {**fields, "Marker": marker})
+            if not page.all(path.partition("/")[0]):
+                raise Unavailable(f"AWS responded to {action} without a list")
+            items += page.all(path)
+            if page.find("IsTruncated") != "true":
+                return items
+            marker = page.text("Marker")
+        raise Unavailable(f"AWS responded to {action} with more than {PAGES_MAX} pages")
+
+    async def sts(self, action: str, fields: Fields | None = None) -> Result:
+        """Call an action of STS, at the first of its endpoints that is available; errors as for `iam`."""
+        *earlier, last = sts_endpoints(self._settings)
+        for endpoint in earlier:
+            try:
+                with suppress(Unavailable, TimeoutError):
+                    async with asyncio.timeout(CALL_SECONDS_MAX / (len(earlier) + 1)):
+                        return await self._call("sts", endpoint, action, fields or {})
+            except AwsError as error:
+                if error.code != "RegionDisabledException":
+                    raise
+        return await self._call("sts", last, action, fields or {})
+
+    def assuming(self, role_arn: str, external_id: str = "", session_name: str = "conclave") -> "AwsClient":
+        """Return a client that acts in a role. It shares this client's connections, and needs no closing."""
+        other = copy.copy(self)
+        other._key = lambda: self._session_key(role_arn, external_id, session_name)  # noqa: SLF001
+        return other
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        await self._http.aclose()
+
+    async def _call(
+        self, service: str, endpoint: Endpoint, action: str, fields: Fields, retry_on: Collection[str] = ()
+    ) -> Result:
+        if not self._is_loaded:
+            await asyncio.to_thread(load_botocore)
+            self._is_loaded = True
+        key = await self._key()
+        pairs = _flattened({"Action": action, "Version": _VERSIONS[service], **fields})
+        body = urlencode(list(pairs), quote_via=quote, errors="replace").encode()
+        retries = self._settings.max_retries
+
+        def send() -> Awaitable[Reply]:
+            headers = signed_headers(key, service, endpoint, body)
+            return self._http.call("POST", f"{endpoint.address}/", value=body, headers=headers)
+
+        def send_with_retries() -> Awaitable[Reply]:
+            when = is_deferred if action.startswith("Create") else is_retryable
+            return with_retries(send, when=when, attempts_max=ATTEMPTS_MAX if retries < 0 else retries + 1)
+
+        reply = await with_retries(
+            send_with_retries, when=lambda each: error_code(each) in retry_on, attempts_max=PROPAGATION_ATTEMPTS
+        )
+        return parse_reply(reply, action, (key.secret_key, key.token, fields.get("TokenCode", "")))
+
+    async def _configured_key(self) -> Key:
+        if self._settings.access_key:
+            return Key(self._settings.access_key, self._settings.secret_key)
+        if self._settings.is_confined:
+            raise InvalidRequest(
+                "in a namespace, the node's AWS credentials cannot be used: configure access_key and secret_key"
+            )
+        return await self._node.key()
+
+    async def _session_key(self, role_arn: str, external_id: str, session_name: str) -> Key:
+        name, now = (role_arn, external_id, session_name), time.monotonic()
+        cached = self._sessions.get(name)
+        if cached is not None and now < cached[1]:
+            return cached[0]
+        fields = {"RoleArn": role_arn, "RoleSessionName": session_name, "ExternalId": external_id}
+        key = session_key(await self.sts("AssumeRole", {**fields, "DurationSeconds": SESSION_SECONDS}))
+        self._sessions[name] = key, now + SESSION_SECONDS * 2 / 3
+        if len(self._sessions) > SESSIONS_MAX:
+            del self._sessions[next(iter(self._sessions))]
+        return key
+
+
+def session_key(result: Result) -> Key:
+    """Return the credentials in a result of STS.
+
+    Raises:
+        Unavailable: it has none.
+    """
+    names = ("AccessKeyId", "SecretAccessKey", "SessionToken")
+    return Key(*(result.text(f"Credentials/{name}", KEY_TEXT) for name in names))
+
+
+def _flattened(fields: Fields, prefix: str = "") -> Iterator[tuple[str, str]]:
+    """Yield the fields as the query protocol names them: `Tags.member.1.Key`."""
+    for name, value in fields.items():
+        if isinstance(value, list):
+            yield from _flattened({f"{name}.member.{number}": each for number, each in enumerate(value, 1)}, prefix)
+        elif isinstance(value, Mapping):
+            yield from _flattened(value, f"{prefix}{name}.")
+        elif prefix or value not in ("", None):  # The value of a tag may be empty.
+            yield prefix + name, str(value)

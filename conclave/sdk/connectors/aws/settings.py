@@ -1,0 +1,181 @@
+"""The settings of a connection to AWS, and the endpoints that follow from them.
+
+Source: AWS General Reference, "Service endpoints and quotas" of IAM and STS.
+"""
+
+import os
+import re
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from conclave.formats.text import clean_value
+from conclave.sdk.connectors.http_client import check_address
+from conclave.sdk.errors import InvalidRequest
+
+DEFAULT_REGION: Final = "us-east-1"
+FALLBACKS_MAX: Final = 4
+"""Limit of further STS endpoints; all of them share the time limit of one call."""
+KEY_TEXT: Final = re.compile(r"[!-~]{1,16384}")
+"""Any part of a key. It goes into a header."""
+_REGION: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
+_ENDPOINT: Final = re.compile(r"(?ai)https?://(\[[0-9a-f:.]+\]|[\w.-]{1,253})(:\d{1,5})?(/[\w./~-]{0,1024})?")
+
+
+class Key(Struct, frozen=True, array_like=True):
+    """An access key; that of a session has a token. New fields go last, with defaults."""
+
+    access_key: str
+    secret_key: str
+    token: str = ""
+
+    def __repr__(self) -> str:
+        return f"Key({self.access_key!r})"
+
+
+class Endpoint(NamedTuple):
+    """The address of a service, and the region in the signatures for it."""
+
+    address: str
+    region: str
+
+
+GLOBAL_STS: Final = Endpoint("https://sts.amazonaws.com", DEFAULT_REGION)
+
+
+class AwsSettings(Struct, frozen=True):
+    """How a mount reaches AWS.
+
+    Attributes:
+        access_key: with `secret_key`; empty: the node's credential chain.
+        region: selects the partition and the default endpoints; empty: the node's, or else us-east-1.
+        sts_region: empty: `region`.
+        sts_fallbacks: tried in turn while STS is unavailable. An empty address is the default one of the region.
+        max_retries: -1: the default.
+        is_confined: whether the mount is in a namespace, and so must not use the node's credentials.
+    """
+
+    access_key: str = ""
+    secret_key: str = ""
+    region: str = ""
+    iam_endpoint: str = ""
+    sts_endpoint: str = ""
+    sts_region: str = ""
+    sts_fallbacks: tuple[Endpoint, ...] = ()
+    max_retries: int = -1
+    is_confined: bool = False
+
+    def __repr__(self) -> str:
+        return f"AwsSettings({self.access_key!r})"
+
+    def with_key(self, key: Key) -> "AwsSettings":
+        return replace(self, access_key=key.access_key, secret_key=key.secret_key)
+
+
+class _Partition(NamedTuple):
+    region_prefix: str
+    domain: str
+    iam_host: str
+    iam_region: str
+
+
+_PARTITIONS: Final = (
+    _Partition("cn-", "amazonaws.com.cn", "iam.cn-north-1", "cn-north-1"),
+    _Partition("eusc-", "amazonaws.eu", "iam.eusc-de-east-1", "eusc-de-east-1"),
+    _Partition("us-gov-", "amazonaws.com", "iam.us-gov", "us-gov-west-1"),
+    _Partition("us-iso-", "c2s.ic.gov", "iam.us-iso-east-1", "us-iso-east-1"),
+    _Partition("us-isob-", "sc2s.sgov.gov", "iam.us-isob-east-1", "us-isob-east-1"),
+    _Partition("us-isof-", "csp.hci.ic.gov", "iam.us-isof-south-1", "us-isof-south-1"),
+    _Partition("eu-isoe-", "cloud.adc-e.uk", "iam.eu-isoe-west-1", "eu-isoe-west-1"),
+    _Partition("", "amazonaws.com", "iam", DEFAULT_REGION),
+)
+
+
+def iam_endpoint(settings: AwsSettings) -> Endpoint:
+    """Return the endpoint of IAM. Each partition has one, and signatures name its region."""
+    partition = _partition(_region(settings))
+    return Endpoint(settings.iam_endpoint or f"https://{partition.iam_host}.{partition.domain}", partition.iam_region)
+
+
+def sts_endpoint(region: str) -> Endpoint:
+    """Return the default endpoint of STS in a region.
+
+    Raises:
+        InvalidRequest: this is not the name of a region.
+    """
+    if not _REGION.fullmatch(region):
+        raise InvalidRequest("the region must be a name like us-east-1")
+    return Endpoint(f"https://sts.{region}.{_partition(region).domain}", region)
+
+
+def sts_endpoints(settings: AwsSettings) -> list[Endpoint]:
+    """Return the endpoints of STS, in the order in which they are tried."""
+    found = []
+    for address, given in (Endpoint(settings.sts_endpoint, settings.sts_region), *settings.sts_fallbacks):
+        region = given or _region(settings)
+        if address == GLOBAL_STS.address:
+            found.append(GLOBAL_STS)
+        else:
+            found.append(Endpoint(address, region) if address else sts_endpoint(region))
+    return found
+
+
+def _partition(region: str) -> _Partition:
+    return next(each for each in _PARTITIONS if region.startswith(each.region_prefix))
+
+
+def _region(settings: AwsSettings) -> str:
+    ambient = "" if settings.is_confined else os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION", "")
+    return settings.region or (ambient if _REGION.fullmatch(ambient) else DEFAULT_REGION)
+
+
+def check_settings(settings: AwsSettings) -> AwsSettings:
+    """Return the settings without surrounding white space.
+
+    Raises:
+        InvalidRequest: one is invalid; the message has the name of Vault's field.
+    """
+    access_key, secret_key = clean_value(settings.access_key), clean_value(settings.secret_key)
+    for name, value in (("access_key", access_key), ("secret_key", secret_key)):
+        if value and not KEY_TEXT.fullmatch(value):
+            raise InvalidRequest(f"{name} must be one word of ASCII characters")
+    if bool(access_key) != bool(secret_key):
+        raise InvalidRequest("set both access_key and secret_key, or neither")
+    if settings.max_retries < -1:
+        raise InvalidRequest("max_retries must be 0 or more, or -1 for the default")
+    if len(settings.sts_fallbacks) > FALLBACKS_MAX:
+        raise InvalidRequest(f"there are more than {FALLBACKS_MAX} fallback endpoints of STS")
+    fallbacks = tuple(
+        Endpoint(_checked_address(address, "sts_fallback_endpoints"), _checked_region(region, "sts_fallback_regions"))
+        for address, region in settings.sts_fallbacks
+    )
+    return replace(
+        settings,
+        access_key=access_key,
+        secret_key=secret_key,
+        region=_checked_region(settings.region, "region"),
+        iam_endpoint=_checked_address(settings.iam_endpoint, "iam_endpoint"),
+        sts_endpoint=_checked_address(settings.sts_endpoint, "sts_endpoint"),
+        sts_region=_checked_region(settings.sts_region, "sts_region"),
+        sts_fallbacks=fallbacks,
+    )
+
+
+def _checked_region(text: str, name: str) -> str:
+    region = clean_value(text)
+    if region and not _REGION.fullmatch(region):
+        raise InvalidRequest(f"{name} must be a name like us-east-1")
+    return region
+
+
+def _checked_address(text: str, name: str) -> str:
+    """Return an address; as in AWS's libraries, a host alone means HTTPS."""
+    given = clean_value(text)
+    if not given:
+        return ""
+    address = check_address(given if "://" in given else f"https://{given}", name)
+    found = _ENDPOINT.fullmatch(address)
+    if found is None or (found[2] and int(found[2][1:]) > 65535):
+        raise InvalidRequest(f"{name} must be an address like https://host:port, without a login or a query")
+    return address

@@ -1,0 +1,90 @@
+"""What botocore does for the client: Signature Version 4, and the node's credential chain."""
+
+import asyncio
+import logging
+import time
+from typing import Any, Final
+
+from conclave.sdk.connectors.aws.settings import KEY_TEXT, Endpoint, Key
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+CHAIN_SECONDS_MAX: Final = 5.0
+"""How long a call waits for the credential chain."""
+CACHED_SECONDS: Final = 60
+"""How long its result is used. botocore refreshes a session at least ten minutes before it expires."""
+
+
+def load_botocore() -> None:
+    """Import the library. That takes a while: not on the event loop.
+
+    Raises:
+        InvalidRequest: it is not installed.
+    """
+    try:
+        import botocore.auth  # noqa: PLC0415
+        import botocore.awsrequest  # noqa: PLC0415
+        import botocore.credentials  # noqa: F401, PLC0415
+    except ImportError:
+        raise InvalidRequest(
+            "the library 'botocore' is not installed on this node: install Conclave with the extra 'aws'"
+        ) from None
+    for name in ("botocore", "urllib3"):  # They would log requests with their session tokens.
+        logging.getLogger(name).setLevel(logging.CRITICAL)
+
+
+def signed_headers(key: Key, service: str, endpoint: Endpoint, body: bytes) -> dict[str, str]:
+    """Return the headers of a form that is posted to an endpoint; call `load_botocore` first."""
+    from botocore.auth import SigV4Auth  # noqa: PLC0415
+    from botocore.awsrequest import AWSRequest  # noqa: PLC0415
+    from botocore.credentials import ReadOnlyCredentials  # noqa: PLC0415
+
+    headers = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
+    request = AWSRequest("POST", f"{endpoint.address}/", headers, body)
+    credentials = ReadOnlyCredentials(key.access_key, key.secret_key, key.token or None)
+    SigV4Auth(credentials, service, endpoint.region).add_auth(request)
+    return dict(request.headers)
+
+
+class NodeCredentials:
+    """The credentials of this node: from its environment, its files, a web identity, its container or its instance."""
+
+    def __init__(self) -> None:
+        self._credentials: Any = None
+        self._lookup: asyncio.Future[Key | str] | None = None
+        self._begun = 0.0
+
+    async def key(self) -> Key:
+        """Return the current key. All calls share one lookup, so a source that hangs takes one thread.
+
+        Raises:
+            Unavailable: there is none.
+        """
+        lookup = self._lookup
+        if lookup is None or (lookup.done() and not self._is_usable(lookup.result())):
+            lookup = self._lookup = asyncio.get_running_loop().run_in_executor(None, self._look_up)
+            self._begun = time.monotonic()
+        await asyncio.wait([lookup], timeout=CHAIN_SECONDS_MAX)
+        found = (
+            lookup.result() if lookup.done() else f"their source does not respond within {CHAIN_SECONDS_MAX:g} seconds"
+        )
+        if isinstance(found, str):
+            raise Unavailable(f"no access_key is configured, and the node has no AWS credentials: {found}")
+        return found
+
+    def _is_usable(self, found: Key | str) -> bool:
+        return isinstance(found, Key) and time.monotonic() < self._begun + CACHED_SECONDS
+
+    def _look_up(self) -> Key | str:
+        """Return the key, or the reason why there is none."""
+        import botocore.session  # noqa: PLC0415
+
+        try:
+            self._credentials = self._credentials or botocore.session.Session().get_credentials()
+            if self._credentials is None:
+                return "none were found"
+            found = self._credentials.get_frozen_credentials()
+            key = Key(found.access_key, found.secret_key, found.token or "")
+            parts = (key.access_key, key.secret_key, key.token or "none")
+            return key if all(map(KEY_TEXT.fullmatch, parts)) else "they are not single words of ASCII characters"
+        except Exception as error:  # noqa: BLE001  # the edge of a library, whose messages may quote credentials
+            return f"botocore reports {type(error).__name__}"

@@ -1,0 +1,1 @@
+"""Servers and mocks of external providers, all on loopback."""

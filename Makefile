@@ -89,8 +89,8 @@ kills: tools ## kill random nodes (KILLS)
 failover: tools ## lose the leader in each way, and check the time to recover (ROUNDS)
 	$(BIN)/python -m tests.e2e.processes --failover $(ROUNDS)
 
-orphans: tools ## look for orphaned PostgreSQL accounts after faults (ROUNDS)
-	$(BIN)/python -m tests.e2e.processes --orphans $(ROUNDS)
+orphans: tools ## look for orphaned accounts after faults (ROUNDS, ACCOUNTS)
+	$(BIN)/python -m tests.e2e.processes --orphans $(ROUNDS) --accounts $(ACCOUNTS)
 
 seals: tools ## migrate and interrupt each automatic seal (ROUNDS, SEALS)
 	$(BIN)/python -m tests.e2e.seals --rounds $(ROUNDS) $(SEALS)

@@ -21,6 +21,7 @@ from bench.harness.nodes import end_children
 from tests.e2e.processes.chaos import Verdict, can_have_small_disks, running
 from tests.e2e.processes.chaos_plans import chaos, describe, failover, kills, report, steady
 from tests.e2e.processes.faults import libfaketime
+from tests.e2e.processes.lenders import LENDERS
 from tests.e2e.processes.orphans import lending
 from tests.e2e.processes.stores.members import STORES
 from tests.e2e.processes.stores.nodes import PLANTED
@@ -98,13 +99,19 @@ def _run(options: argparse.Namespace, directory: Path, *, has_wires: bool) -> Ve
 
 
 def _play_orphans(options: argparse.Namespace) -> int:
+    return max(_lend(options, kind) for kind in options.accounts or LENDERS)
+
+
+def _lend(options: argparse.Namespace, kind: str) -> int:
     directory = Path(tempfile.mkdtemp(prefix="conclave-orphans-"))
-    _say(f"seed {options.seed}, nodes in {directory}")
-    with lending(directory, options.seed) as run:
+    _say(f"{kind}: seed {options.seed}, nodes in {directory}")
+    with lending(directory, options.seed, kind) as run:
         asyncio.run(run.play(options.orphans, _say))
     _say(run.report())
     if run.complaints:
-        _say(f"again: python -m tests.e2e.processes --orphans {len(run.rounds)} --seed {options.seed}")
+        _say(
+            f"again: python -m tests.e2e.processes --orphans {len(run.rounds)} --accounts {kind} --seed {options.seed}"
+        )
         return 1
     shutil.rmtree(directory)
     return 0
@@ -122,7 +129,10 @@ def _options() -> argparse.Namespace:
     plan.add_argument("--failover", type=int, default=0, help="lose the leader in each of seven ways, so many times")
     plan.add_argument("--steady", type=float, default=0, help="no faults, for so many minutes; nobody else may lead")
     plan.add_argument(
-        "--orphans", type=int, default=0, help="lend accounts of a PostgreSQL while both fail, for so many rounds"
+        "--orphans", type=int, default=0, help="lend accounts while nodes and their systems fail, for so many rounds"
+    )
+    parser.add_argument(
+        "--accounts", nargs="*", choices=list(LENDERS), help="with --orphans: these kinds; default: all"
     )
     parser.add_argument("--workers", type=int, help="of each node; default: 2 with --minutes, otherwise 1")
     parser.add_argument("--store", choices=list(STORES), help="with --minutes: run on this store instead of Raft")
@@ -137,6 +147,8 @@ def _options() -> argparse.Namespace:
     options.has_clocks = bool(options.chaos) and not options.without_clock_jumps
     if options.orphans and options.workers:
         parser.error("--workers cannot be used with --orphans")
+    if options.accounts and not options.orphans:
+        parser.error("--accounts needs --orphans")
     if options.store and not options.chaos:
         parser.error("--store needs --minutes")
     if options.plant and not options.store:

@@ -1,22 +1,15 @@
-"""Clients that borrow accounts of a PostgreSQL through all nodes: they try them, prolong some, and give most of them back."""
+"""Clients that borrow accounts through all nodes: they try them, renew some, and give most of them back."""
 
 import asyncio
 import random
 import time
 from typing import Any, Final
 
-import asyncpg
-
 from tests.e2e.processes.ledger import Ledger, Loan
+from tests.e2e.processes.lenders.base import LASTING, TTLS, Away, Lender, Rejected
 from tests.e2e.processes.load import RESPONSE_SECONDS_MAX, Connection, NotSent, Place, Unanswered
 
-MOUNT: Final = "database"
-BRIEF: Final = "brief"
-LASTING: Final = "lasting"
-TTLS: Final = {BRIEF: 5, LASTING: 3600}
-"""The roles that clients ask for, and how many seconds their leases live."""
 PAUSE_SECONDS_MAX: Final = 0.3
-LOGIN_SECONDS_MAX: Final = 10.0
 KEPT_SHARE: Final = 0.05
 """How many of the lasting credentials nobody gives back before the run ends."""
 RENEWED_SHARE: Final = 0.4
@@ -26,34 +19,19 @@ FAILED: Final = "failed to revoke entry"
 """What those hear if that does not work at once; it is tried again."""
 
 
-async def connected(port: int, user: str, password: str) -> Any:
-    """Open a connection to the database.
-
-    Raises:
-        asyncpg.InvalidAuthorizationSpecificationError: it does not accept this login.
-        OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError: it does not answer.
-    """
-    return await asyncpg.connect(
-        host="127.0.0.1", port=port, user=user, password=password, database="postgres", ssl=False,
-        timeout=LOGIN_SECONDS_MAX,
-    )  # fmt: skip
-
-
 class Borrower:
     """One client: one loan after the other.
 
     Args:
         places: the nodes; it asks any of them.
         token: that may do everything.
-        database_port: of the PostgreSQL.
+        lender: has the accounts.
         ledger: hears of every loan.
         chooser: for what the client chooses.
     """
 
-    def __init__(
-        self, places: list[Place], token: str, database_port: int, ledger: Ledger, chooser: random.Random
-    ) -> None:
-        self._places, self._token, self._database_port = places, token, database_port
+    def __init__(self, places: list[Place], token: str, lender: Lender, ledger: Ledger, chooser: random.Random) -> None:
+        self._places, self._token, self._lender = places, token, lender
         self._ledger, self._chooser = ledger, chooser
         self._connection = Connection()
 
@@ -65,42 +43,43 @@ class Borrower:
             lent = await self._borrow(role)
             if lent is None:
                 continue
-            loan, password = lent
-            await self._try(loan, password)
+            loan, data = lent
+            await self._try(loan, data)
             if self._chooser.random() < RENEWED_SHARE:
                 await self._renew(loan, TTLS[role])
             if role == LASTING and self._chooser.random() > KEPT_SHARE:
                 await self._give_back(loan)
         await self._connection.close()
 
-    async def _borrow(self, role: str) -> tuple[Loan, str] | None:
-        """Ask for credentials; return them with their password."""
+    async def _borrow(self, role: str) -> tuple[Loan, Any] | None:
+        """Ask for credentials; return their loan, and the data of the response."""
         asked_at = time.time()
-        status, response = await self._ask("borrow", "GET", f"{MOUNT}/creds/{role}")
+        status, response = await self._ask("borrow", "GET", f"{self._lender.mount(role)}/creds/{role}")
         if status != 200:
             return None
         seconds = response["lease_duration"]
         # The lease begins between request and answer.
-        loan = Loan(response["lease_id"], response["data"]["username"], asked_at + seconds, time.time() + seconds)
+        loan = Loan(
+            response["lease_id"], self._lender.username(response["data"]), asked_at + seconds, time.time() + seconds
+        )
         self._ledger.lent(loan)
-        return loan, response["data"]["password"]
+        return loan, response["data"]
 
-    async def _try(self, loan: Loan, password: str) -> None:
-        """Log in at the database; if it is away, again until the lease is over or the response known."""
+    async def _try(self, loan: Loan, data: Any) -> None:
+        """Log in at the external system; if it is away, again until the lease is over or the response known."""
         while time.time() < loan.lives_until:
             try:
-                connection = await connected(self._database_port, loan.username, password)
-            except asyncpg.InvalidAuthorizationSpecificationError as error:
+                await self._lender.log_in(data)
+            except Rejected as error:
                 if time.time() < loan.lives_until:
                     self._ledger.complaints.append(f"the credentials of {loan.username} do not work: {error}")
                 return
-            except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
+            except Away:
                 await asyncio.sleep(self._chooser.uniform(0, PAUSE_SECONDS_MAX))
             else:
-                connection.terminate()
                 self._ledger.responses["log in: works"] += 1
                 return
-        self._ledger.responses["log in: the database was away"] += 1
+        self._ledger.responses["log in: the system was away"] += 1
 
     async def _renew(self, loan: Loan, seconds: int) -> None:
         asked_at = time.time()
@@ -115,7 +94,7 @@ class Borrower:
                 self._ledger.complaints.append(f"the lease of {loan.username} cannot be renewed: {response}")
 
     async def _give_back(self, loan: Loan) -> None:
-        """Revoke a lease; whoever waits for the account to be gone hears that the database is away."""
+        """Revoke a lease; whoever waits for the account to be gone hears that the system is away."""
         lived_until, loan.lives_until = loan.lives_until, 0.0
         fields = {"lease_id": loan.lease_id, "sync": self._chooser.random() < AWAITED_SHARE}
         status, response = await self._ask("revoke", "PUT", "sys/leases/revoke", fields)

@@ -12,9 +12,9 @@ from typing import Final
 from msgspec import Struct
 
 OUTLIVED_SECONDS_MAX: Final = 10.0
-"""How much longer than its lease an account may be there while the database is up."""
+"""How much longer than its lease an account may be there while the system is up."""
 GRACE_SECONDS: Final = 5.0
-"""How much longer than its lease the database accepts an account's password."""
+"""How much longer than its lease the system accepts an account's password."""
 SHOWN_MAX: Final = 20
 
 
@@ -37,7 +37,7 @@ class Ledger:
 
     Attributes:
         answers: how often each kind of request had each outcome.
-        outlived_seconds: the longest time that an account was there without a lease, while the database was up.
+        outlived_seconds: the longest time that an account was there without a lease, while the system was up.
     """
 
     def __init__(self) -> None:
@@ -61,9 +61,9 @@ class Ledger:
         """Check that no account has outlived its lease.
 
         Args:
-            accounts: those that there are, and until when the database accepts the password of each.
+            accounts: those that there are, and until when the system accepts the password of each.
             now: the time.
-            up_since: the database has answered since then.
+            up_since: the system has answered since then.
         """
         for name, accepted_until in accounts.items():
             loan = self.usernames.get(name)

@@ -1,8 +1,8 @@
-"""No account without a lease, and no lease without an account, whatever dies: rounds of faults on real nodes and a real
-PostgreSQL.
+"""No account without a lease, and no lease without an account, whatever dies: rounds of faults on real nodes and an
+external system (`lenders/`).
 
 In each round clients borrow accounts through all nodes (`borrowers.py`), while the leader is killed, frozen or cut off, and
-the database stops, crashes and starts. Then all is mended, and what the database holds is compared with the leases
+the system stops, crashes and starts. Then all is mended, and what the system holds is compared with the leases
 (`ledger.py`). All rounds leave some leases behind; at the end they are revoked, and no account may be left.
 
 What happens in a round depends on its seed alone: `planned` decides, `Orphans` does it.
@@ -17,29 +17,27 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import asyncpg
 from msgspec import Struct
 
-from tests.e2e.processes.borrowers import MOUNT, TTLS, Borrower, connected
+from tests.e2e.processes.borrowers import Borrower
 from tests.e2e.processes.ledger import GRACE_SECONDS, OUTLIVED_SECONDS_MAX, Ledger
-from tests.e2e.processes.load import CLIENTS, places_of
+from tests.e2e.processes.lenders import LENDERS
+from tests.e2e.processes.lenders.base import TTLS, Away, Lender, Outage
+from tests.e2e.processes.load import places_of
 from tests.e2e.processes.nodes import Cluster, Node
 from tests.e2e.processes.wires import Wires, both_ways
-from tests.support.servers import PostgresServer, postgres_server
 
 NAMES: Final = ("a", "b", "c")
-CREATION: Final = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"""
-ACCOUNTS: Final = "SELECT rolname, extract(epoch FROM rolvaliduntil)::float8 FROM pg_roles WHERE rolname LIKE 'v-%'"
 LOOK_SECONDS: Final = 0.25
 """How often the accounts are looked at."""
 HANGING_SECONDS: Final = 1.0
-"""A database that takes longer for a response counts as away until then."""
+"""A system that takes longer for a response counts as away until then."""
 LONG_SECONDS: Final = 14.0
-"""Longer than anybody waits for a response of the database."""
+"""Longer than anybody waits for a response of the system."""
 LONG_ROUNDS: Final = 10
-"""In one of so many rounds the leader is frozen for that long, or the database hangs."""
+"""In one of so many rounds the leader is frozen for that long, or the system hangs."""
 
 
 class Loss(StrEnum):
@@ -48,15 +46,6 @@ class Loss(StrEnum):
     KILL = "kill"
     FREEZE = "freeze"
     CUT_OFF = "cut off"
-
-
-class Outage(StrEnum):
-    """How a round loses the database."""
-
-    NONE = "none"
-    STOP = "stop"
-    CRASH = "crash"
-    HANG = "hang"
 
 
 class Plan(Struct, frozen=True):
@@ -79,7 +68,7 @@ class Round(Struct, frozen=True):
 
 
 def planned(seed: int, number: int) -> Plan:
-    """Return what happens in a round. Each kind of loss comes in its turn, and so does a database that stays up."""
+    """Return what happens in a round. Each kind of loss comes in its turn, and so does a system that stays up."""
     chooser = random.Random(f"{seed}/{number}")
     loss = list(Loss)[(seed + number) % len(Loss)]
     lost_at, down_at = chooser.uniform(0.2, 1.5), chooser.uniform(0.2, 2.5)
@@ -94,18 +83,17 @@ def planned(seed: int, number: int) -> Plan:
 
 
 class Watch:
-    """Looks at the accounts of the database again and again.
+    """Looks at the accounts of the system again and again.
 
     Attributes:
-        accounts: until when the database accepts the password of each.
-        up_since: the database has answered since then; infinite while it does not.
+        accounts: until when the system accepts the password of each.
+        up_since: the system has answered since then; infinite while it does not.
     """
 
-    def __init__(self, server: PostgresServer, ledger: Ledger) -> None:
+    def __init__(self, lender: Lender, ledger: Ledger) -> None:
         self.accounts: dict[str, float] = {}
         self.up_since = float("inf")
-        self._server, self._ledger = server, ledger
-        self._connection: Any = None
+        self._lender, self._ledger = lender, ledger
         self._turn = asyncio.Lock()
 
     async def run(self) -> None:
@@ -115,38 +103,28 @@ class Watch:
             await asyncio.sleep(LOOK_SECONDS)
 
     async def look(self) -> bool:
-        """Look once; False if the database does not answer."""
+        """Look once; False if the system does not answer."""
         async with self._turn:
             asked_at = time.time()
             try:
-                if self._connection is None or self._connection.is_closed():
-                    self._connection = await connected(self._server.port, *self._server.ADMIN)
-                rows = await self._connection.fetch(ACCOUNTS)
-            except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
+                self.accounts = await self._lender.accounts()
+            except Away:
                 self.up_since = float("inf")
-                self.close()
                 return False
             has_hung = time.time() - asked_at > HANGING_SECONDS
-            self.accounts = dict(map(tuple, rows))
             self.up_since = time.time() if has_hung else min(self.up_since, asked_at)
             self._ledger.look(self.accounts, asked_at, self.up_since)
             return True
 
-    def close(self) -> None:
-        """Close the connection."""
-        if self._connection is not None:
-            self._connection.terminate()
-        self._connection = None
-
 
 class Orphans:
-    """A cluster and a database under faults."""
+    """A cluster and a system under faults."""
 
-    def __init__(self, cluster: Cluster, server: PostgresServer, wires: Wires, seed: int) -> None:
+    def __init__(self, cluster: Cluster, lender: Lender, wires: Wires, seed: int) -> None:
         self.ledger = Ledger()
         self.rounds: list[Round] = []
-        self._cluster, self._server, self._wires, self._seed = cluster, server, wires, seed
-        self._watch = Watch(server, self.ledger)
+        self._cluster, self._lender, self._wires, self._seed = cluster, lender, wires, seed
+        self._watch = Watch(lender, self.ledger)
         self._places = places_of(cluster.nodes)
 
     async def play(self, rounds: int, say: Callable[[str], None]) -> None:
@@ -166,16 +144,16 @@ class Orphans:
             await self._end()
         watching.cancel()
         await asyncio.wait([watching])
-        self._watch.close()
+        await self._lender.aclose()
 
     async def _play_round(self, number: int, plan: Plan) -> None:
         ends = asyncio.Event()
         clients = [
             Borrower(
-                self._places, self._cluster.token, self._server.port, self.ledger,
+                self._places, self._cluster.token, self._lender, self.ledger,
                 random.Random(f"{self._seed}/{number}/{client}"),
             )
-            for client in range(CLIENTS)
+            for client in range(self._lender.clients)
         ]  # fmt: skip
         async with asyncio.TaskGroup() as group:
             for client in clients:
@@ -197,9 +175,9 @@ class Orphans:
         losses = Counter(each.plan.loss.value for each in self.rounds)
         outages = Counter(each.plan.outage.value for each in self.rounds)
         lines = [
-            f"{len(self.rounds)} rounds; leaders: {dict(losses)}; database: {dict(outages)}",
+            f"{len(self.rounds)} rounds; leaders: {dict(losses)}; system: {dict(outages)}",
             responses,
-            f"an account outlived its lease by {self.ledger.outlived_seconds:.1f} s at most while the database was up",
+            f"an account outlived its lease by {self.ledger.outlived_seconds:.1f} s at most while the system was up",
             *(f"WRONG: {complaint}" for complaint in self.complaints),
             f"{len(self.complaints)} complaints" if self.complaints else "no orphans",
         ]
@@ -216,8 +194,8 @@ class Orphans:
         ]
         if plan.outage is not Outage.NONE:
             actions += [
-                (plan.down_at, lambda: self._take_down(plan.outage)),
-                (plan.up_at, lambda: self._bring_up(plan.outage)),
+                (plan.down_at, lambda: self._lender.take_down(plan.outage)),
+                (plan.up_at, lambda: self._lender.bring_up(plan.outage)),
             ]
         began_at = time.monotonic()
         for moment, action in sorted(actions, key=lambda each: each[0]):
@@ -241,18 +219,6 @@ class Orphans:
         else:
             self._wires.heal()
 
-    def _take_down(self, outage: Outage) -> None:
-        if outage is Outage.HANG:
-            self._server.freeze()
-        else:
-            self._server.stop(signal.SIGINT if outage is Outage.STOP else signal.SIGQUIT)
-
-    def _bring_up(self, outage: Outage) -> None:
-        if outage is Outage.HANG:
-            self._server.thaw()
-        else:
-            self._server.resume()
-
     # -- the judgement --
 
     async def _compared(self) -> list[str]:
@@ -273,7 +239,7 @@ class Orphans:
     def _leases(self) -> set[str]:
         found: set[str] = set()
         for role in TTLS:
-            path = f"{MOUNT}/creds/{role}"
+            path = f"{self._lender.mount(role)}/creds/{role}"
             leader = self._cluster.leader()
             status, response = leader.request("GET", f"sys/leases/lookup/{path}?list=true", token=self._cluster.token)
             assert status in (200, 404), response
@@ -285,9 +251,10 @@ class Orphans:
         for loan in self.ledger.loans.values():
             loan.lives_until = 0.0
         request = self._cluster.leader().request
-        path = f"sys/leases/revoke-prefix/{MOUNT}"
-        status, response = await asyncio.to_thread(request, "PUT", path, {}, self._cluster.token, 60)
-        assert status in (202, 204), response  # 202: the revocation of many leases continues after the response
+        for mount in set(map(self._lender.mount, TTLS)):
+            path = f"sys/leases/revoke-prefix/{mount}"
+            status, response = await asyncio.to_thread(request, "PUT", path, {}, self._cluster.token, 60)
+            assert status in (202, 204), response  # 202: the revocation of many leases continues after the response
         self.ledger.complaints += await self._compared()
         self.ledger.complaints += [f"{name} is left at the end" for name in self._watch.accounts]
 
@@ -296,39 +263,25 @@ def described(plan: Plan) -> str:
     """Return a plan in words."""
     text = f"{plan.loss} the leader from {plan.lost_at:.1f} to {plan.found_at:.1f} s"
     if plan.outage is Outage.NONE:
-        return f"{text}; the database stays up"
-    return f"{text}; {plan.outage} the database from {plan.down_at:.1f} to {plan.up_at:.1f} s"
+        return f"{text}; the system stays up"
+    return f"{text}; {plan.outage} the system from {plan.down_at:.1f} to {plan.up_at:.1f} s"
 
 
 @contextlib.contextmanager
-def lending(directory: Path, seed: int) -> Iterator[Orphans]:
-    """Yield a cluster that lends accounts of a PostgreSQL, and end both."""
-    with postgres_server() as server, Wires(NAMES) as wires, contextlib.ExitStack() as stack:
+def lending(directory: Path, seed: int, kind: str = "postgresql") -> Iterator[Orphans]:
+    """Yield a cluster that lends accounts of one of the `LENDERS`, and end both."""
+    with LENDERS[kind]() as lender, Wires(NAMES) as wires, contextlib.ExitStack() as stack:
         cluster = Cluster(directory)
         cluster.nodes = [Node(directory, name, known_port=wires.ports[name]) for name in NAMES]
         wires.connect(cluster.nodes)
         stack.callback(cluster.stop)
         cluster.start()
-        _configure(cluster, server)
-        yield Orphans(cluster, server, wires, seed)
+        _configure(cluster, lender)
+        yield Orphans(cluster, lender, wires, seed)
 
 
-def _configure(cluster: Cluster, server: PostgresServer) -> None:
-    connection = {
-        "plugin_name": "postgresql-database-plugin",
-        "connection_url": server.url(),
-        "username": server.ADMIN[0],
-        "password": server.ADMIN[1],
-        "allowed_roles": "*",
-    }
-    settings: list[tuple[str, dict[str, Any]]] = [
-        (f"sys/mounts/{MOUNT}", {"type": "database"}),
-        (f"{MOUNT}/config/pg", connection),
-    ]
-    for role, seconds in TTLS.items():
-        fields = {"db_name": "pg", "creation_statements": CREATION, "default_ttl": seconds, "max_ttl": 24 * 3600}
-        settings.append((f"{MOUNT}/roles/{role}", fields))
+def _configure(cluster: Cluster, lender: Lender) -> None:
     leader = cluster.leader()
-    for path, body in settings:
+    for path, body in lender.settings():
         status, response = leader.request("POST", path, body, cluster.token)
         assert status in (200, 204), response

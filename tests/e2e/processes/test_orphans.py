@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.orphans import Loss, Outage, lending, planned
+from tests.e2e.processes.lenders.base import Outage
+from tests.e2e.processes.orphans import Loss, lending, planned
 
 ROUNDS = 10
 SEED = 1

@@ -52,6 +52,10 @@ class NotWritable(StorageError):
     """A write was attempted in a read-only transaction."""
 
 
+class TransactionClosed(NotWritable):
+    """A write was attempted in a transaction that takes no more changes; it would have been lost."""
+
+
 class WrongKey(StorageError):
     """Decryption failed with this unseal key or root key."""
 

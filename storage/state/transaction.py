@@ -6,13 +6,23 @@ on the event loop, so its view cannot change.
 """
 
 from collections.abc import Set as AbstractSet
-from typing import Final
+from typing import Final, NoReturn
 
-from conclave.storage.errors import NotWritable
+from typing_extensions import override
+
+from conclave.storage.errors import NotWritable, TransactionClosed
 from conclave.storage.state.overlay import PREFIX_BYTES, Overlay, merged
 from conclave.storage.state.writeset import WriteSet
 
 _NONE: Final[AbstractSet[bytes]] = frozenset()
+
+
+class _ClosedChanges(dict[bytes, dict[bytes, bytes | None]]):
+    """The changes of a closed transaction. They reject further ones, so that open transactions need no check."""
+
+    @override
+    def setdefault(self, *_: object) -> NoReturn:
+        raise TransactionClosed("cannot write in a transaction whose step has ended")
 
 
 class Transaction:
@@ -89,7 +99,7 @@ class Transaction:
         """Set a key's (encrypted) value.
 
         Raises:
-            NotWritable: this transaction reads only.
+            NotWritable: this transaction reads only, or is closed.
         """
         self._set(key, value)
         self._last_put = key
@@ -98,9 +108,13 @@ class Transaction:
         """Remove a key, if it is there.
 
         Raises:
-            NotWritable: this transaction reads only.
+            NotWritable: this transaction reads only, or is closed.
         """
         self._set(key, None)
+
+    def close(self) -> None:
+        """Make further changes raise `TransactionClosed`. It can still be read and proposed."""
+        self._changes = _ClosedChanges(self._changes)
 
     def write_set(self, time_ns: int, *, request_id: bytes = b"", response: bytes = b"") -> WriteSet | None:
         """Return everything that was changed, to be proposed as one entry; None if nothing was."""

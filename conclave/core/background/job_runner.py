@@ -14,7 +14,7 @@ import contextlib
 import logging
 import uuid
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -23,7 +23,7 @@ from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.context.plans import Plan
-from conclave.core.context.request_context import RequestContext
+from conclave.core.context.request_context import WRITE_OUTSIDE_STEP, RequestContext
 from conclave.core.leases import secret_leases
 from conclave.core.leases.disabled_mounts import disabled_mount, disabled_mounts
 from conclave.core.leases.jobs import TABLE_JOBS, Job, JobKind, Jobs
@@ -45,7 +45,7 @@ from conclave.sdk.connectors.resources import BlockingCalls, Copy, ResourcePool
 from conclave.sdk.engine import CALL_SECONDS_MAX, JobResult, MountInfo, Operation, Request, Resource, Response, Step
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Sealed, Unavailable
 from conclave.storage.barrier.queues import queue_of, time_of
-from conclave.storage.errors import StorageError
+from conclave.storage.errors import StorageError, TransactionClosed
 
 log = logging.getLogger(__name__)
 
@@ -415,7 +415,10 @@ class JobRunner:
             return await self._failed(job, ", ".join(error.messages))
         except Exception as error:  # noqa: BLE001  # the edge of an engine: the job is tried again, and others go on
             self._node.failure(error)
-            return await self._failed(job, f"internal error ({type(error).__name__})")
+            is_known = isinstance(error, TransactionClosed)
+            return await self._failed(
+                job, WRITE_OUTSIDE_STEP if is_known else f"internal error ({type(error).__name__})"
+            )
         queue.reached()
         return ""
 
@@ -445,11 +448,13 @@ class JobRunner:
         engine = context.engine
         if job.kind is JobKind.TASK:
             Jobs(context.view).remove(job)  # the task may schedule itself again
-            return engine.run_task(context, job.name)
+            return _started(partial(engine.run_task, context, job.name), context.view)
         record = _record_of(job, context.view)
         if record is not None and job.kind is JobKind.PENDING:
             record = secret_leases.opened(context.view, record)
-        return None if record is None else engine.end_lease(context, secret_leases.as_held(record))
+        if record is None:
+            return None
+        return _started(partial(engine.end_lease, context, secret_leases.as_held(record)), context.view)
 
     @staticmethod
     def _conclude(job: Job, view: StateView) -> None:
@@ -503,6 +508,7 @@ class JobRunner:
         return self._node.view(keys, self._node.store.writing())
 
     async def _commit(self, view: StateView) -> None:
+        view.transaction.close()
         if not view.transaction.has_changes:
             return
         result = await result_of(lambda done: self._node.store.commit(view.transaction, done))
@@ -559,6 +565,24 @@ class JobRunner:
     @staticmethod
     def _mount(mount_uuid: str, view: StateView) -> Mount | None:
         return view.router.by_uuid.get(mount_uuid) or disabled_mount(view, mount_uuid)
+
+
+def _started(call: Callable[[], JobResult], view: StateView) -> JobResult:
+    """Call an engine for a job. If it returns a coroutine, the transaction is never committed, so it must not write there.
+
+    Raises:
+        TransactionClosed: an ordinary function wrote, and then returned a coroutine.
+    """
+    transaction = view.transaction
+    before = transaction.write_set(0)
+    work = call()
+    if work is not None:
+        transaction.close()
+        if transaction.write_set(0) != before:
+            if isinstance(work, Coroutine):
+                work.close()
+            raise TransactionClosed("a job wrote before it returned a coroutine")
+    return work
 
 
 def _record_of(job: Job, view: StateView) -> LeaseRecord | None:

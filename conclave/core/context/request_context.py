@@ -1,14 +1,14 @@
 """The `ctx` of a handler: the core's implementation of the SDK's `MountContext`.
 
 A context belongs to one transaction. A coroutine keeps it longer than that transaction lasts, so it changes state only
-through `atomically`, which passes a new context to each step. It may still read the old transaction's storage, but other
-changes are lost.
+through `atomically`, which passes a new context to each step. It may still read the old transaction's storage. That
+transaction is closed, so a write through it fails instead of being lost.
 
 The core's own engines (`sys/`, `identity/`, `auth/token/`) also use the members that the SDK does not have, such as `view`.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from msgspec import Struct, structs
 from typing_extensions import override
@@ -49,6 +49,11 @@ from conclave.sdk.jwt import PublicKey
 S = TypeVar("S", bound=Struct)
 R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
+
+WRITE_OUTSIDE_STEP: Final = (
+    "the engine has a bug: a coroutine wrote outside a step; it must write through the context of a step "
+    "that it returns, or passes to ctx.atomically"
+)
 
 
 class LeaderServices(Protocol):

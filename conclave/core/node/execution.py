@@ -93,6 +93,7 @@ class Execution(Executor, Runtime):
             done = done if transaction.has_changes else self._kept(request, request_id, done)
             self._conclude(transaction, attempt, result, done)
         else:
+            transaction.close()  # The coroutine keeps its context, and may only read through it.
             later = self._execute_later(result, attempt, transaction, self._kept(request, request_id, done))
             node.spawn(self._runner.slow_log.watch(later, request))
 
@@ -319,6 +320,7 @@ class Execution(Executor, Runtime):
             NotLeader: it did not happen.
             RequestError: it could not be proposed, or its outcome is unknown.
         """
+        transaction.close()
         has_changes = transaction.has_changes
         result = await result_of(lambda done: self._commit(transaction, done, attempt, outcome))
         if result is ProposalResult.UNKNOWN:

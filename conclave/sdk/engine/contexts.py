@@ -69,7 +69,7 @@ class Context(Protocol):
 
     @property
     def storage(self) -> Storage:
-        """This mount's storage; read-only in an operation that does not write."""
+        """This mount's storage; read-only in an operation that does not write, and in a coroutine outside its steps."""
 
     @property
     def request(self) -> Request:
@@ -120,7 +120,7 @@ class Context(Protocol):
     async def atomically(self, step: Step) -> Response:
         """Run one atomic step on the latest state, and return its response after the commit.
 
-        A coroutine must use this for all changes before its last step, because changes through its own `storage` are lost.
+        A coroutine must use this for all changes before its last step, because a write through its own context fails.
         The token is checked again, because it may have expired or been revoked. The last step is returned instead.
 
         Raises:

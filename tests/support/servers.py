@@ -29,13 +29,13 @@ class Server:
     """A server process.
 
     Args:
-        user: who runs it where the tests run as root; servers of databases reject root.
+        user: who runs it where the tests run as root; servers of databases reject root. Empty: the current user.
     """
 
-    def __init__(self, user: str) -> None:
-        self.directory = Path(tempfile.mkdtemp(prefix=f"conclave-{user}-"))
+    def __init__(self, user: str = "") -> None:
+        self.directory = Path(tempfile.mkdtemp(prefix=f"conclave-{user or 'server'}-"))
         self.port = free_port()
-        self._account = pwd.getpwnam(user) if os.getuid() == 0 else None
+        self._account = pwd.getpwnam(user) if user and os.getuid() == 0 else None
         self._process: subprocess.Popen[bytes] | None = None
 
     @property

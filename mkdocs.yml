@@ -55,6 +55,8 @@ nav:
           - Accounts in databases: guides/secrets/databases.md
           - LDAP accounts: guides/secrets/ldap.md
           - RabbitMQ accounts: guides/secrets/rabbitmq.md
+          - Consul tokens: guides/secrets/consul.md
+          - Nomad tokens: guides/secrets/nomad.md
           - Kubernetes service account tokens: guides/secrets/kubernetes.md
           - SSH without permanent keys: guides/secrets/ssh.md
           - Automatic certificates with ACME: guides/secrets/acme.md
@@ -100,6 +102,7 @@ nav:
           - reference/api/index.md
           - sys: reference/api/sys.md
           - Secrets engines:
+              - consul: reference/api/secrets/consul.md
               - cubbyhole: reference/api/secrets/cubbyhole.md
               - database: reference/api/secrets/database.md
               - identity: reference/api/secrets/identity.md
@@ -108,6 +111,7 @@ nav:
               - kv: reference/api/secrets/kv.md
               - kv-v2: reference/api/secrets/kv-v2.md
               - ldap: reference/api/secrets/ldap.md
+              - nomad: reference/api/secrets/nomad.md
               - pki: reference/api/secrets/pki.md
               - rabbitmq: reference/api/secrets/rabbitmq.md
               - ssh: reference/api/secrets/ssh.md

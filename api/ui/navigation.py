@@ -65,10 +65,12 @@ SECTIONS: Final = {
 NEEDED_PATHS: Final = [path for entries in SECTIONS.values() for entry in entries for path, _ in entry.needs]
 
 _ICONS: Final = {
+    "consul": "share",
     "cubbyhole": "box",
     "database": "database",
     "kv": "key",
     "kv-v2": "key",
+    "nomad": "cluster",
     "pki": "certificate",
     "ssh": "terminal",
     "totp": "clock",

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 REGISTRY: Final = Registry[Engine](
     {
+        "consul": "conclave.engines.consul:Consul",
         "cubbyhole": "conclave.engines.cubbyhole:Cubbyhole",
         "database": "conclave.engines.database:Database",
         "identity": "conclave.engines.identity:Identity",
@@ -23,6 +24,7 @@ REGISTRY: Final = Registry[Engine](
         "kv": "conclave.engines.kv.v1:KvV1",
         "kv-v2": "conclave.engines.kv.v2:Kv",
         "ldap": "conclave.engines.ldap:Ldap",
+        "nomad": "conclave.engines.nomad:Nomad",
         "pki": "conclave.engines.pki:Pki",
         "rabbitmq": "conclave.engines.rabbitmq:RabbitMq",
         "ssh": "conclave.engines.ssh:Ssh",

@@ -122,7 +122,7 @@ class Old:
     def run(self):
         """Import the records, and return the report."""
         keys = [{"Term": term, "Value": base64.b64encode(key).decode()} for term, key in KEYS.items()]
-        mounts = [mount("cubbyhole/", "cubbyhole"), mount("accounts/", "accounts"), mount("consul/", "consul")]
+        mounts = [mount("cubbyhole/", "cubbyhole"), mount("accounts/", "accounts"), mount("atlas/", "mongodbatlas")]
         core = {
             "core/keyring": {"Keys": keys},
             "core/mounts": {"entries": mounts},
@@ -402,11 +402,11 @@ def test_the_lease_of_a_batch_token_ends_with_that_tokens_parent(old):
 
 def test_each_lease_of_a_skipped_mount_is_reported_without_its_secrets(old):
     for name in ("one", "two"):
-        old.secret(name, old.token("holder"), at="consul")
+        old.secret(name, old.token("holder"), at="atlas")
 
     report = old.run()
 
-    assert {"consul/creds/one", "consul/creds/two"} <= {each["path"] for each in report["skipped"]}
+    assert {"atlas/creds/one", "atlas/creds/two"} <= {each["path"] for each in report["skipped"]}
     assert "leases" not in report["counts"]
     assert "hunter2" not in str(report)
     assert "hvs." not in str(report)

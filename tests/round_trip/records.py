@@ -80,6 +80,19 @@ PERMANENT = {"exportable": True, "allow_plaintext_backup": True}
 ROTATED_KEY: dict[str, dict[str, Any]] = {"keys/a": {}, "keys/a/rotate": {}}
 
 ENGINE_RECORDS = {
+    "consul: config/access": Record(
+        "config/access",
+        {"address": "$endpoint", "token": "a"},
+        samples={"address": "$outside", "scheme": "https"},
+        unread={"token", "ca_cert", "client_cert", "client_key"},
+        is_deletable=False,
+    ),
+    "consul: roles/{name}": Record(
+        "roles/a",
+        {"consul_roles": "a"},
+        samples={"token_type": "management", "policy": "a2V5", "service_identities": ["web:dc1,dc2"]},
+        shown={"policies": {"consul_policies": ["sample"]}},
+    ),
     "database: config/{name}": Record(
         "config/a",
         POSTGRES,
@@ -206,6 +219,17 @@ ENGINE_RECORDS = {
             "dns_resolver": "$endpoint",
             "eab_policy": "always-required",
         },
+    ),
+    "nomad: config/access": Record(
+        "config/access",
+        {"address": "$outside", "token": "a"},
+        samples={"address": "$outside/other", "client_cert": OTHER.pem},
+        companions={"client_cert": {"client_key": OTHER.key_pem}},
+        unread={"token", "client_key"},
+    ),
+    "nomad: config/lease": Record("config/lease"),
+    "nomad: role/{name}": Record(
+        "role/a", {"policies": "a"}, samples={"type": "management"}, companions={"type": {"policies": []}}
     ),
     "rabbitmq: config/lease": setting("config/lease"),
     "rabbitmq: roles/{name}": Record(

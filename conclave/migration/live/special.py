@@ -24,9 +24,11 @@ OR_SNAPSHOT: Final = "or import a snapshot instead."
 _NO_KEY: Final = "The API does not return private keys."
 _ROTATES: Final = "Creating it would change the account's password while the source still manages it."
 _AFTER_SWITCH: Final = f"Create it after the source has stopped, {OR_SNAPSHOT}"
+_NO_TOKEN: Final = Leftover("config/access", "The API does not return its token.", f"Write it again, {OR_SNAPSHOT}")
 _NO_CEL: Final = ("Conclave has no CEL roles.", "Write an ordinary role with the same restrictions.")
 LEFTOVERS: Final = {
     "cert": [Leftover("crls/", "The API does not return a CRL itself.", "Write it, and run the command again.")],
+    "consul": [_NO_TOKEN],
     "database": [Leftover("static-roles/", _ROTATES, _AFTER_SWITCH)],
     "jwt": [Leftover("cel/role/", *_NO_CEL)],
     "oidc": [Leftover("cel/role/", *_NO_CEL)],
@@ -35,6 +37,7 @@ LEFTOVERS: Final = {
         Leftover("external-keys/", "A copy would start their ttl again.", "Write those that are still needed."),
     ],
     "ldap": [Leftover("static-role/", _ROTATES, _AFTER_SWITCH), Leftover("library/", _ROTATES, _AFTER_SWITCH)],
+    "nomad": [_NO_TOKEN],
     "pki": [
         Leftover(
             "issuers/",

@@ -37,6 +37,7 @@ class _Listing(NamedTuple):
 _LISTINGS: Final = {
     "kv": [_Listing("static_secrets", "kv", "", Operation.SCAN)],
     "kv-v2": [_Listing("static_secrets", "kv", "metadata", Operation.SCAN)],
+    "consul": [_Listing("dynamic_roles", "consul_dynamic", "roles")],
     "database": [
         _Listing("dynamic_roles", "database_dynamic", "roles"),
         _Listing("auto_rotated_roles", "database_static", "static-roles"),
@@ -46,6 +47,7 @@ _LISTINGS: Final = {
         _Listing("dynamic_roles", "ldap_dynamic", "role"),
         _Listing("auto_rotated_roles", "ldap_static", "static-role"),
     ],
+    "nomad": [_Listing("dynamic_roles", "nomad_dynamic", "role")],
     "rabbitmq": [_Listing("dynamic_roles", "rabbitmq_dynamic", "roles")],
     "totp": [_Listing("managed_keys", "totp", "keys")],
 }

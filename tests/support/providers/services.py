@@ -130,7 +130,9 @@ class MongoDbServer(Server):
             ]  # fmt: skip
         self.resume()
         with pymongo.MongoClient("127.0.0.1", self.port) as first:  # a server without users lets loopback create one
-            first.admin.command("createUser", self.ADMIN[0], pwd=self.ADMIN[1], roles=["root"], writeConcern={"j": True})
+            first.admin.command(
+                "createUser", self.ADMIN[0], pwd=self.ADMIN[1], roles=["root"], writeConcern={"j": True}
+            )
 
     def resume(self):
         """Start the server on its data."""
@@ -146,7 +148,9 @@ class MongoDbServer(Server):
     def ask(self, command, login=ADMIN, db="admin"):
         """Return the result of a command by a user of `db`; None if the login or the command fails."""
         source = "admin" if login == self.ADMIN else db
-        with pymongo.MongoClient("127.0.0.1", self.port, username=login[0], password=login[1], authSource=source) as client:
+        with pymongo.MongoClient(
+            "127.0.0.1", self.port, username=login[0], password=login[1], authSource=source
+        ) as client:
             try:
                 return client[db].command(command)
             except pymongo.errors.OperationFailure:
@@ -155,7 +159,9 @@ class MongoDbServer(Server):
     def roles(self, login, db="admin"):
         """Return the roles of a user as "role@db"; None if it cannot log in."""
         status = self.ask("connectionStatus", login, db)
-        return status and sorted(f"{each['role']}@{each['db']}" for each in status["authInfo"]["authenticatedUserRoles"])
+        return status and sorted(
+            f"{each['role']}@{each['db']}" for each in status["authInfo"]["authenticatedUserRoles"]
+        )
 
     def users(self):
         """Return all users as "name@db"."""

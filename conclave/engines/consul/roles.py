@@ -1,0 +1,157 @@
+"""The roles of the consul engine: their fields, and the tokens that they describe. Pure."""
+
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from conclave.sdk import HIDDEN, NOT_SECRET, InvalidRequest, common, read_as
+from conclave.sdk.formats import Seconds, base64_text, clean_value
+
+CLIENT: Final = "client"
+LINKS_MAX: Final = 1_000
+"""The most policies, roles and identities of a role together."""
+POLICY_CHARACTERS_MAX: Final = 512 * 1024
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """The rights and lifetime of tokens. New fields come last, with defaults.
+
+    Attributes:
+        rules: the policy document of a legacy token.
+    """
+
+    token_type: str = CLIENT
+    rules: bytes = b""
+    policies: list[str] = []
+    roles: list[str] = []
+    service_identities: list[str] = []
+    node_identities: list[str] = []
+    is_local: bool = False
+    namespace: str = ""
+    partition: str = ""
+    ttl_seconds: int = 0
+    max_ttl_seconds: int = 0
+
+    @property
+    def is_legacy(self) -> bool:
+        """Whether its tokens come from the API that Consul 1.11 has removed; the rule is Vault's."""
+        return bool(self.rules) == (self.token_type == CLIENT)
+
+
+@common("consul_policies", "consul_roles", "service_identities", "node_identities", "ttl", "max_ttl")
+class WriteRole(Struct):
+    """The fields of a role; each write replaces all of them."""
+
+    consul_policies: Annotated[list[str], Meta(description="Names of Consul's policies that the tokens get.")] = []
+    consul_roles: Annotated[list[str], Meta(description="Names of Consul's roles that the tokens get.")] = []
+    service_identities: Annotated[
+        list[str] | str, Meta(description="Service identities, each as SERVICE or SERVICE:DATACENTER,DATACENTER.")
+    ] = []
+    node_identities: Annotated[list[str] | str, Meta(description="Node identities, each as NODE:DATACENTER.")] = []
+    ttl: Annotated[Seconds | None, Meta(description="Lifetime of a token; 0 for the mount's default.")] = None
+    max_ttl: Annotated[Seconds, Meta(description="How long renewals can keep a token; 0 for the mount's maximum.")] = 0
+    local: Annotated[bool, Meta(description="Whether the tokens are valid only in the server's datacenter.")] = False
+    consul_namespace: Annotated[str, Meta(description="Consul Enterprise: the namespace of the tokens.")] = ""
+    partition: Annotated[str, Meta(description="Consul Enterprise: their admin partition.")] = ""
+    policy: Annotated[
+        str,
+        Meta(
+            description="Consul before 1.11: the rules of legacy tokens, in Base64.", max_length=POLICY_CHARACTERS_MAX
+        ),
+    ] = ""
+    token_type: Annotated[
+        str,
+        Meta(description="`client`, or in Consul before 1.11 `management` for legacy tokens with all rights."),
+        NOT_SECRET,
+    ] = CLIENT
+    policies: Annotated[
+        list[str], Meta(description="An older name of consul_policies."), HIDDEN, read_as("consul_policies")
+    ] = []
+    lease: Annotated[Seconds, Meta(description="An older name of ttl."), HIDDEN] = 0
+
+
+def new_role(sent: WriteRole) -> Role:
+    """Return the role that fields describe.
+
+    Raises:
+        InvalidRequest: one of them cannot be used, or they grant nothing.
+    """
+    policies = sent.consul_policies or sent.policies
+    services, nodes = _identities(sent.service_identities), _identities(sent.node_identities)
+    links = sum(map(len, (policies, sent.consul_roles, services, nodes)))
+    if sent.token_type not in {CLIENT, "management"}:
+        raise InvalidRequest('token_type must be "client" or "management"')
+    try:
+        rules = base64_text.decode(clean_value(sent.policy))
+    except ValueError as error:
+        raise InvalidRequest(f"Error decoding policy base64: {error}") from None
+    if sent.token_type == CLIENT and not (rules or links):
+        raise InvalidRequest(
+            "Use either a policy document, a list of policies or roles, or a set of service or node identities, "
+            "depending on your Consul version"
+        )
+    if links > LINKS_MAX:
+        raise InvalidRequest(f"a role has at most {LINKS_MAX} policies, roles and identities")
+    return Role(
+        token_type=sent.token_type,
+        rules=rules,
+        policies=policies,
+        roles=sent.consul_roles,
+        service_identities=services,
+        node_identities=nodes,
+        is_local=sent.local,
+        namespace=sent.consul_namespace,
+        partition=sent.partition,
+        ttl_seconds=sent.lease if sent.ttl is None else sent.ttl,
+        max_ttl_seconds=sent.max_ttl,
+    )
+
+
+def _identities(sent: list[str] | str) -> list[str]:
+    """Return a field as a list. A string is one identity, because its commas separate datacenters."""
+    return list(filter(None, map(clean_value, [sent] if isinstance(sent, str) else sent)))
+
+
+def described_role(role: Role) -> dict[str, Any]:
+    """Return a role as clients see it."""
+    grants = {
+        "consul_policies": role.policies,
+        "consul_roles": role.roles,
+        "node_identities": role.node_identities,
+        "policy": base64_text.encode(role.rules),
+        "service_identities": role.service_identities,
+    }
+    return {
+        "consul_namespace": role.namespace,
+        "lease": role.ttl_seconds,
+        "local": role.is_local,
+        "max_ttl": role.max_ttl_seconds,
+        "partition": role.partition,
+        "token_type": role.token_type,
+        "ttl": role.ttl_seconds,
+        **_without_empty(grants),
+    }
+
+
+def token_fields(role: Role) -> dict[str, Any]:
+    """Return a role as fields of Consul's tokens. Empty ones are left out, because a server rejects those it lacks."""
+    services = [each.partition(":") for each in role.service_identities]
+    nodes = [each.partition(":") for each in role.node_identities]
+    return _without_empty(
+        {
+            "Policies": [{"Name": name} for name in role.policies],
+            "Roles": [{"Name": name} for name in role.roles],
+            "ServiceIdentities": [
+                {"ServiceName": name, "Datacenters": places.split(",") if colon else []}
+                for name, colon, places in services
+            ],
+            "NodeIdentities": [{"NodeName": name, "Datacenter": place} for name, _, place in nodes],
+            "Local": role.is_local,
+            "Namespace": role.namespace,
+            "Partition": role.partition,
+        }
+    )
+
+
+def _without_empty(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value}

@@ -1,0 +1,158 @@
+"""The ACL APIs of Consul and Nomad, which share their conventions: a token in a header, errors as plain text, a bootstrap.
+
+Rules it enforces:
+
+* The node's environment (`CONSUL_HTTP_TOKEN`, `NOMAD_ADDR` …), files and sockets are never used.
+* Only a throttled call is repeated, so no call creates two tokens.
+* Messages have the words of the products' Go clients, and no token that was sent.
+
+Source: Consul's "ACL HTTP API"; Nomad's "ACL Tokens HTTP API".
+"""
+
+from contextlib import aclosing
+from typing import Annotated, Any, Final, TypeAlias
+
+from msgspec import Meta, Struct
+
+from conclave.formats import pem
+from conclave.formats.client_tls import Tls, TlsError, tls_context
+from conclave.formats.text import TextError, clean_value, printable
+from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClient, HttpSettings, Reply, check_address
+from conclave.sdk.connectors.retries import is_throttled, with_retries
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine import MountContext, Response
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+Id: TypeAlias = Annotated[str, Meta(min_length=1, max_length=256)]
+"""An accessor or a secret in a response."""
+
+BOOTSTRAP_PATH: Final = "config/bootstrap"
+_OUTAGES: Final = frozenset({429, 502, 503, 504})
+
+
+class Access(Struct, frozen=True, array_like=True):
+    """How a server is reached, as it is stored. New fields come last, with defaults."""
+
+    url: str
+    token: str = ""
+    ca_cert: str = ""
+    client_cert: str = ""
+    client_key: str = ""
+
+    def __repr__(self) -> str:
+        return "Access()"
+
+
+class _Bootstrap(Struct, frozen=True, array_like=True):
+    """The management token that a server was asked to start with."""
+
+    url: str
+    secret: str
+
+
+class _Secret(Struct):
+    SecretID: Id
+
+
+def checked_access(access: Access) -> Access:
+    """Return the settings without the spaces around a pasted token.
+
+    Raises:
+        InvalidRequest: one of them cannot be used.
+    """
+    token = clean_value(access.token)
+    if not (token.isascii() and token.isprintable()):
+        raise InvalidRequest("token has characters that HTTP does not allow")
+    if bool(access.client_cert) != bool(access.client_key):
+        raise InvalidRequest("client_cert and client_key must be set together")
+    checked = Access(check_address(access.url, "address"), token, access.ca_cert, access.client_cert, access.client_key)
+    settings = _http_settings(checked)
+    authorities, certificate = settings.authorities_pem or None, settings.certificate_pem or None
+    try:
+        tls_context(
+            Tls(checks_chain=bool(authorities), checks_name=False, authorities=authorities, certificate=certificate)
+        )
+    except TlsError as error:
+        raise InvalidRequest(str(error)) from None
+    return checked
+
+
+def _http_settings(access: Access) -> HttpSettings:
+    try:
+        authorities = access.ca_cert and pem.certificates(access.ca_cert.encode(), "ca_cert")
+        certificate = access.client_cert and pem.certificates(access.client_cert.encode(), "client_cert")
+        key = access.client_key and pem.private_key(access.client_key.encode(), "client_key")
+    except TextError as error:
+        raise InvalidRequest(str(error)) from None
+    return HttpSettings(access.url, authorities, certificate + key)
+
+
+class AclClient:
+    """Connections to one server.
+
+    Args:
+        header: carries the token: "X-Consul-Token".
+    """
+
+    def __init__(self, header: str, access: Access) -> None:
+        self._header, self._token = header, access.token
+        self._http = HttpClient(_http_settings(access))
+
+    async def call(self, method: str, path: str, value: Any = None, *, token: str = "") -> Reply:
+        """Send a request to a path below `/v1/acl/`, with the mount's token unless another is given.
+
+        Raises:
+            Unavailable: the server cannot be reached, or keeps throttling.
+        """
+        headers = {self._header: token or self._token} if token or self._token else {}
+        reply = await with_retries(
+            lambda: self._http.call(method, f"/v1/acl/{path}", value, headers=headers), when=is_throttled
+        )
+        if reply.status in _OUTAGES:
+            raise Unavailable(self.complaint(reply, token))
+        return reply
+
+    def complaint(self, reply: Reply, secret: str = "") -> str:
+        """Return the message for a failed response; `secret` is another token that the request had."""
+        text = reply.body.decode(errors="replace")
+        for hidden in filter(None, (self._token, secret)):
+            text = text.replace(hidden, "[token]")
+        return f"Unexpected response code: {reply.status} ({printable(text[:REASON_CHARACTERS_MAX].strip())})"
+
+    def check_revocation(self, reply: Reply, secret: str = "") -> None:
+        """Raise the error for a failed call of a revocation; during an outage, other revocations wait."""
+        if not reply.is_success:
+            raise (Unavailable if reply.status >= 500 else InvalidRequest)(self.complaint(reply, secret))
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        await self._http.aclose()
+
+
+async def bootstrap(ctx: MountContext, header: str, access: Access) -> str:
+    """Start the ACL system of a new server, and return its management token. Delete `BOOTSTRAP_PATH` when it is stored.
+
+    A server gives that token out only once. So it is chosen here and stored first, and a repeated request recovers it.
+    Consul before 1.15 chooses its own.
+
+    Raises:
+        InvalidRequest: the server refuses.
+        Unavailable: it cannot be reached.
+    """
+
+    def choose(step: MountContext) -> Response:
+        pending = step.storage.get(BOOTSTRAP_PATH, _Bootstrap)
+        if pending is None or pending.url != access.url:
+            pending = _Bootstrap(access.url, new_uuid(step.random))
+            step.storage.put(BOOTSTRAP_PATH, pending)
+        return Response(pending.secret)
+
+    secret: str = (await ctx.atomically(choose)).data
+    async with aclosing(AclClient(header, access)) as client:
+        reply = await client.call("PUT", "bootstrap", {"BootstrapSecret": secret})
+        if reply.is_success:
+            return reply.read(_Secret).SecretID
+        own = await client.call("GET", "token/self", token=secret)
+        if own.is_success and secret.encode() in own.body:
+            return secret
+        raise InvalidRequest(f"Token not provided and failed to bootstrap ACLs: {client.complaint(reply, secret)}")

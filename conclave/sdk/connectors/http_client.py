@@ -9,6 +9,7 @@ Rules it enforces:
 * Compression is not requested. A body that is compressed anyway has the same limit while it is decompressed.
 * Certificates are checked, against the given authorities or the system's.
 * Redirects are not followed: credentials would go to an address that nobody configured.
+* Cookies are not kept: the calls of one client are made for different users.
 * Proxies of the environment are used, but not for this machine's own addresses, as Go's programs do it.
 * Messages name address and cause, and never what was sent, or the login and the query of the address.
 """
@@ -265,6 +266,8 @@ def _unsendable(headers: Mapping[str, str]) -> str:
 
 def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
     """Return a client that is not connected yet. The first takes a second of a busy machine: not on the event loop."""
+    from http.cookiejar import CookieJar, DefaultCookiePolicy  # noqa: PLC0415
+
     import httpx  # noqa: PLC0415
 
     logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
@@ -276,6 +279,7 @@ def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
         timeout=httpx.Timeout(CALL_SECONDS_MAX),
         limits=httpx.Limits(max_connections=CONNECTIONS_MAX, max_keepalive_connections=4),
         follow_redirects=False,
+        cookies=CookieJar(DefaultCookiePolicy(allowed_domains=())),
         headers={"Accept-Encoding": "identity"},
         mounts=dict.fromkeys(_LOOPBACK),
     )

@@ -41,6 +41,17 @@ async def test_a_call_sends_json_and_returns_any_status() -> None:
 
 
 @on_loop
+async def test_cookies_are_not_kept() -> None:
+    with outside_server(lambda _: (200, None, {"Set-Cookie": "sid=of-another-user"})) as server:
+        client = HttpClient(HttpSettings(server.address))
+        await client.call("GET", "/")
+        await client.call("GET", "/")
+        await client.aclose()
+
+    assert "cookie" not in server.asked[1].headers
+
+
+@on_loop
 async def test_a_redirect_is_not_followed() -> None:
     with outside_server(lambda _: (302, None, {"Location": "/y"})) as server:
         assert (await call(server.address)).status == 302

@@ -1,0 +1,45 @@
+"""Lists that an HTTP API returns in pages, each with a link to the next (RFC 8288), as GitHub and Okta do.
+
+Only the position is taken from a link. Its address is never followed, because the call carries credentials.
+"""
+
+import re
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+from urllib.parse import parse_qsl
+
+from conclave.sdk.connectors.http_client import Reply
+from conclave.sdk.errors import Unavailable
+
+T = TypeVar("T")
+
+PAGES_MAX: Final = 20
+_NEXT: Final = re.compile(r'<([^<>]*)>[^<]*?;\s*rel="?next\b', re.IGNORECASE)
+
+
+async def linked_pages(
+    get: Callable[[dict[str, str]], Awaitable[Reply]], as_type: type[list[T]], position: str, what: str
+) -> list[T]:
+    """Return the items of all pages.
+
+    Args:
+        get: returns the successful response for these additional fields of the query.
+        as_type: of one page.
+        position: the field of a link's query that selects its page, such as "page" or "after".
+        what: the name of the list, for messages.
+
+    Raises:
+        Unavailable: a page or a link is malformed, or there are too many. A partial list is never returned.
+    """
+    items: list[T] = []
+    query: dict[str, str] = {}
+    for _ in range(PAGES_MAX):
+        reply = await get(query)
+        items += reply.read(as_type)
+        link = _NEXT.search(reply.headers.get("link", ""))
+        if link is None:
+            return items
+        query = {name: value for name, value in parse_qsl(link[1].partition("?")[2]) if name == position}
+        if not query:
+            raise Unavailable(f"the list of {what} has a link to a next page without `{position}`")
+    raise Unavailable(f"the list of {what} has more than {PAGES_MAX} pages")

@@ -149,7 +149,12 @@ class Forwarder:
     # -- the forwarding node --
 
     async def forward(
-        self, request: Request, *, retry_here: Callable[[], bool], response: Response | None = None
+        self,
+        request: Request,
+        *,
+        retry_here: Callable[[], bool],
+        response: Response | None = None,
+        person_seconds: float = 0,
     ) -> Outcome | None:
         """Let the leader serve `request`.
 
@@ -157,6 +162,7 @@ class Forwarder:
             request: the client's request.
             response: this node's own response, if the leader only has to wrap it.
             retry_here: called before each attempt; True if this node has become the leader.
+            person_seconds: how much longer the leader may take to respond. The wait for a leader stays the same.
 
         Returns:
             the outcome, or None if this node is the leader and nothing has happened yet: execute it here.
@@ -181,11 +187,13 @@ class Forwarder:
                 rpc = RpcRequest(VERSION, RpcKind.OUTCOME, request_id, None, after_index)
             else:
                 rpc = RpcRequest(VERSION, kind, request_id, request, after_index, piece)
+            began = self._now()
             try:
                 if leads:
                     reply = await self._find(rpc)
                 else:
-                    reply = await self._call(rpc, timeout_seconds=min(RESPONSE_SECONDS_MAX, deadline - self._now()))
+                    seconds = min(RESPONSE_SECONDS_MAX, deadline - began) + person_seconds
+                    reply = await self._call(rpc, timeout_seconds=seconds)
             except NotLeader:
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
@@ -193,6 +201,13 @@ class Forwarder:
                 is_uncertain = True
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
+            finally:
+                waited = min(person_seconds, self._now() - began)
+                person_seconds, deadline, store_deadline = (
+                    person_seconds - waited,
+                    deadline + waited,
+                    store_deadline + waited,
+                )
             if reply.reply is Reply.RESPONSE:
                 return _for_client(outcomes.decode(reply.outcome), request)
             if reply.reply is Reply.NOT_HAPPENED and is_uncertain:

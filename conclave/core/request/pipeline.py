@@ -285,8 +285,10 @@ async def _timed(work: Coroutine[Any, Any, Response], times: Times | None, began
 
 def _seconds_for(context: RequestContext) -> float | None:
     """Return the time limit of a handler before its last step; None for one that works without external systems."""
-    engine = context.plan.engine
-    return CALL_SECONDS_MAX if engine is not None and engine.calls_outside else None
+    engine, declared = context.plan.engine, context.plan.declaration
+    if engine is None or not engine.calls_outside:
+        return None
+    return CALL_SECONDS_MAX + (declared.person_seconds if declared is not None else 0)
 
 
 def _check_size(declared: Declaration, body: bytes) -> None:

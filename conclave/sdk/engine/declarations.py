@@ -36,6 +36,7 @@ class Declaration(Struct, frozen=True):
     body_bytes_max: int = 0  # limit of the body's size; 0: depends on the fields
     audited_in_clear: tuple[str, ...] = ()  # fields of the response that audit devices do not hash
     summary: str = ""
+    person_seconds: int = 0  # how long it may wait for a person, in addition to the time limit of its calls
 
 
 _DECLARATIONS: Final = "__conclave_operations__"
@@ -64,6 +65,7 @@ def operation(
     returns_auth: AuthKind = "",
     body_bytes_max: int = 0,
     audited_in_clear: tuple[str, ...] = (),
+    person_seconds: int = 0,
 ) -> Callable[[Handler], Handler]:
     """Declare a method as the handler of one or more operations of a path.
 
@@ -94,6 +96,8 @@ def operation(
         body_bytes_max: the limit of the body's size. A standby rejects larger ones instead of forwarding them.
         audited_in_clear: the fields of its response, or of an error's `data`, that audit devices do not hash, in addition to
             the mount's `audit_non_hmac_response_keys`. They must never contain a secret.
+        person_seconds: how long a login may wait for a person, who confirms it on a phone. The time limit of the
+            coroutine and the wait of a standby grow by it. Such an operation cannot begin a lease.
 
     Raises:
         TypeError: the method does not match the declaration.
@@ -131,6 +135,7 @@ def operation(
                 body_bytes_max=body_bytes_max,
                 audited_in_clear=audited_in_clear,
                 summary=summary,
+                person_seconds=person_seconds,
             )
             _check(declared, handler)
             handler.__dict__.setdefault(_DECLARATIONS, []).append(declared)
@@ -149,6 +154,8 @@ def _check(declared: Declaration, handler: Callable[..., Any]) -> None:
             raise TypeError(f"{where}: a coroutine function cannot have only_creates=True")
         if declared.is_local and not (declared.authenticated or declared.while_sealed):
             raise TypeError(f"{where}: a coroutine function about one node needs a token, or while_sealed=True")
+    if declared.person_seconds and declared.authenticated:  # The rollback of a lease relies on the usual time limit.
+        raise TypeError(f"{where}: only an operation without a token can have person_seconds")
     given = {name for name, _ in PLACEHOLDER.findall(declared.pattern)}
     if declared.fields is not None:
         given.add("body")

@@ -68,6 +68,8 @@ nav:
           - Policies: guides/auth/policies.md
           - AppRole: guides/auth/approle.md
           - Single sign-on: guides/auth/single-sign-on.md
+          - Log in with GitHub: guides/auth/github.md
+          - Log in with Okta: guides/auth/okta.md
           - Let pods log in: guides/auth/pods.md
           - Log in with a certificate: guides/auth/certificate-logins.md
           - Identity: guides/auth/identity.md
@@ -120,10 +122,12 @@ nav:
           - Auth methods:
               - approle: reference/api/auth/approle.md
               - cert: reference/api/auth/cert.md
+              - github: reference/api/auth/github.md
               - jwt: reference/api/auth/jwt.md
               - kubernetes: reference/api/auth/kubernetes.md
               - ldap: reference/api/auth/ldap.md
               - oidc: reference/api/auth/oidc.md
+              - okta: reference/api/auth/okta.md
               - radius: reference/api/auth/radius.md
               - token: reference/api/auth/token.md
               - userpass: reference/api/auth/userpass.md

@@ -12,10 +12,12 @@ REGISTRY: Final = Registry[Engine](
     {
         "approle": "conclave.methods.approle:AppRole",
         "cert": "conclave.methods.cert:Cert",
+        "github": "conclave.methods.github:GitHub",
         "jwt": "conclave.methods.jwt:Jwt",
         "kubernetes": "conclave.methods.kubernetes:Kubernetes",
         "ldap": "conclave.methods.ldap:Ldap",
         "oidc": "conclave.methods.jwt:Oidc",
+        "okta": "conclave.methods.okta:Okta",
         "radius": "conclave.methods.radius:Radius",
         "token": "conclave.methods.tokens:TokenMethod",
         "userpass": "conclave.methods.userpass:Userpass",

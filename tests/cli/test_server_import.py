@@ -24,7 +24,7 @@ def source(shell, server):
 
 @pytest.fixture
 def with_role(source, server):
-    source.respond("GET /v1/sys/auth", body={"data": {"approle/": APPROLE, "aws/": {"type": "aws"}}})
+    source.respond("GET /v1/sys/auth", body={"data": {"approle/": APPROLE, "kerberos/": {"type": "kerberos"}}})
     source.respond("GET /v1/sys/policies/acl/?list=true", body={"data": {"keys": ["root"]}})
     source.respond("GET /v1/auth/approle/role/?list=true", body={"data": {"keys": ["app"]}})
     source.respond("GET /v1/auth/approle/role/app", body={"data": {"token_num_uses": 3}})
@@ -53,7 +53,7 @@ def test_a_role_that_reads_back_differently_is_removed_and_reported(shell, serve
     reasons = {each["path"]: each["reason"] for each in json.loads(run.out)["skipped"]}
     assert run.code == 2
     assert "token_num_uses" in reasons["auth/approle/role/app"]
-    assert "type aws" in reasons["auth/aws/"]
+    assert "type kerberos" in reasons["auth/kerberos/"]
     assert [each.method for each in server.seen if each.method != "GET"] == ["POST", "DELETE"]
 
 

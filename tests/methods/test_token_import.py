@@ -235,12 +235,12 @@ def test_an_accessor_may_be_a_uuid(old):
 
 
 def test_tokens_of_a_skipped_method_work_but_do_not_renew(old):
-    old.methods.append(mount("github/", "github"))
-    tokens = [old.token(label, path="auth/github/login") for label in ("one", "two")]
+    old.methods.append(mount("kerberos/", "kerberos"))
+    tokens = [old.token(label, path="auth/kerberos/login") for label in ("one", "two")]
 
     report = old.run()
 
-    assert len(reasons(report["changed"], "auth/github/")) == 1
+    assert len(reasons(report["changed"], "auth/kerberos/")) == 1
     assert old.valid(*tokens) == [True, True]
     assert "not renewable" in rejection(old.vault.write("auth/token/renew-self", token=tokens[0]))
 
@@ -361,7 +361,7 @@ def test_an_access_token_of_an_oidc_provider_gets_the_fields_of_ours_and_no_poli
 
 
 def test_the_old_keys_are_deleted_after_the_longest_lifetime_of_a_batch_token(old):
-    old.methods.append(mount("github/", "github", table="auth", config={"max_lease_ttl": 90 * DAY * SECOND}))
+    old.methods.append(mount("kerberos/", "kerberos", table="auth", config={"max_lease_ttl": 90 * DAY * SECOND}))
     token = old.batch({10: 90 * DAY * SECOND})
     old.run()
 

@@ -430,6 +430,13 @@ METHOD_RECORDS = {
         samples={"role_type": "oidc", "bound_claims_type": "glob"},
         companions={"role_type": {"allowed_redirect_uris": ["$outside"]}},
     ),
+    "auth/github: config": setting(
+        "config",
+        {"organization": "a", "organization_id": 1, "base_url": "$outside/"},
+        samples={"base_url": "$outside/api/v3/"},
+    ),
+    "auth/github: map/teams/{key}": Record("map/teams/a"),
+    "auth/github: map/users/{key}": Record("map/users/a"),
     "auth/jwt: config": setting(
         "config",
         {"jwt_validation_pubkeys": [pem(AUTHORITY.key)]},
@@ -468,6 +475,11 @@ METHOD_RECORDS = {
     ),
     "auth/ldap: groups/{name...}": Record("groups/a"),
     "auth/ldap: users/{name...}": Record("users/a"),
+    "auth/okta: config": setting(
+        "config", {"org_name": "a"}, companions={"organization": {"org_name": None}}, unread={"api_token", "token"}
+    ),
+    "auth/okta: groups/{name...}": Record("groups/a"),
+    "auth/okta: users/{name...}": Record("users/a"),
     "auth/radius: config": setting("config", {"host": "127.0.0.1", "secret": "a"}),
     "auth/radius: users/{name}": Record("users/a"),
     "auth/token: roles/{role_name}": Record("roles/a", companions={"token_type": {"orphan": True, "renewable": False}}),

@@ -51,3 +51,19 @@
     for (const value of document.querySelectorAll(".value.masked")) value.inert = hasEnded;
   }
 }
+
+// While a login waits for a push to Okta Verify, says so, and shows the number that the person must tap.
+on("submit", "form:has([data-okta-push])", async (form) => {
+  const POLL_MILLISECONDS = 1000;
+  const notice = form.querySelector("[data-okta-push]");
+  const body = new URLSearchParams({ action: "okta-number" });
+  for (const name of ["csrf", "mount", "namespace", "nonce"]) body.set(name, form.querySelector(`[name=${name}]`).value);
+  const isWaiting = () => new Promise((resolve) => setTimeout(() => resolve(form.isConnected && form.ariaBusy), POLL_MILLISECONDS));
+  while (!form.elements.totp.value && (await isWaiting())) {
+    const number = await fetch(form.getAttribute("action"), { method: "POST", body }).then((response) => response.json()).catch(() => null);
+    const text = number === null ? "Confirm the push in Okta Verify." : `In Okta Verify, tap the number ${number}.`;
+    if (notice.textContent !== text) notice.textContent = text;
+    notice.hidden = false;
+  }
+  notice.hidden = true;
+});

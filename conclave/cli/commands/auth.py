@@ -69,10 +69,12 @@ def list_methods(call: Call) -> int:
 _HELP: Final = {
     "approle": "role_id=... secret_id=...: login of machines.",
     "cert": "[name=ROLE]: login with the client certificate of -client-cert and -client-key.",
+    "github": "[token=...]: login with a personal access token; else VAULT_AUTH_GITHUB_TOKEN, or a prompt.",
     "jwt": "role=... jwt=...: login with a signed token of an external system.",
     "kubernetes": "role=... jwt=@/var/run/secrets/kubernetes.io/serviceaccount/token: login of pods.",
     "ldap": "username=... [password=...]: login with a directory account; prompts for a missing password.",
     "oidc": "[role=...] [port=8250] [skip_browser=true]: login at an identity provider, in a browser.",
+    "okta": "username=... [password=...] [totp=...] [provider=OKTA|GOOGLE]: login at Okta; without totp, by a push.",
     "radius": "username=... [password=...]: login with a RADIUS server.",
     "token": "TOKEN: login with an existing token; prompts for a missing one.",
     "userpass": "username=... [password=...]: login with a password; prompts for a missing one.",

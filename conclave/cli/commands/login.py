@@ -1,6 +1,8 @@
 """`login`: gets a token from an auth method, and stores it for later commands."""
 
+import os
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final
 
 from conclave.cli.command import ANY_NUMBER, OUTPUT_FLAGS, Call, command, doing
@@ -47,6 +49,8 @@ def login(call: Call) -> int:
         $ conclave login hvs.CAES...
         $ conclave login -method=userpass username=alice
         $ conclave login -method=ldap username=alice
+        $ conclave login -method=okta username=alice totp=123456
+        $ conclave login -method=github token=ghp_...
         $ conclave login -method=cert -client-cert=web.pem -client-key=web.key
         $ conclave login -method=approle role_id=... secret_id=...
 
@@ -95,8 +99,17 @@ def _authenticate(call: Call) -> Secret:
         data["password"] = data["password"].rstrip("\r\n")  # from `echo PASSWORD |`, or from a file
     with doing("Error authenticating"):
         suffix, body = request(call, data)
-        secret = call.client.replaced(token="").write(f"auth/{path}/login{suffix}", body)
+        with _while_waiting(call, method, path, body):
+            secret = call.client.replaced(token="").write(f"auth/{path}/login{suffix}", body)
     return secret or Secret()
+
+
+def _while_waiting(call: Call, method: str, path: str, body: dict[str, Any]) -> AbstractContextManager[None]:
+    if method != "okta":
+        return nullcontext()
+    from conclave.cli.login.number_challenge import showing_number
+
+    return showing_number(call, f"auth/{path}/verify/{body['nonce']}")
 
 
 def _look_up(call: Call) -> Secret:
@@ -149,6 +162,23 @@ def _directory_account(call: Call, data: dict[str, Any]) -> tuple[str, dict[str,
     return _user_and_password(call, data)
 
 
+def _okta_account(call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    if not data.get(
+        "username"
+    ):  # The name at Okta is rarely that of the local account, and a wrong guess locks somebody.
+        raise UsageError("Error authenticating: 'username' must be given")
+    return _user_and_password(call, {"nonce": os.urandom(16).hex()} | data)
+
+
+def _access_token(call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    data["token"] = (
+        data.get("token")
+        or setting(call.environment, "AUTH_GITHUB_TOKEN")
+        or call.prompt_hidden("GitHub Personal Access Token (will be hidden): ")
+    )
+    return "", data
+
+
 def _as_given(_call: Call, data: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     return "", data
 
@@ -175,6 +205,8 @@ _BODIES: Final[dict[str, _Body]] = {
     "userpass": _user_and_password,
     "ldap": _directory_account,
     "radius": _user_and_password,
+    "okta": _okta_account,
+    "github": _access_token,
     "approle": _as_given,
     "jwt": _as_given,
     "kubernetes": _as_given,

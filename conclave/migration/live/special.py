@@ -103,6 +103,10 @@ def _read_rabbitmq_role(remote: Remote, path: str) -> Fields | None:
     }
 
 
+def _read_github_map(remote: Remote, path: str) -> Fields | None:
+    return remote.fields(path) or None  # A missing one has the status 200.
+
+
 def _read_provider(remote: Remote, path: str) -> Fields | None:
     provider = remote.fields(path)
     return provider and provider | {"issuer": None}  # A read does not show whether it is the default.
@@ -138,6 +142,10 @@ _ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("approle", "role"): {"read": _read_approle, "prepare": _prepare_approle},
     # Without its password, the connection cannot work yet.
     ("database", "config"): {"read": _read_connection, "options": lambda _: {"verify_connection": False}},
+    **{
+        ("github", path): {"read": _read_github_map, "described": frozenset({"key"})}
+        for path in ("map/teams", "map/users")
+    },
     ("identity", "oidc/client"): {"prepare": _prepare_client, "described": frozenset({"client_id", "client_secret"})},
     ("identity", "oidc/provider"): {"read": _read_provider, "prepare": _prepare_provider},
     **{(method, path): changes for method in ("jwt", "oidc") for path, changes in _JWT.items()},

@@ -203,7 +203,9 @@ async def test_mounts_that_cannot_be_taken_over_are_named():
             "sys/workflows/a": {},
             "sys/workflows/b": {},
         }
-        records |= mount("aws/", "aws") | mount("moving/", tainted=True) | mount("people/", "userpass", table="auth")
+        records |= (
+            mount("alicloud/", "alicloud") | mount("moving/", tainted=True) | mount("people/", "userpass", table="auth")
+        )
         records |= mount("old/", "plugin", config={"plugin_name": "totp"}) | mount("fork/", plugin_version="v1.0.0")
         records |= mount("odd/", config={"needs_approval": True})
         records |= {
@@ -215,8 +217,8 @@ async def test_mounts_that_cannot_be_taken_over_are_named():
         findings = await findings_of(fake, records)
 
         assert sorted(findings) == [
+            "alicloud/",
             "auth/people/",
-            "aws/",
             "fork/",
             "moving/",
             "odd/",

@@ -1,5 +1,6 @@
 """The login form: the methods that it offers, the one that it shows, and the choices that come back."""
 
+import secrets
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
@@ -15,7 +16,15 @@ from conclave.formats.text import clean_value
 from conclave.sdk.errors import RequestError, TooManyRequests, kind_of
 from conclave.sdk.names import AUTH_PREFIX
 
-KINDS: Final = {BY_TOKEN: "Token", "userpass": "Username", "ldap": "LDAP", "radius": "RADIUS", "oidc": "OIDC"}
+KINDS: Final = {
+    BY_TOKEN: "Token",
+    "userpass": "Username",
+    "ldap": "LDAP",
+    "radius": "RADIUS",
+    "oidc": "OIDC",
+    "okta": "Okta",
+    "github": "GitHub",
+}
 """The labels of the types. Each type's name is also its default path."""
 REASONS: Final = {
     "recent": "The application asks for a new sign-in. A pasted token counts as a sign-in at the time of its creation.",
@@ -113,5 +122,6 @@ def _render(
         kinds=KINDS,
         error=explained(error) if error else "",
         reason=REASONS.get(ctx.query.get("reason", ""), ""),
+        nonce=secrets.token_hex(16) if attempt.kind == "okta" else "",
         username=clean_value(ctx.form.get("username", "")),
     )

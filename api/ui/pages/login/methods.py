@@ -3,9 +3,10 @@
 Every rejection shows the form again. No message tells whether a user exists.
 """
 
+from contextlib import suppress
 from typing import Final
 
-from starlette.responses import Response
+from starlette.responses import JSONResponse, Response
 
 from conclave.api.ui import filters, session
 from conclave.api.ui.addresses import LOGIN_PATH
@@ -20,6 +21,10 @@ from conclave.sdk.errors import InvalidCredentials, InvalidRequest, PermissionDe
 _ADDRESS_CHARACTERS_MAX: Final = 8000
 """Proxies commonly reject longer ones (RFC 9110, section 4.1)."""
 _WRONG: Final = "the username or the password is wrong"
+_WRONG_BY_KIND: Final = {
+    "github": "{}",
+    "okta": f"{_WRONG}, the password has expired, or the account is locked at Okta",
+}
 _INVALID: Final = "this token is not valid: it is mistyped, expired or revoked"
 _UNUSABLE: Final = "this token cannot be used from this address, its entity is disabled, or its namespace is sealed"
 _DENIED: Final = (
@@ -66,25 +71,44 @@ async def log_in_with_token(ctx: PageContext) -> Response:
 @action(LOGIN_PATH, "userpass", authenticated=False)
 @action(LOGIN_PATH, "ldap", authenticated=False)
 @action(LOGIN_PATH, "radius", authenticated=False)
-async def log_in_with_password(ctx: PageContext) -> Response:
+@action(LOGIN_PATH, "okta", authenticated=False)
+@action(LOGIN_PATH, "github", authenticated=False)
+async def log_in_with_credentials(ctx: PageContext) -> Response:
     attempt = form.submitted(ctx, ctx.form["action"])
     try:
-        path, body = _login_request(attempt, clean_value(ctx.form.get("username", "")), ctx.form.get("password", ""))
+        path, body = _login_request(ctx, attempt)
         return await attempts.proceed(ctx, attempt, (await attempt.client(ctx).write(path, body)).auth)
-    except InvalidCredentials:
-        return await form.rejected(ctx, attempt, InvalidRequest(_WRONG))
+    except InvalidCredentials as error:
+        return await form.rejected(
+            ctx, attempt, InvalidRequest(_WRONG_BY_KIND.get(attempt.kind, _WRONG).format(filters.message(error)))
+        )
     except RequestError as error:
         is_bare_denial = isinstance(error, PermissionDenied) and filters.message(error) == "permission denied"
         shown = PermissionDenied(_DENIED.format(mount=attempt.mount)) if is_bare_denial else error
         return await form.rejected(ctx, attempt, shown)
 
 
-def _login_request(attempt: Attempt, username: str, password: str) -> tuple[str, dict[str, str]]:
+@action(LOGIN_PATH, "okta-number", authenticated=False)
+async def number_of_push(ctx: PageContext) -> Response:
+    """Return the number to tap in Okta Verify while a login waits; null if there is none yet."""
+    attempt, nonce = form.submitted(ctx, "okta"), ctx.form.get("nonce", "")
+    if nonce.isalnum():
+        with suppress(RequestError):
+            return JSONResponse(
+                (await attempt.client(ctx).read(f"auth/{attempt.mount}/verify/{nonce}")).get("correct_answer")
+            )
+    return JSONResponse(None)
+
+
+def _login_request(ctx: PageContext, attempt: Attempt) -> tuple[str, dict[str, str]]:
     """Return the path and the body of a login.
 
     Raises:
         InvalidRequest: a field is empty, or the name would lead to another path.
     """
+    if attempt.kind == "github":
+        return f"auth/{attempt.mount}/login", {"token": one_word(ctx.form.get("token", ""))}
+    username, password = clean_value(ctx.form.get("username", "")), ctx.form.get("password", "")
     if not username or not password:
         raise InvalidRequest("enter a username and a password")
     if attempt.kind == "radius":
@@ -92,4 +116,7 @@ def _login_request(attempt: Attempt, username: str, password: str) -> tuple[str,
     segments = username.split("/")
     if not {"", ".", ".."}.isdisjoint(segments) or (len(segments) > 1 and attempt.kind != "ldap"):
         raise InvalidCredentials
-    return f"auth/{attempt.mount}/login/{username}", {"password": password}
+    factor = {
+        name: one_word(ctx.form.get(name, "")) for name in ("totp", "provider", "nonce") if attempt.kind == "okta"
+    }
+    return f"auth/{attempt.mount}/login/{username}", {"password": password, **factor}

@@ -1,0 +1,33 @@
+"""Shows the number that a person must tap in Okta Verify, while the login waits for that."""
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from conclave.cli.command import Call
+from conclave.client.errors import CommandError
+
+POLL_SECONDS: Final = 1.0
+
+
+@contextmanager
+def showing_number(call: Call, path: str) -> Iterator[None]:
+    """Read a path in the background until the block ends, and print each new number; a failover causes a second push."""
+    client, ended = call.client.replaced(token="", wrap_ttl=""), threading.Event()
+
+    def watch() -> None:
+        shown = None
+        while not ended.wait(POLL_SECONDS):
+            with suppress(CommandError):  # The login itself reports a server that fails.
+                secret = client.read(path)
+                number = secret.data.get("correct_answer") if secret and isinstance(secret.data, dict) else None
+                if isinstance(number, int) and number != shown and not ended.is_set():
+                    call.warn(f'In Okta Verify, tap the number "{number}"')
+                    shown = number
+
+    threading.Thread(target=watch, name="number challenge", daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()

@@ -1,0 +1,181 @@
+"""The calls to Okta: its Authentication API, and the groups of a user.
+
+A password or a code is sent again only after a 429, because Okta counts each attempt towards its lockout. Links in
+responses are not followed.
+
+Source: Okta's API references "Authentication", "Users" and "Rate limits".
+"""
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Annotated, Any, ClassVar, Final
+from urllib.parse import urlencode
+
+from msgspec import Meta, Struct, field
+
+from conclave.sdk import InvalidCredentials, InvalidRequest, Unavailable
+from conclave.sdk.auth.provider_health import ProviderHealth
+from conclave.sdk.connectors.http_client import HttpClient, Reply
+from conclave.sdk.connectors.paging import linked_pages
+from conclave.sdk.connectors.retries import is_throttled, is_transient, reset_after, retry_after, with_retries
+from conclave.sdk.errors import TooManyRequests
+
+FAILED: Final = "okta authentication failed"
+PAUSE_SECONDS_MAX: Final = 60.0
+"""The window of Okta's rate limits."""
+_NO_RESPONSE: Final = "Okta gave no valid response; the server's log has the reason"
+_INVALID_TOKEN: Final = "E0000011"  # noqa: S105  (an error code)
+
+_Id = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9_-]{1,255}\Z")]
+"""Ids become parts of paths."""
+
+
+class _Challenge(Struct, rename="camel"):
+    correct_answer: Annotated[int, Meta(ge=0, le=999_999)] | None = None
+
+
+class _FactorParts(Struct):
+    challenge: _Challenge | None = None
+
+
+class Factor(Struct, rename="camel"):
+    """A second factor of a user."""
+
+    id: _Id
+    factor_type: str = ""
+    provider: str = ""
+    parts: _FactorParts = field(default_factory=_FactorParts, name="_embedded")
+
+
+class _User(Struct):
+    id: _Id
+
+
+class _Parts(Struct):
+    user: _User | None = None
+    factors: list[Factor] = []
+    factor: Factor | None = None
+
+
+class Transaction(Struct, rename="camel"):
+    """The state of one login at Okta."""
+
+    status: str
+    state_token: str = ""
+    factor_result: str = ""
+    parts: _Parts = field(default_factory=_Parts, name="_embedded")
+
+    @property
+    def number(self) -> int | None:
+        """The number that the user must tap, if the push has such a challenge."""
+        challenge = self.parts.factor.parts.challenge if self.parts.factor else None
+        return challenge.correct_answer if challenge else None
+
+
+class _Profile(Struct):
+    name: Annotated[str, Meta(max_length=1024)]
+
+
+class _Group(Struct):
+    profile: _Profile
+
+
+class _Error(Struct, rename="camel"):
+    error_code: str = ""
+
+
+class OktaApi:
+    """The calls of one login.
+
+    Each raises `Unavailable` if Okta gives no valid response, and `TooManyRequests` at a rate limit.
+
+    Args:
+        forwarded_for: the client's `X-Forwarded-For`, which Okta shows as the origin of a push.
+    """
+
+    PROVIDER: ClassVar[str] = "Okta"
+
+    def __init__(
+        self, client: HttpClient, health: ProviderHealth, api_token: str, forwarded_for: Sequence[str]
+    ) -> None:
+        self._client = client
+        self._health = health
+        self._headers = {"Accept": "application/json", "User-Agent": "conclave"}
+        if api_token:
+            self._headers["Authorization"] = f"SSWS {api_token}"
+        origin = ", ".join(forwarded_for).strip()
+        self._origin = {"X-Forwarded-For": origin} if origin and origin.isascii() and origin.isprintable() else {}
+
+    async def authenticate(self, username: str, password: str) -> Transaction:
+        """Begin a login.
+
+        Raises:
+            InvalidCredentials: Okta rejects the name or the password.
+        """
+        with self._watching():
+            reply = await self._call("POST", "/authn", {"username": username, "password": password}, is_throttled)
+            if reply.status == 401 and reply.read(_Error).error_code == _INVALID_TOKEN:
+                raise Unavailable("Okta rejects the api_token")
+            if reply.status not in {400, 401, 403}:
+                return _successful(reply, "a login").read(Transaction)
+        raise InvalidCredentials(FAILED)
+
+    async def verify(self, transaction: Transaction, factor: Factor, code: str = "") -> Transaction:
+        """Check a one-time code. Without one, the first call sends a push, and further calls return its state.
+
+        Raises:
+            InvalidRequest: Okta rejects the code, or has ended the login.
+        """
+        body = {"stateToken": transaction.state_token} | ({"passCode": code} if code else {})
+        with self._watching():
+            path, when = f"/authn/factors/{factor.id}/verify", is_throttled if code else is_transient
+            reply = await self._call("POST", path, body, when, self._origin)
+            if reply.status not in {400, 401, 403}:
+                return _successful(reply, "a second factor").read(Transaction)
+        raise InvalidRequest(f"{FAILED}: {'the one-time code' if code else 'the push'} is not valid, or has expired")
+
+    async def groups(self, transaction: Transaction) -> list[str]:
+        """Return the names of the groups of a login's user."""
+        user = transaction.parts.user
+
+        async def get(position: dict[str, str]) -> Reply:
+            if user is None:
+                raise Unavailable("Okta's response to a login names no user")
+            path = f"/users/{user.id}/groups" + (f"?{urlencode(position)}" if position else "")
+            return _successful(await self._call("GET", path, None, is_transient), "a read of groups with the api_token")
+
+        with self._watching():
+            return [each.profile.name for each in await linked_pages(get, list[_Group], "after", "groups")]
+
+    @contextmanager
+    def _watching(self) -> Iterator[None]:
+        """Log the reason of a failure, and hide it from clients, which have no token."""
+        try:
+            with self._health.watching(self.PROVIDER):
+                yield
+        except Unavailable:
+            raise Unavailable(_NO_RESPONSE) from None
+
+    async def _call(
+        self, method: str, path: str, body: Any, when: Callable[[Reply], bool], headers: dict[str, str] | None = None
+    ) -> Reply:
+        sent = self._headers | (headers or {})
+        reply = await with_retries(
+            lambda: self._client.call(method, f"/api/v1{path}", body, headers=sent), when=when, pause=_pause
+        )
+        if is_throttled(reply):
+            seconds = max(1, math.ceil(min(_pause(reply), PAUSE_SECONDS_MAX)))
+            message = f"Okta's rate limit is exceeded; try again in {seconds} seconds"
+            raise TooManyRequests(message, headers={"Retry-After": str(seconds)})
+        return reply
+
+
+def _successful(reply: Reply, what: str) -> Reply:
+    if reply.status != 200:
+        raise Unavailable(f"Okta responds to {what} with {reply.status}")
+    return reply
+
+
+def _pause(reply: Reply) -> float:
+    return max(retry_after(reply), reset_after(reply, "x-rate-limit-reset") if is_throttled(reply) else 0.0)

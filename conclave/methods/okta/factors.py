@@ -1,0 +1,120 @@
+"""The second factor of a login: a one-time code, or a push to Okta Verify, for which the login waits.
+
+A push may show three numbers, of which the user must tap one. The client gets it from `verify/NONCE` while its login waits.
+Logins and that path both run on the leader, so the numbers are only in its memory.
+"""
+
+import asyncio
+import re
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.methods.okta.api import Factor, OktaApi, Transaction
+from conclave.sdk import InvalidRequest, MountContext, confidential
+from conclave.sdk.errors import TooManyRequests
+
+PUSH_SECONDS_MAX: Final = 45
+"""With the time for the other calls, this is below the 60 seconds after which clients give up."""
+POLL_SECONDS: Final = 1.0
+PUSHES_MAX: Final = 256
+"""Limit of a mount's logins that wait at the same time."""
+NONCE_CHARACTERS_MAX: Final = 128
+PROVIDERS: Final = ("GOOGLE", "OKTA")
+_TOTP: Final = "token:software:totp"
+_NOT_COMPLETED: Final = "failed to complete multi-factor authentication"
+
+
+class SecondFactor(Struct):
+    """The fields of a login that concern its second factor."""
+
+    totp: Annotated[str, Meta(description="A one-time code; without one, a push is sent."), confidential()] = ""
+    provider: Annotated[str, Meta(description="The app of the code, if the user has both: `OKTA` or `GOOGLE`.")] = ""
+    nonce: Annotated[str, Meta(description="A random string, to read the number of a push at `verify/`.")] = ""
+
+
+class Pushes(Struct):
+    """A mount's logins that wait for a push."""
+
+    count: int = 0
+    numbers: dict[str, int | None] = {}  # by nonce; None until Okta names one
+
+    async def aclose(self) -> None:
+        """Do nothing: each login removes its own entry."""
+
+
+class _NoSettings(Struct, frozen=True):
+    pass
+
+
+def pushes_of(ctx: MountContext) -> Pushes:
+    """Return the waiting logins of a mount."""
+    return ctx.resource("pushes", _NoSettings(), lambda _: Pushes())
+
+
+def check_fields(sent: SecondFactor) -> None:
+    """Reject malformed fields, before Okta counts an attempt."""
+    if sent.provider and sent.provider.upper() not in PROVIDERS:
+        raise InvalidRequest(f"provider is not among the supported ones [{' '.join(PROVIDERS)}]")
+    if not re.fullmatch(r"[0-9\s]{0,16}", sent.totp):
+        raise InvalidRequest("totp must be the digits of a one-time code")
+    if len(sent.nonce) > NONCE_CHARACTERS_MAX:
+        raise InvalidRequest(f"a nonce has at most {NONCE_CHARACTERS_MAX} characters")
+
+
+async def verify(ctx: MountContext, api: OktaApi, transaction: Transaction, sent: SecondFactor) -> Transaction:
+    """Have Okta check the second factor, and return the login's state after it.
+
+    Raises:
+        InvalidRequest: the user has no suitable factor, or has not passed it.
+    """
+    code = "".join(sent.totp.split())
+    factor = _chosen(transaction.parts.factors, sent.provider.upper(), has_code=bool(code))
+    if factor.factor_type == _TOTP:
+        result = await api.verify(transaction, factor, code)
+    else:
+        result = await _push(pushes_of(ctx), api, transaction, factor, sent.nonce)
+    if result.factor_result == "REJECTED":
+        raise InvalidRequest("multi-factor authentication denied")
+    if result.status == "MFA_CHALLENGE" or result.factor_result not in {"", "SUCCESS"}:
+        raise InvalidRequest(_NOT_COMPLETED)
+    return structs.replace(result, parts=transaction.parts)  # The user is the one whose password was checked.
+
+
+def _chosen(factors: list[Factor], provider: str, *, has_code: bool) -> Factor:
+    usable = [each for each in factors if each.provider in ((provider,) if provider else PROVIDERS)]
+    codes = [each for each in usable if each.factor_type == _TOTP]
+    pushes = [each for each in usable if (each.factor_type, each.provider) == ("push", "OKTA")]
+    if codes and has_code:
+        return codes[-1]  # as in Vault
+    if pushes:
+        return pushes[-1]
+    if codes:
+        raise InvalidRequest("'totp' passcode parameter is required to perform MFA")
+    raise InvalidRequest("Okta Verify Push or TOTP factor is required in order to perform MFA")
+
+
+async def _push(pushes: Pushes, api: OktaApi, transaction: Transaction, factor: Factor, nonce: str) -> Transaction:
+    if pushes.count >= PUSHES_MAX:
+        raise TooManyRequests(f"{PUSHES_MAX} logins are waiting for a push; try again later, or use a one-time code")
+    if nonce in pushes.numbers:
+        raise InvalidRequest("another login is waiting with this nonce")
+    numbers = pushes.numbers if nonce else {}
+    numbers[nonce] = None
+    pushes.count += 1
+    try:
+        async with asyncio.timeout(PUSH_SECONDS_MAX):
+            while True:
+                transaction = await api.verify(transaction, factor)
+                if (transaction.status, transaction.factor_result) != ("MFA_CHALLENGE", "WAITING"):
+                    return transaction
+                if transaction.number is not None:
+                    numbers[nonce] = transaction.number
+                await asyncio.sleep(POLL_SECONDS)
+    except TimeoutError:  # This is no 503, because clients would repeat the login, and so the push.
+        raise InvalidRequest(
+            f"{_NOT_COMPLETED}: the push was not confirmed within {PUSH_SECONDS_MAX} seconds"
+        ) from None
+    finally:
+        pushes.count -= 1
+        del numbers[nonce]

@@ -1,0 +1,47 @@
+"""The configuration, users and groups of an okta mount of Vault."""
+
+from msgspec import structs
+from typing_extensions import override
+
+from conclave.methods.okta.mappings import Grant, WriteUser, group_path, store_user
+from conclave.methods.okta.settings import Config, WriteConfig, changed
+from conclave.sdk.auth.checks import policy_names
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters
+
+
+class OktaImporter(Importer):
+    known_paths = ("config", "group/", "user/")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        if record := ctx.source.record("config"):
+            with ctx.item("config", "", record):
+                names = {"org_name": "organization", "api_token": "token", "production": "is_production"}
+                sent = convert_fields(WriteConfig, record.take("base_url", "bypass_okta_mfa", **names))
+                parameters = token_parameters(record, ttl="ttl", max_ttl="max_ttl")
+                ctx.storage.put("config", structs.replace(changed(Config(), sent), parameters=parameters))
+        for name, record in ctx.source.records("group/"):
+            with ctx.item(f"groups/{name}", "okta_groups", record):
+                _import_group(ctx, name, record)
+        for name, record in ctx.source.records("user/"):
+            with ctx.item(f"users/{name}", "okta_users", record):
+                store_user(ctx.storage, name, WriteUser(record.texts("Policies"), record.texts("Groups")))
+
+    @override
+    def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
+        del ctx
+        return ImportedLogin(login.metadata, login.internal_data.get("password") or "")
+
+
+def _import_group(ctx: ImportContext, name: str, record: Record) -> None:
+    """Early versions of Vault stored a name as it was written."""
+    policies = policy_names(record.texts("Policies"))
+    other = ctx.storage.get(group_path(name), Grant)
+    if other is not None and other.policies != policies:
+        policies = sorted({*policies} & {*other.policies})
+        remedy = f"write the policies of groups/{name.lower()}"
+        ctx.note(
+            f"groups/{name}", "names that differ only in case become one group, with their common policies", remedy
+        )
+    ctx.storage.put(group_path(name), Grant(policies))

@@ -55,6 +55,7 @@ nav:
           - Accounts in databases: guides/secrets/databases.md
           - LDAP accounts: guides/secrets/ldap.md
           - RabbitMQ accounts: guides/secrets/rabbitmq.md
+          - Azure service principals: guides/secrets/azure.md
           - Consul tokens: guides/secrets/consul.md
           - Nomad tokens: guides/secrets/nomad.md
           - Kubernetes service account tokens: guides/secrets/kubernetes.md
@@ -71,6 +72,7 @@ nav:
           - Log in with GitHub: guides/auth/github.md
           - Log in with Okta: guides/auth/okta.md
           - Let pods log in: guides/auth/pods.md
+          - Log in from Azure: guides/auth/azure.md
           - Log in with a certificate: guides/auth/certificate-logins.md
           - Identity: guides/auth/identity.md
           - Namespaces: guides/auth/namespaces.md
@@ -104,6 +106,7 @@ nav:
           - reference/api/index.md
           - sys: reference/api/sys.md
           - Secrets engines:
+              - azure: reference/api/secrets/azure.md
               - consul: reference/api/secrets/consul.md
               - cubbyhole: reference/api/secrets/cubbyhole.md
               - database: reference/api/secrets/database.md
@@ -121,6 +124,7 @@ nav:
               - transit: reference/api/secrets/transit.md
           - Auth methods:
               - approle: reference/api/auth/approle.md
+              - azure: reference/api/auth/azure.md
               - cert: reference/api/auth/cert.md
               - github: reference/api/auth/github.md
               - jwt: reference/api/auth/jwt.md

@@ -11,6 +11,7 @@ from conclave.sdk.registry import Registry
 REGISTRY: Final = Registry[Engine](
     {
         "approle": "conclave.methods.approle:AppRole",
+        "azure": "conclave.methods.azure:Azure",
         "cert": "conclave.methods.cert:Cert",
         "github": "conclave.methods.github:GitHub",
         "jwt": "conclave.methods.jwt:Jwt",

@@ -28,6 +28,7 @@ from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens import roles as token_roles
 from conclave.crypto import primitives
 from conclave.engines import totp
+from conclave.engines.azure.roles import GRANTS_MAX
 from conclave.engines.identity import entities, groups
 from conclave.engines.identity.oidc import authorize, claims
 from conclave.engines.identity.oidc import keys as oidc_keys
@@ -63,6 +64,8 @@ from conclave.kubernetes.injector.pods import CONTAINERS_MAX
 from conclave.kubernetes.plugins import rpc
 from conclave.kubernetes.plugins.vault import PATIENCE_SECONDS
 from conclave.methods import approle, cert, tokens
+from conclave.methods.azure import RETRIES_MAX as AZURE_RETRIES_MAX
+from conclave.methods.azure.roles import BOUND_VALUES_MAX
 from conclave.methods.cert import chains, revocation_lists
 from conclave.methods.cert import roles as cert_roles
 from conclave.methods.jwt import browser
@@ -76,6 +79,7 @@ from conclave.migration.snapshot import KEPT_BYTES_MAX
 from conclave.sdk import body_check, jwt
 from conclave.sdk.auth import token_fields
 from conclave.sdk.connectors import http_client
+from conclave.sdk.connectors.azure import session as azure_session
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
 from conclave.system import access
@@ -156,6 +160,8 @@ FIGURES: dict[str, list[float]] = {
         ssh_keys.RSA_GENERATED_BITS_MAX,
         ssh_keys.RSA_IMPORTED_BITS_MAX,
     ],
+    "azure role": [GRANTS_MAX, BOUND_VALUES_MAX],
+    "calls to Azure": [azure_session.PAGES_MAX, azure_session.THROTTLED_SECONDS_MAX, AZURE_RETRIES_MAX],
     "totp request": [totp.BODY_BYTES_MAX],
     "kubernetes-signer claims": [CLAIMS_CHARACTERS_MAX, AUDIENCES_MAX],
     "kubernetes-signer rules": [PATTERNS_MAX, NAME_CHARACTERS_MAX],

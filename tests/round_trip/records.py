@@ -16,11 +16,13 @@ from tests.engines.ldap.world import CONFIG
 from tests.round_trip.trials import PASSWORD_POLICY, Record
 from tests.support.certificates import CA, issue
 from tests.support.identity_provider import pem
+from tests.support.providers import azure
 
 AUTHORITY, OTHER = issue("CN=Authority", None, CA), issue("CN=Other", None, CA)
 
 SECRETS = {"password", "password_hash", "bindpass", "secret", "private_key", "oidc_client_secret", "client_tls_key"}
 SECRETS |= {"service_account_jwt", "token_reviewer_jwt", "tls_certificate_key"}
+SECRETS |= {"client_secret"}
 """Fields that no read returns."""
 
 SAMPLES: dict[str, Any] = {
@@ -79,7 +81,25 @@ MANAGED_KEY = {"managed_key_name", "managed_key_id"}
 PERMANENT = {"exportable": True, "allow_plaintext_backup": True}
 ROTATED_KEY: dict[str, dict[str, Any]] = {"keys/a": {}, "keys/a/rotate": {}}
 
+AZURE = azure.Azure("$outside/azure").config
+AZURE_ENGINE = AZURE | {"subscription_id": azure.SUBSCRIPTION}
+AZURE_SAMPLES = {"client_id": azure.GROUP, "subscription_id": azure.GROUP, "environment": "AzureChinaCloud"}
+AZURE_REJECTED = ROOT_ROTATION | {"identity_token_audience", "identity_token_ttl"}
+AZURE_GROUPS = [{"group_name": "Ops' team", "object_id": azure.GROUP}]
+
 ENGINE_RECORDS = {
+    "azure: config": Record("config", AZURE_ENGINE, samples=AZURE_SAMPLES, rejected=AZURE_REJECTED),
+    "azure: roles/{name}": Record(
+        "roles/a",
+        {"azure_groups": AZURE_GROUPS},
+        {"config": AZURE_ENGINE},
+        samples={
+            "azure_roles": [{"role_name": "Owner", "role_id": f"{azure.DEFINITIONS}/{azure.OWNER}", "scope": "/"}],
+            "azure_groups": AZURE_GROUPS,
+            "application_object_id": azure.ROOT_OBJECT,
+            "sign_in_audience": "AzureADMultipleOrgs",
+        },
+    ),
     "consul: config/access": Record(
         "config/access",
         {"address": "$endpoint", "token": "a"},
@@ -410,6 +430,14 @@ METHOD_RECORDS = {
         | {f"secret_id_{name}" for name in ("bound_cidrs", "num_uses", "ttl")}
         | {f"token_{name}" for name in ("bound_cidrs", "max_ttl", "num_uses", "ttl")},
     ),
+    "auth/azure: config": Record(
+        "config",
+        AZURE | {"resource": "a"},
+        samples=AZURE_SAMPLES,
+        shown={name: {name: 7200 * 10**9} for name in ("retry_delay", "max_retry_delay")},
+        rejected=AZURE_REJECTED,
+    ),
+    "auth/azure: role/{name}": Record("role/a", {"bound_group_ids": "a"}),
     "auth/cert: config": setting("config"),
     "auth/cert: crls/{name}": Record(
         "crls/a",

@@ -20,6 +20,7 @@ from tests.round_trip.records import ACTIONS, RECORDS, SAMPLES, SECRETS
 from tests.round_trip.trials import FIXED_MOUNTS, Record, Trial, guesses
 from tests.support.identity_provider import IdentityProvider
 from tests.support.outside import outside_server
+from tests.support.providers.azure import Azure
 
 MOUNTS: dict[str, type[Engine]] = {**ENGINES, **{f"auth/{name}": each for name, each in METHODS.items()}, "sys": System}
 DECLARED = [(f"{mount}: {each.pattern}", each) for mount, engine in MOUNTS.items() for each in engine.declarations()]
@@ -35,7 +36,11 @@ PATCHES = {
 @pytest.fixture(scope="module")
 def outside() -> Iterator[str]:
     provider = IdentityProvider()
-    with outside_server(provider.respond) as server:
+    azure = Azure()
+    with outside_server(
+        lambda asked: (azure if asked.path.startswith("/azure/") else provider).respond(asked)
+    ) as server:
+        azure.address = f"{server.address}/azure"
         provider.address = server.address
         yield server.address
 

@@ -68,6 +68,7 @@ def list_methods(call: Call) -> int:
 
 _HELP: Final = {
     "approle": "role_id=... secret_id=...: login of machines.",
+    "azure": "role=... [resource=...] [client_id=...] [jwt=...]: login with a managed identity of Azure.",
     "cert": "[name=ROLE]: login with the client certificate of -client-cert and -client-key.",
     "github": "[token=...]: login with a personal access token; else VAULT_AUTH_GITHUB_TOKEN, or a prompt.",
     "jwt": "role=... jwt=...: login with a signed token of an external system.",

@@ -13,7 +13,9 @@ from msgspec import Struct
 
 from conclave.client.errors import ServerError, UsageError
 
-CLOUDS: Final[dict[str, str]] = {}
+CLOUDS: Final[dict[str, str]] = {
+    "azure": "conclave.client.cloud_logins.azure:AzureLogin",
+}
 """The `CloudLogin` of each method, as "module:class"."""
 
 

@@ -6,6 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
+from conclave.formats.durations import NANOSECONDS
 from conclave.migration.live.kinds import Fields, Kind, declared_kinds
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Remote
@@ -27,6 +28,13 @@ _AFTER_SWITCH: Final = f"Create it after the source has stopped, {OR_SNAPSHOT}"
 _NO_TOKEN: Final = Leftover("config/access", "The API does not return its token.", f"Write it again, {OR_SNAPSHOT}")
 _NO_CEL: Final = ("Conclave has no CEL roles.", "Write an ordinary role with the same restrictions.")
 LEFTOVERS: Final = {
+    "azure": [
+        Leftover(
+            "roles/",
+            "Writing it needs the mount's client secret, and persist_app would create a second application.",
+            f"Write it after client_secret, {OR_SNAPSHOT}",
+        )
+    ],
     "cert": [Leftover("crls/", "The API does not return a CRL itself.", "Write it, and run the command again.")],
     "consul": [_NO_TOKEN],
     "database": [Leftover("static-roles/", _ROTATES, _AFTER_SWITCH)],
@@ -87,6 +95,12 @@ def _prepare_approle(role: Fields, outcome: Outcome) -> None:
         outcome.skip("The API does not return its secret ids.", f"Give its clients new ones, {OR_SNAPSHOT}")
 
 
+def _read_azure_config(remote: Remote, path: str) -> Fields | None:
+    config = remote.fields(path)
+    delays = ("retry_delay", "max_retry_delay")  # They are read in nanoseconds, and written in seconds.
+    return config and config | {name: config[name] // NANOSECONDS for name in delays if config.get(name)}
+
+
 def _read_connection(remote: Remote, path: str) -> Fields | None:
     connection = remote.fields(path)
     if connection is None:
@@ -140,6 +154,7 @@ _JWT: Final[dict[str, dict[str, Any]]] = {
 }
 _ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("approle", "role"): {"read": _read_approle, "prepare": _prepare_approle},
+    ("azure", "config"): {"read": _read_azure_config, "described": frozenset({"root_password_expiration_date"})},
     # Without its password, the connection cannot work yet.
     ("database", "config"): {"read": _read_connection, "options": lambda _: {"verify_connection": False}},
     **{

@@ -31,16 +31,18 @@ class _Locks(Lasting):
 
 
 @asynccontextmanager
-async def locked(ctx: MountContext, names: Iterable[str], subject: str = "the password") -> AsyncIterator[None]:
+async def locked(
+    ctx: MountContext, names: Iterable[str], subject: str = "the password", *, seconds_max: float | None = None
+) -> AsyncIterator[None]:
     """Lock these accounts against other changes: the last secret that is set must be the one that is stored.
 
     Raises:
-        Unavailable: that takes too long; the message names `subject`.
+        Unavailable: that takes longer than `seconds_max`, by default `LOCK_SECONDS_MAX`; the message names `subject`.
     """
     held = ctx.resource("locks", _NoSettings(), _Locks)
     async with AsyncExitStack() as stack:
         try:
-            async with asyncio.timeout(LOCK_SECONDS_MAX):
+            async with asyncio.timeout(seconds_max or LOCK_SECONDS_MAX):
                 for name in sorted(set(names)):
                     await stack.enter_async_context(held.locks.setdefault(name, asyncio.Lock()))
         except TimeoutError:

@@ -37,6 +37,7 @@ class _Listing(NamedTuple):
 _LISTINGS: Final = {
     "kv": [_Listing("static_secrets", "kv", "", Operation.SCAN)],
     "kv-v2": [_Listing("static_secrets", "kv", "metadata", Operation.SCAN)],
+    "azure": [_Listing("dynamic_roles", "azure_dynamic", "roles")],
     "consul": [_Listing("dynamic_roles", "consul_dynamic", "roles")],
     "database": [
         _Listing("dynamic_roles", "database_dynamic", "roles"),

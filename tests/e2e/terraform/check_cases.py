@@ -15,6 +15,7 @@ from tests.agent.stand import dev_server
 from tests.e2e.processes.nodes import conclave, started
 from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
+from tests.support.providers import azure
 from tests.support.servers import postgres_server
 from tests.support.slapd import ADMIN, PEOPLE, Slapd
 
@@ -92,3 +93,22 @@ def test_the_example_of_the_manual_is_applied_and_leaves_no_changes(tmp_path: Pa
 
     assert found["vault_approle_auth_backend_role.shop.token_policies.0"] == "shop"
     assert [name for name in found if name.endswith(": planned")] == []
+
+
+def test_azure_is_configured_against_a_mock_and_leaves_no_changes(tmp_path):
+    case, directory = Path(__file__).with_name("cases") / "mocked" / "azure.tf", tmp_path / "terraform"
+    directory.mkdir()
+    variables = {"tenant_id": azure.TENANT, "client_id": azure.CLIENT, "client_secret": azure.SECRET}
+    variables |= {"subscription_id": azure.SUBSCRIPTION, "object_id": azure.ROOT_OBJECT, "token": "root"}
+
+    with azure.running_azure() as mock, dev_server(conclave(), tmp_path) as server:
+        server.write("sys/auth/azure", type="azure")
+        server.write("auth/azure/config", **mock.config, resource=azure.AUDIENCE)
+        server.write("sys/mounts/azure", type="azure")
+        server.write("azure/config", **mock.config, subscription_id=azure.SUBSCRIPTION)
+        workspace = Workspace(directory, case, variables | {"address": server.address})
+        first, changed = workspace.apply(changed=False), workspace.apply(changed=True)
+        workspace.destroy()
+
+    assert {name: value for name, value in (first | changed).items() if name.endswith(": planned")} == {}
+    assert changed["vault_azure_secret_backend_role.reports.azure_roles.0.role_name"] == "Owner"

@@ -24,6 +24,7 @@ PLANTED = (
     "bindpass",
     "secret",
     "oidc_client_secret",
+    "client_secret",
     "service_account_jwt",
     "token_reviewer_jwt",
     "role_id",

@@ -1,0 +1,305 @@
+"""The life of an application that the engine creates, for a lease or for a role with `persist_app`.
+
+Its record is stored before each call that may create something, and deleted only when nothing is left in Azure.
+
+* Azure chooses the application's ids. If the response is lost, its unique display name finds it.
+* One call creates the application with its password. Its service principal and grants depend on replication, which can take
+  longer than a request may. What the request cannot finish, a task does, on whichever node leads.
+* Shortly after a change, "not found" proves nothing. A removal is then repeated until it finds the object, or until
+  `REPLICATION_NS` have passed. That also covers calls of an earlier leader that arrive late.
+
+Source: Microsoft Graph v1.0, "application", "servicePrincipal" and "Permanently delete an item".
+"""
+
+from contextlib import AbstractAsyncContextManager, suppress
+from typing import Annotated, Any, Final, TypeVar
+
+from msgspec import Meta, Struct, structs
+
+from conclave.engines.azure import grants
+from conclave.engines.azure.grants import Grant
+from conclave.engines.azure.roles import AUDIENCES, Role, role_path
+from conclave.sdk import InvalidRequest, MountContext, Response, Unavailable
+from conclave.sdk.connectors.azure.passwords import NewPassword, Registration, password_fields
+from conclave.sdk.connectors.azure.resource_ids import Guid
+from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session, fault_of, is_missing, literal
+from conclave.sdk.connectors.http_client import Reply
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.retries import is_throttled
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.formats import NANOSECONDS
+
+T = TypeVar("T")
+
+APPLICATIONS: Final = "applications/"
+"""The directory of the records. The path of each is also the name of its task."""
+TASK_DELAY_NS: Final = 8 * NANOSECONDS
+"""The task starts after the request that has scheduled it."""
+ROLE_CHARACTERS_MAX: Final = 64
+"""How much of a role's name is in the display name of its application."""
+_NO_APPLICATION: Final = ("does not reference a valid application object", "local tenant")
+"""Parts of the messages with which Graph rejects a service principal for an application that it does not know yet."""
+
+
+class Application(Struct, frozen=True, array_like=True):
+    """What may exist in Azure for one application. New fields come last, with defaults."""
+
+    name: str  # its display name
+    changed_ns: int  # the last attempt to create something
+    role: str = ""  # its owner; empty if that is a lease
+    permanently_delete: bool = False
+    object_id: str = ""
+    client_id: str = ""
+    principal_id: str = ""
+    grants: list[Grant] = []
+    is_revoked: bool = False  # nothing is created any more
+    deleted_ns: int = 0
+    recycled: list[str] = []  # the objects that must still be deleted permanently
+
+    @property
+    def path(self) -> str:
+        """Its path in storage."""
+        return APPLICATIONS + self.name
+
+
+class _Object(Struct):
+    id: Guid
+
+
+class _WithPassword(Struct, rename="camel"):
+    password_credentials: Annotated[list[NewPassword], Meta(min_length=1)]
+
+
+class Work:
+    """Changes one application in Azure, and keeps its record up to date. The caller holds its lock."""
+
+    def __init__(self, azure: Session, application: Application) -> None:
+        self.application = application
+        self._azure = azure
+        self._ctx = azure.ctx
+
+    # -- creation --
+
+    async def issue(self, role: Role, expires_ns: int) -> tuple[str, str]:
+        """Create the application of a lease; return its client id and secret."""
+        password = password_fields(self.application.name, expires_ns)
+        async with _lock(self._ctx, self.application):
+            reply = await self.create(role, passwordCredentials=[password])
+            secret = reply.read(_WithPassword).password_credentials[0].secret_text
+            await self.complete_or_defer()
+        return self.application.client_id, secret
+
+    async def create(self, role: Role, **more: Any) -> Reply:
+        """Create the application, without its service principal; return Graph's response."""
+        await self.plan(role)
+        fields = {"displayName": self.application.name, **_settings(role), **more}
+        reply = await self._azure.graph.call("POST", "/applications", fields)
+        if not reply.is_success:
+            failure = self._azure.graph.failure(reply, "creating an application")
+            if isinstance(failure, InvalidRequest) or is_throttled(reply):
+                await self._forget()
+            raise failure
+        created = reply.read(Registration)
+        await self._save(object_id=created.id, client_id=created.app_id)
+        return reply
+
+    async def plan(self, role: Role) -> None:
+        """Store the grants of a role as the wanted ones, and schedule the task."""
+        await self._save(is_scheduled=True, grants=grants.planned(self.application.grants, role, self._ctx.random))
+
+    async def follow(self, role: Role) -> None:
+        """Give the application the grants of its stored role, which differ from the planned ones after a failed write."""
+        wanted = grants.planned(self.application.grants, role, self._ctx.random)
+        await self._save(grants=wanted, permanently_delete=role.permanently_delete)
+        await self.complete()
+
+    async def complete_or_defer(self) -> None:
+        """Complete the application, or leave that to the task and warn the client. Azure's rejections are raised."""
+        try:
+            await self._azure.patiently(self.complete)
+        except Unavailable as error:
+            self._ctx.warn(f"the service principal gets its roles and groups in the background: {error}")
+
+    async def complete(self) -> None:
+        """Create the service principal and the wanted grants, and remove the others."""
+        application = self.application
+        missing = [each for each in application.grants if each.is_wanted and not each.is_confirmed]
+        is_gone = await self._take([each for each in application.grants if not each.is_wanted])
+        if missing or not application.principal_id:
+            await self._save(changed_ns=self._ctx.now_ns)
+        if not application.principal_id:
+            await self._save(principal_id=await self._create_principal())
+        for grant in missing:
+            given = await grants.give(self._azure, self.application.principal_id, grant)
+            await self._save(grants=[given if each == grant else each for each in self.application.grants])
+        if not is_gone:
+            raise NotReplicated("Azure does not show a grant yet that must be removed")
+
+    async def _create_principal(self) -> str:
+        reply = await self._azure.graph.call("POST", "/servicePrincipals", {"appId": self.application.client_id})
+        fault = fault_of(reply)
+        if fault.code == "Request_MultipleObjectsWithSameKeyValue":  # An earlier response was lost.
+            if principal_id := await self._find_principal():
+                return principal_id
+        elif not (is_missing(reply) or any(part in fault.message for part in _NO_APPLICATION)):
+            return self._azure.graph.checked(reply, "creating a service principal").read(_Object).id
+        raise NotReplicated("Microsoft Graph has not replicated the application yet")
+
+    async def _find_principal(self) -> str:
+        found = await self._azure.graph.read(f"/servicePrincipals(appId='{self.application.client_id}')", _Object)
+        return "" if found is None else found.id
+
+    # -- removal --
+
+    async def remove(self) -> None:
+        """Delete the application with its grants, and then its record.
+
+        Raises:
+            NotReplicated: something may still appear.
+            RequestError: Azure rejects a call, or cannot be reached.
+        """
+        if not self.application.is_revoked:
+            await self._save(is_revoked=True)
+        if not self.application.deleted_ns:
+            await self._delete()
+        is_gone = await self._take([each for each in self.application.grants if each.is_assignment])
+        for object_id in self.application.recycled:
+            if await self._purge(object_id) or not self._is_recent(self.application.deleted_ns):
+                await self._save(recycled=[each for each in self.application.recycled if each != object_id])
+        if not is_gone or self.application.recycled:
+            raise NotReplicated("the application is deleted, but Azure has not replicated all that must be removed")
+        await self._forget()
+
+    async def _delete(self) -> None:
+        """Delete the application. That also deletes its service principal and passwords, and so ends all access."""
+        graph = self._azure.graph
+        if not self.application.object_id:
+            query = {"$filter": f"displayName eq {literal(self.application.name)}"}
+            for found in (await graph.items("/applications", Registration, query))[:1]:
+                await self._save(object_id=found.id, client_id=found.app_id)
+        application = self.application
+        with suppress(InvalidRequest):  # Memberships only matter if somebody restores the application.
+            await self._take([each for each in application.grants if not each.is_assignment])
+        recycled = []
+        if application.object_id and application.permanently_delete:
+            recycled = [application.principal_id or await self._find_principal(), application.object_id]
+        reply = await graph.call("DELETE", f"/applications/{application.object_id}") if application.object_id else None
+        if reply is not None and not is_missing(reply):
+            graph.checked(reply, "deleting an application")
+        elif self._is_recent(application.changed_ns):
+            raise NotReplicated("Azure does not show the application; it may not be replicated yet")
+        await self._save(deleted_ns=self._ctx.now_ns, recycled=list(filter(None, recycled)))
+
+    async def _purge(self, object_id: str) -> bool:
+        reply = await self._azure.graph.call("DELETE", f"/directory/deletedItems/{object_id}")
+        return not is_missing(reply) and self._azure.graph.checked(reply, "deleting an object permanently").is_success
+
+    async def _take(self, unwanted: list[Grant]) -> bool:
+        """Remove grants; return whether all are certainly gone. Without a principal, none was ever requested."""
+        principal_id, is_settled = self.application.principal_id, not self._is_recent(self.application.changed_ns)
+        for grant in unwanted:
+            if not principal_id or await grants.take(self._azure, principal_id, grant) or is_settled:
+                await self._save(grants=[each for each in self.application.grants if each != grant])
+        return not any(each in self.application.grants for each in unwanted)
+
+    def _is_recent(self, time_ns: int) -> bool:
+        return self._ctx.now_ns - time_ns < REPLICATION_NS
+
+    # -- the record --
+
+    async def _save(self, *, is_scheduled: bool = False, **changes: Any) -> None:
+        application = structs.replace(self.application, **changes)
+
+        def save(step: MountContext) -> Response:
+            step.storage.put(application.path, application)
+            if is_scheduled:
+                step.schedule(application.path, step.now_ns + TASK_DELAY_NS)
+            return Response()
+
+        if is_scheduled or application != self.application:
+            await self._ctx.atomically(save)
+        self.application = application
+
+    async def _forget(self) -> None:
+        await self._ctx.atomically(lambda step: Response(step.storage.delete(self.application.path)))
+
+
+async def revoke(azure: Session, name: str) -> None:
+    """Remove the application of a lease; errors as for `Work.remove`. Without a record, none exists."""
+    async with locked(azure.ctx, [APPLICATIONS + name], "the application"):
+        if application := await latest(azure.ctx, APPLICATIONS + name, Application):
+            await Work(azure, application).remove()
+
+
+async def persist(azure: Session, name: str, role: Role, before: Role) -> Role:
+    """Create or change the application of a role, and return the role with it. The caller holds the role's lock.
+
+    If the caller does not store that role, the task restores the application of the stored one.
+    """
+    ctx = azure.ctx
+    application = await latest(ctx, APPLICATIONS + before.application, Application) if before.application else None
+    if application is None or application.is_revoked:
+        display_name = f"vault-{name[:ROLE_CHARACTERS_MAX]}-{new_uuid(ctx.random)}"
+        work = Work(azure, Application(display_name, ctx.now_ns, name, role.permanently_delete))
+        await work.create(role)
+    else:
+        work = Work(azure, structs.replace(application, permanently_delete=role.permanently_delete))
+        if _settings(role) != _settings(before):
+            reply = await azure.graph.call("PATCH", f"/applications/{application.object_id}", _settings(role))
+            azure.graph.checked(reply, "changing an application")
+        await work.plan(role)
+    await work.complete_or_defer()
+    made = work.application
+    return structs.replace(
+        role, application=made.name, application_object_id=made.object_id, application_id=made.client_id
+    )
+
+
+async def release(azure: Session, name: str) -> None:
+    """Remove the application of a role that is being deleted. The caller holds the role's lock.
+
+    Raises:
+        RequestError: something is left; the task goes on with the removal.
+    """
+    if application := await latest(azure.ctx, APPLICATIONS + name, Application):
+        work = Work(azure, structs.replace(application, is_revoked=True))
+        await work.plan(Role())
+        await azure.patiently(work.remove)
+
+
+async def continue_work(azure: Session, name: str) -> None:
+    """Run the task of an application: complete it, or remove it if its role no longer has it."""
+    ctx, path = azure.ctx, APPLICATIONS + name
+    if (application := ctx.storage.get(path, Application)) is None:
+        return
+    async with _lock(ctx, application):
+        if (application := await latest(ctx, path, Application)) is None:
+            return
+        if not application.role:
+            if application.object_id and not application.is_revoked:  # Otherwise, its lease removes it.
+                await Work(azure, application).complete()
+            return
+        role = await latest(ctx, role_path(application.role), Role)
+        if role is None or role.application != name or application.is_revoked:
+            await Work(azure, application).remove()
+        else:
+            await Work(azure, application).follow(role)
+
+
+async def latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
+    """Return a record from the latest state; `ctx.storage` shows it as it was before the wait for a lock."""
+    found: T | None = (await ctx.atomically(lambda step: Response(step.storage.get(path, as_type)))).data
+    return found
+
+
+def role_lock(ctx: MountContext, name: str) -> AbstractAsyncContextManager[None]:
+    """Lock a role together with its application."""
+    return locked(ctx, [role_path(name)], "the role")
+
+
+def _lock(ctx: MountContext, application: Application) -> AbstractAsyncContextManager[None]:
+    return role_lock(ctx, application.role) if application.role else locked(ctx, [application.path], "the application")
+
+
+def _settings(role: Role) -> dict[str, Any]:
+    return {"signInAudience": role.sign_in_audience or AUDIENCES[0], "tags": role.tags}

@@ -1,0 +1,93 @@
+"""The role assignments and group memberships of a service principal.
+
+The id of an assignment is chosen here and stored before the call, so both kinds can be undone without a response.
+
+Source: Azure RBAC, "Assign Azure roles using the REST API"; Microsoft Graph v1.0, "Add members" and "Remove member".
+"""
+
+from collections.abc import Callable, Sequence
+
+from msgspec import Struct, structs
+
+from conclave.engines.azure.roles import AUTHORIZATION, AUTHORIZATION_VERSION, Role
+from conclave.sdk.connectors.azure.resource_ids import check_id
+from conclave.sdk.connectors.azure.session import NotReplicated, Session, fault_of, is_missing
+from conclave.sdk.crypto import new_uuid
+
+
+class Grant(Struct, frozen=True, array_like=True):
+    """An assignment or a membership that may exist in Azure. New fields come last, with defaults."""
+
+    id: str  # of the assignment, or of the group
+    role_id: str = ""
+    is_wanted: bool = True
+    is_confirmed: bool = False
+
+    @property
+    def is_assignment(self) -> bool:
+        """Whether it is a role assignment, which outlives its principal."""
+        return "/" in self.id
+
+    @property
+    def meaning(self) -> tuple[str, str]:
+        """What it grants, whatever the id of an assignment is."""
+        return (self.id.rpartition("/")[0] or self.id).lower(), self.role_id.lower()
+
+
+def planned(before: Sequence[Grant], role: Role, random: Callable[[int], bytes]) -> list[Grant]:
+    """Return the grants of a principal for a role: first the earlier ones, which keep their ids, then new ones."""
+    wanted = [Grant(each.object_id) for each in role.azure_groups]
+    for each in role.azure_roles:
+        scope = check_id(each.scope, "scope").rstrip("/")
+        wanted.append(Grant(f"{scope}{AUTHORIZATION}/roleAssignments/{new_uuid(random)}", each.role_id))
+    meanings, known = {each.meaning for each in wanted}, {each.meaning for each in before}
+    kept = [
+        each if each.is_wanted and each.meaning in meanings else Grant(each.id, each.role_id, each.meaning in meanings)
+        for each in before
+    ]
+    return kept + [each for each in wanted if each.meaning not in known]
+
+
+async def give(azure: Session, principal_id: str, grant: Grant) -> Grant:
+    """Create a grant unless it exists, and return it as confirmed.
+
+    Raises:
+        NotReplicated: Azure does not know the principal yet.
+        RequestError: it rejects the call, or cannot be reached.
+    """
+    await (_assign if grant.is_assignment else _join)(azure, principal_id, grant)
+    return structs.replace(grant, is_confirmed=True)
+
+
+async def _assign(azure: Session, principal_id: str, grant: Grant) -> None:
+    # With `principalType`, Resource Manager usually accepts a principal that is not replicated yet.
+    properties = {"roleDefinitionId": grant.role_id, "principalId": principal_id, "principalType": "ServicePrincipal"}
+    reply = await azure.resources.call("PUT", grant.id, {"properties": properties}, AUTHORIZATION_VERSION)
+    code = fault_of(reply).code
+    if code == "PrincipalNotFound":
+        raise NotReplicated("Resource Manager does not know the service principal yet")
+    if code != "RoleAssignmentExists":
+        azure.resources.checked(reply, "assigning a role")
+
+
+async def _join(azure: Session, principal_id: str, grant: Grant) -> None:
+    member = {"@odata.id": f"{azure.graph.address}/directoryObjects/{principal_id}"}
+    reply = await azure.graph.call("POST", f"/groups/{grant.id}/members/$ref", member)
+    if is_missing(reply) and await azure.graph.read(f"/groups/{grant.id}", dict) is not None:
+        raise NotReplicated("Microsoft Graph does not know the service principal yet")
+    if "already exist" not in fault_of(reply).message:
+        azure.graph.checked(reply, "adding a member to a group")
+
+
+async def take(azure: Session, principal_id: str, grant: Grant) -> bool:
+    """Remove a grant; return False if Azure does not find it.
+
+    Raises:
+        RequestError: Azure rejects the call, or cannot be reached.
+    """
+    if grant.is_assignment:
+        reply = await azure.resources.call("DELETE", grant.id, query=AUTHORIZATION_VERSION)
+        return not is_missing(reply) and azure.resources.checked(reply, "removing a role assignment").status != 204
+    # Without `$ref`, Graph would delete the member itself.
+    reply = await azure.graph.call("DELETE", f"/groups/{grant.id}/members/{principal_id}/$ref")
+    return not is_missing(reply) and azure.graph.checked(reply, "removing a member from a group").is_success

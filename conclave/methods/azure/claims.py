@@ -1,0 +1,99 @@
+"""The claims of a token, and the fields of a login. Pure."""
+
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct, structs
+
+from conclave.sdk import InvalidRequest
+from conclave.sdk.connectors.azure.resource_ids import check_id, is_guid, is_segment
+from conclave.sdk.formats import clean_value
+from conclave.sdk.jwt import BadToken, Claims
+
+USER_ASSIGNED: Final = "/providers/Microsoft.ManagedIdentity/userAssignedIdentities"
+_NAMES: Final = ("subscription_id", "resource_group_name", "vm_name", "vmss_name", "resource_id")
+
+
+class Identity(Struct, frozen=True):
+    """The claims of a verified token.
+
+    Attributes:
+        oid: the object id of its principal.
+        appid: the client id of its application.
+        xms_mirid: the resource with a system-assigned identity, or else the user-assigned identity.
+        xms_az_rid: the resource that has requested the token of a user-assigned identity.
+    """
+
+    iss: Annotated[str, Meta(min_length=1)]
+    oid: Annotated[str, Meta(min_length=1, max_length=128)]
+    exp: Annotated[float, Meta(gt=0)]
+    appid: str = ""
+    groups: list[str] = []
+    xms_mirid: str = ""
+    xms_az_rid: str = ""
+
+    @property
+    def host(self) -> str:
+        """The id of the resource that the token was issued to; empty if it names none."""
+        return self.xms_az_rid or ("" if f"{USER_ASSIGNED.lower()}/" in self.xms_mirid.lower() else self.xms_mirid)
+
+
+def identity_in(claims: Claims) -> Identity:
+    """Return the identity in verified claims, or raise `BadToken`."""
+    try:
+        return msgspec.convert(claims, Identity)
+    except msgspec.ValidationError as error:
+        raise BadToken(f"invalid claims: {error}") from None
+
+
+class TokenLogin(Struct):
+    """The fields of a login."""
+
+    role: Annotated[str, Meta(description="The role.")] = ""
+    jwt: Annotated[str, Meta(description="An access token for the mount's `resource`.")] = ""
+    subscription_id: Annotated[str, Meta(description="The subscription of the machine.")] = ""
+    resource_group_name: Annotated[str, Meta(description="Its resource group.")] = ""
+    vm_name: Annotated[str, Meta(description="The name of the virtual machine.")] = ""
+    vmss_name: Annotated[str, Meta(description="The name of its scale set; it takes precedence over vm_name.")] = ""
+    resource_id: Annotated[str, Meta(description="The id of any other resource, without vm_name and vmss_name.")] = ""
+
+    @property
+    def names(self) -> dict[str, str]:
+        """What the client says about its machine."""
+        return {name: value for name in _NAMES if (value := getattr(self, name))}
+
+    @property
+    def group_id(self) -> str:
+        """The id of the resource group."""
+        return f"/subscriptions/{self.subscription_id}/resourceGroups/{self.resource_group_name}"
+
+    @property
+    def machine_id(self) -> str:
+        """The id of the virtual machine."""
+        return f"{self.group_id}/providers/Microsoft.Compute/virtualMachines/{self.vm_name}"
+
+    @property
+    def scale_set_id(self) -> str:
+        """The id of the scale set."""
+        return f"{self.group_id}/providers/Microsoft.Compute/virtualMachineScaleSets/{self.vmss_name}"
+
+
+def checked_login(body: TokenLogin) -> TokenLogin:
+    """Return the fields of a login with clean values, which are safe in a path.
+
+    Raises:
+        InvalidRequest: one is missing or invalid.
+    """
+    sent = structs.replace(body, **{name: clean_value(getattr(body, name)) for name in (*_NAMES, "jwt")})
+    for name in ("jwt", "role"):
+        if not getattr(sent, name):
+            raise InvalidRequest(f"{name} is required")
+    for label, value, is_valid in (
+        ("subscription id", sent.subscription_id, is_guid),
+        ("resource group name", sent.resource_group_name, is_segment),
+        ("vmss_name", sent.vmss_name, is_segment),
+        ("vm name", sent.vm_name, is_segment),
+    ):
+        if value and not is_valid(value):
+            raise InvalidRequest(f'invalid {label} "{value[:100]}"')
+    return structs.replace(sent, resource_id=sent.resource_id and check_id(sent.resource_id, "resource_id"))

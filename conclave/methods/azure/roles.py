@@ -1,0 +1,124 @@
+"""Roles of the azure method, and the checks of their bounds. Pure."""
+
+from collections.abc import Iterable, Sequence
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.methods.azure.claims import Identity, TokenLogin
+from conclave.sdk import HIDDEN, InvalidRequest, PermissionDenied, TokenParameters, common, keeps_omitted
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import overwritten, shown_fields
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.formats import clean_value
+
+BOUND_VALUES_MAX: Final = 1024
+VALUE_CHARACTERS_MAX: Final = 256
+NO_PRINCIPALS: Final = "expected specific bound_group_ids or bound_service_principal_ids; both cannot be empty or '*'"
+_ANY: Final = ["*"]
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """A role as it is stored. New fields come last, with defaults."""
+
+    bound_service_principal_ids: list[str] = []
+    bound_group_ids: list[str] = []
+    bound_subscription_ids: list[str] = []
+    bound_resource_groups: list[str] = []
+    bound_locations: list[str] = []
+    bound_scale_sets: list[str] = []
+    parameters: TokenParameters = TokenParameters()
+    shows_num_uses: bool = False  # `token_num_uses` was last written with its older name
+
+    @property
+    def names_principals(self) -> bool:
+        """Whether it restricts principals or groups, as Vault requires at a login. One `*` beside an empty list counts."""
+        return [self.bound_service_principal_ids, self.bound_group_ids] not in ([[], []], [_ANY, _ANY])
+
+    @property
+    def binds_machine(self) -> bool:
+        """Whether a login must prove its machine."""
+        return any(
+            (self.bound_subscription_ids, self.bound_resource_groups, self.bound_locations, self.bound_scale_sets)
+        )
+
+    def check_identity(self, identity: Identity) -> None:
+        """Raise `PermissionDenied` unless the role accepts the principal and one of its groups."""
+        if not self.names_principals:
+            raise PermissionDenied(NO_PRINCIPALS)
+        if self.bound_service_principal_ids != _ANY:
+            _check(
+                self.bound_service_principal_ids, [identity.oid], f"service principal not authorized: {identity.oid}"
+            )
+        if self.bound_group_ids != _ANY:
+            _check(self.bound_group_ids, identity.groups, "groups not authorized")
+
+    def check_names(self, sent: TokenLogin) -> None:
+        """Reject a login whose machine the role would not accept. The names must still be proved."""
+        if not (sent.subscription_id and sent.resource_group_name):
+            raise InvalidRequest("subscription_id and resource_group_name are required")
+        _check(self.bound_subscription_ids, [sent.subscription_id], "subscription not authorized")
+        _check(self.bound_resource_groups, [sent.resource_group_name], "resource group not authorized")
+        if self.bound_scale_sets and not sent.vmss_name:
+            raise PermissionDenied("scale set requires the vmss_name field to be set")
+        _check(self.bound_scale_sets, [sent.vmss_name], "scale set not authorized")
+
+    def check_location(self, location: str) -> None:
+        """Raise `PermissionDenied` unless the role accepts a location. Some services write "West US" for "westus"."""
+        bound = [each.replace(" ", "") for each in self.bound_locations]
+        _check(bound, [location.replace(" ", "")], "location not authorized")
+
+
+BOUNDS: Final = tuple(name for name in Role.__struct_fields__ if name.startswith("bound_"))
+
+
+def _check(bound: Sequence[str], values: Iterable[str], message: str) -> None:
+    if bound and {each.lower() for each in bound}.isdisjoint(each.lower() for each in values if each):
+        raise PermissionDenied(message)
+
+
+@common("bound_service_principal_ids", "bound_group_ids", "bound_resource_groups", "token_policies", "token_ttl")
+@keeps_omitted
+class WriteRole(TokenFields):
+    """The fields of a role. Fields that are left out keep their values."""
+
+    bound_service_principal_ids: Annotated[
+        list[str] | None, Meta(description="Object ids of the accepted principals; `*` for any.")
+    ] = None
+    bound_group_ids: Annotated[
+        list[str] | None, Meta(description="Object ids of groups, one of which the token must name; `*` for any.")
+    ] = None
+    bound_subscription_ids: Annotated[list[str] | None, Meta(description="Accepted subscriptions.")] = None
+    bound_resource_groups: Annotated[list[str] | None, Meta(description="Accepted resource groups.")] = None
+    bound_locations: Annotated[list[str] | None, Meta(description="Accepted locations, such as westeurope.")] = None
+    bound_scale_sets: Annotated[list[str] | None, Meta(description="Accepted names of scale sets.")] = None
+    num_uses: Annotated[int | None, Meta(description="The older name of token_num_uses."), HIDDEN] = None
+
+
+def changed(before: Role, sent: WriteRole) -> Role:
+    """Return a role with the written fields.
+
+    Raises:
+        InvalidRequest: a field is invalid.
+    """
+    shows_num_uses = sent.num_uses is not None or (before.shows_num_uses and sent.token_num_uses is None)
+    if sent.token_num_uses is None:
+        sent = structs.replace(sent, token_num_uses=sent.num_uses)
+    role = overwritten(before, sent)
+    bounds = {name: _clean(getattr(role, name), name) for name in BOUNDS}
+    if not any(bounds.values()):
+        raise InvalidRequest("must have at least one bound constraint when creating/updating a role")
+    parameters = token_fields.merged(before.parameters, sent)
+    return structs.replace(role, parameters=parameters, shows_num_uses=shows_num_uses, **bounds)
+
+
+def _clean(values: list[str], field: str) -> list[str]:
+    if len(values) > BOUND_VALUES_MAX or any(len(each) > VALUE_CHARACTERS_MAX for each in values):
+        raise InvalidRequest(f"{field} has at most {BOUND_VALUES_MAX} values of {VALUE_CHARACTERS_MAX} characters")
+    return [clean_value(each) for each in values]
+
+
+def described(role: Role) -> dict[str, Any]:
+    """Return the fields of a role for a response."""
+    older = {"num_uses": role.parameters.num_uses} if role.shows_num_uses and role.parameters.num_uses else {}
+    return shown_fields(role, "shows_num_uses") | older

@@ -1,0 +1,208 @@
+"""A mount's own account in Azure, the addresses of its cloud, and their fields in `config`.
+
+Rules it enforces:
+
+* A stored client secret is never sent to another `authority_host` than the one that it was written with.
+* The node's `AZURE_…` variables fill empty fields, but only in the root namespace. Its secret goes only to Microsoft.
+
+Source: Microsoft Entra, "National clouds"; Microsoft Graph, "National cloud deployments".
+"""
+
+import os
+import re
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.sdk.connectors.azure.resource_ids import check_guid
+from conclave.sdk.connectors.http_client import check_address
+from conclave.sdk.engine import Context
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.marks import HIDDEN, NOT_SECRET, confidential
+from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.formats import Seconds, clean_value, rfc3339
+
+ACCOUNT_PATH: Final = "account"
+PASSWORD_SECONDS: Final = 4380 * 3600
+"""Default lifetime of a rotated password: six months."""
+PASSWORD_SECONDS_MAX: Final = 100 * 365 * 86_400
+FIELD_CHARACTERS_MAX: Final = 1024
+_TENANT: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z.-]{0,252}")
+_ADDRESS_FIELDS: Final = ("authority_host", "graph_endpoint", "resource_manager_endpoint")
+_ONLY_EMPTY: Final = Meta(description="Must be empty: Conclave issues no identity tokens for its own mounts.")
+
+
+class Cloud(Struct, frozen=True):
+    """The addresses of a cloud's services."""
+
+    authority: str
+    graph: str
+    resource_manager: str
+
+
+_CLOUDS: Final = {
+    "azurepubliccloud": Cloud(
+        "https://login.microsoftonline.com", "https://graph.microsoft.com", "https://management.azure.com"
+    ),
+    "azureusgovernmentcloud": Cloud(
+        "https://login.microsoftonline.us", "https://graph.microsoft.us", "https://management.usgovcloudapi.net"
+    ),
+    "azurechinacloud": Cloud(
+        "https://login.chinacloudapi.cn",
+        "https://microsoftgraph.chinacloudapi.cn",
+        "https://management.chinacloudapi.cn",
+    ),
+}
+
+
+class Account(Struct, frozen=True, array_like=True):
+    """The stored account. New fields come last, with defaults."""
+
+    tenant_id: str = ""
+    client_id: str = ""
+    client_secret: str = ""
+    environment: str = ""
+    authority_host: str = ""
+    graph_endpoint: str = ""
+    resource_manager_endpoint: str = ""
+    root_password_ttl: int = PASSWORD_SECONDS
+    disable_automated_rotation: bool = False
+    expires_ns: int = 0  # of a rotated password
+
+    def __repr__(self) -> str:
+        return f"Account({self.tenant_id!r}, {self.client_id!r})"
+
+    @property
+    def cloud(self) -> Cloud:
+        """The addresses of its environment, or those that replace them."""
+        usual = _CLOUDS[self.environment.lower() or "azurepubliccloud"]
+        return Cloud(
+            self.authority_host or usual.authority,
+            self.graph_endpoint or usual.graph,
+            self.resource_manager_endpoint or usual.resource_manager,
+        )
+
+
+class AccountFields(RootRotation):
+    """The base of the fields of `config`. Fields that are left out keep their values."""
+
+    tenant_id: Annotated[str | None, Meta(description="The tenant of Entra ID.")] = None
+    client_id: Annotated[str | None, Meta(description="The application that the mount acts as.")] = None
+    client_secret: Annotated[
+        str | None, Meta(description="Its password; without one, the node's managed identity is used."), confidential()
+    ] = None
+    environment: Annotated[
+        str | None, Meta(description="`AzurePublicCloud` (the default), `AzureUSGovernmentCloud` or `AzureChinaCloud`.")
+    ] = None
+    authority_host: Annotated[str | None, Meta(description="Replaces the environment's address of Entra ID.")] = None
+    graph_endpoint: Annotated[
+        str | None, Meta(description="Replaces the environment's address of Microsoft Graph.")
+    ] = None
+    resource_manager_endpoint: Annotated[
+        str | None, Meta(description="Replaces the environment's address of Resource Manager.")
+    ] = None
+    root_password_ttl: Annotated[
+        Seconds | None, Meta(description="Lifetime of a password from `rotate-root`; 4380h by default."), NOT_SECRET
+    ] = None
+    identity_token_audience: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
+    identity_token_ttl: Annotated[Seconds | None, _ONLY_EMPTY, HIDDEN] = None
+
+
+def write_account(ctx: Context, sent: AccountFields) -> None:
+    """Store the account with the written fields.
+
+    Raises:
+        InvalidRequest: a field is invalid, or the tenant is missing.
+    """
+    reject_schedule(sent)
+    if sent.identity_token_audience or sent.identity_token_ttl:
+        raise InvalidRequest(
+            "identity_token_audience and identity_token_ttl are not supported, as in Vault's community edition; "
+            "set client_secret, or leave it out to use the node's managed identity"
+        )
+    before = ctx.storage.get(ACCOUNT_PATH, Account) or Account()
+    given = {name: value for name in Account.__struct_fields__ if (value := getattr(sent, name, None)) is not None}
+    for name, value in structs.asdict(sent).items():
+        if isinstance(value, str) and len(value) > FIELD_CHARACTERS_MAX:
+            raise InvalidRequest(f"{name} has at most {FIELD_CHARACTERS_MAX} characters")
+    account = checked(structs.replace(before, **given))
+    if sent.client_secret is None and account.client_secret and account.authority_host != before.authority_host:
+        raise InvalidRequest("write client_secret again together with a new authority_host")
+    if account.client_secret != before.client_secret:
+        account = structs.replace(account, expires_ns=0)
+    _completed(ctx, account)
+    ctx.storage.put(ACCOUNT_PATH, account)
+
+
+def checked(account: Account) -> Account:
+    """Return an account with clean values.
+
+    Raises:
+        InvalidRequest: one is invalid.
+    """
+    tenant, environment = clean_value(account.tenant_id), clean_value(account.environment)
+    if tenant and not _TENANT.fullmatch(tenant):
+        raise InvalidRequest("tenant_id must be a GUID or a domain name")
+    if environment and environment.lower() not in _CLOUDS:
+        raise InvalidRequest(
+            f'no cloud configuration matching the name "{environment}"; '
+            "use AzurePublicCloud, AzureUSGovernmentCloud or AzureChinaCloud"
+        )
+    if not 0 <= account.root_password_ttl <= PASSWORD_SECONDS_MAX:
+        raise InvalidRequest("root_password_ttl must be between 0 and 100 years")
+    return structs.replace(
+        account,
+        tenant_id=tenant,
+        environment=environment,
+        client_id=check_guid(account.client_id, "client_id"),
+        client_secret=clean_value(account.client_secret),
+        **{name: _address(getattr(account, name), name) for name in _ADDRESS_FIELDS},
+    )
+
+
+def _address(text: str, field: str) -> str:
+    address = clean_value(text) and check_address(clean_value(text), field)
+    if any(character in address for character in "@?#"):
+        raise InvalidRequest(f"{field} must not have a login, a query or a fragment")
+    return address
+
+
+def described_account(account: Account) -> dict[str, Any]:
+    """Return the fields for a read, without the secret. Vault's clients see the addresses only if they are set."""
+    shown: dict[str, Any] = {
+        "client_id": account.client_id,
+        "environment": account.environment,
+        "identity_token_audience": "",
+        "identity_token_ttl": 0,
+        "root_password_ttl": account.root_password_ttl,
+        "tenant_id": account.tenant_id,
+    }
+    if account.expires_ns:
+        shown["root_password_expiration_date"] = rfc3339(account.expires_ns)
+    shown |= {name: address for name in _ADDRESS_FIELDS if (address := getattr(account, name))}
+    return shown | described_rotation(is_disabled=account.disable_automated_rotation)
+
+
+def account_of(ctx: Context) -> Account:
+    """Return the account that a mount acts as.
+
+    Raises:
+        InvalidRequest: the mount is not configured.
+    """
+    return _completed(ctx, ctx.storage.recall(ACCOUNT_PATH, Account) or Account())
+
+
+def node_variable(ctx: Context, name: str) -> str:
+    """Return a variable of the node's environment; a mount in a child namespace sees none."""
+    return "" if ctx.request.namespace else clean_value(os.environ.get(name, ""))
+
+
+def _completed(ctx: Context, account: Account) -> Account:
+    names = ["tenant_id", "environment", "client_id", *([] if account.authority_host else ["client_secret"])]
+    filled = {name: getattr(account, name) or node_variable(ctx, f"AZURE_{name.upper()}") for name in names}
+    account = checked(structs.replace(account, **filled))
+    if not account.tenant_id:
+        raise InvalidRequest("tenant_id is required: write it to the mount's config")
+    if account.client_secret and not account.client_id:
+        raise InvalidRequest("client_secret needs client_id")
+    return account

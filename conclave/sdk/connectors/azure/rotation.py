@@ -1,0 +1,196 @@
+"""The change of the password of a mount's own application.
+
+1. The request stores the name of the new password, schedules a task, adds the password, and stores it.
+2. A minute later, the task logs in with the new password. Only if that succeeds does the mount use it.
+3. The task removes all other passwords of the application, as Vault does.
+
+Each step is stored before the next, so a new leader continues. If the response with the password is lost, or an operator
+writes other credentials in between, the task removes the new password instead.
+"""
+
+import logging
+from collections.abc import Iterator
+from contextlib import AbstractAsyncContextManager, contextmanager
+from typing import Final
+
+from msgspec import Struct, structs
+
+from conclave.sdk.connectors.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, Account, account_of
+from conclave.sdk.connectors.azure.passwords import (
+    Registration,
+    add_password,
+    passwords_of,
+    remove_named_password,
+    remove_password,
+)
+from conclave.sdk.connectors.azure.resource_ids import is_same
+from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session
+from conclave.sdk.connectors.azure.tokens import LoginRejected
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine import Context, MountContext, Response
+from conclave.sdk.errors import InternalError, InvalidRequest
+from conclave.sdk.formats import NANOSECONDS
+
+log = logging.getLogger(__name__)
+
+ROTATIONS: Final = "rotations/"
+"""The directory of unfinished rotations. The path of each is also the name of its task."""
+DELAY_NS: Final = 60 * NANOSECONDS
+"""The time that Azure gets to replicate a new password before its first use."""
+
+
+class Rotation(Struct, frozen=True, array_like=True):
+    """An unfinished rotation. New fields come last, with defaults."""
+
+    name: str  # of the new password
+    began_ns: int
+    account: Account  # with the old password
+    expires_ns: int
+    object_id: str = ""  # an imported rotation has none
+    key_id: str = ""
+    secret: str = ""
+
+    @property
+    def path(self) -> str:
+        """Its path in storage."""
+        return ROTATIONS + self.name
+
+    def is_for(self, account: Account) -> bool:
+        """Tell whether it has a new password, and the mount still uses that or the old one."""
+        is_unchanged = account.client_secret in {self.account.client_secret, self.secret}
+        return bool(self.secret) and is_unchanged and _is_same_application(account, self.account)
+
+
+async def rotate_root(ctx: MountContext) -> Response:
+    """Add a new password, and schedule the switch to it.
+
+    Raises:
+        InvalidRequest: the mount has no password of its own, or Azure rejects a call.
+        Unavailable: Azure cannot be reached.
+    """
+    azure = Session(ctx, account_of(ctx))
+    if not (ctx.storage.get(ACCOUNT_PATH, Account) or Account()).client_secret:
+        raise InvalidRequest("rotate-root needs client_id and client_secret in the mount's config")
+    async with _alone(ctx):
+        if (await ctx.atomically(lambda step: Response(_is_rotating(step, azure.account)))).data:
+            return Response(warnings=["a rotation is already in progress; no further password was added"])
+        expires_ns = ctx.now_ns + (azure.account.root_password_ttl or PASSWORD_SECONDS) * NANOSECONDS
+        name, object_id = f"vault-{new_uuid(ctx.random)}", await _own_object_id(azure)
+        rotation = Rotation(name, ctx.now_ns, azure.account, expires_ns, object_id)
+        await ctx.atomically(lambda step: plan_rotation(step, rotation))
+        try:
+            password = await azure.patiently(lambda: add_password(azure, object_id, name, expires_ns))
+        except (InvalidRequest, NotReplicated):
+            await ctx.atomically(lambda step: _forget(step, rotation))
+            raise
+        added = structs.replace(rotation, key_id=password.key_id, secret=password.secret_text)
+        return await ctx.atomically(lambda step: plan_rotation(step, added))
+
+
+def plan_rotation(step: MountContext, rotation: Rotation) -> Response:
+    """Store a rotation, and schedule its task."""
+    step.storage.put(rotation.path, rotation)
+    step.schedule(rotation.path, step.now_ns + DELAY_NS)
+    return Response()
+
+
+async def finish_rotation(ctx: MountContext, path: str) -> None:
+    """Run the task of a rotation; it raises until the rotation is complete or undone."""
+    async with _alone(ctx):
+        rotation: Rotation | None = (await ctx.atomically(lambda step: Response(step.storage.get(path, Rotation)))).data
+        if rotation is None:
+            return
+        with retried_alone():
+            if rotation.is_for(_current(ctx)):
+                await _switch(ctx, rotation)
+            else:
+                await _undo(ctx, rotation)
+        await ctx.atomically(lambda step: Response(step.storage.delete(path)))
+
+
+@contextmanager
+def retried_alone() -> Iterator[None]:
+    """Let a job that waits for replication be retried with back-off, while the mount's other jobs go on."""
+    try:
+        yield
+    except NotReplicated as error:
+        raise InternalError(*error.messages) from None
+
+
+async def _switch(ctx: MountContext, rotation: Rotation) -> None:
+    azure = Session(ctx, structs.replace(_current(ctx), client_secret=rotation.secret), resource="rotation")
+    try:
+        object_id = rotation.object_id or await _own_object_id(azure)
+        key_ids = [each.key_id for each in await passwords_of(azure, object_id)]
+    except LoginRejected:
+        key_ids = []
+    if rotation.key_id not in key_ids:
+        if ctx.now_ns - rotation.began_ns < REPLICATION_NS or _current(ctx).client_secret == rotation.secret:
+            raise NotReplicated("Azure does not know the mount's new password yet")
+        log.warning("a rotation is undone, because Azure rejects the new password", extra={"mount": ctx.mount.path})
+        await _undo(ctx, rotation)
+        return
+    await ctx.atomically(lambda step: _use(step, rotation))
+    for key_id in key_ids:
+        if key_id != rotation.key_id:
+            await remove_password(azure, object_id, key_id)
+
+
+def _use(step: MountContext, rotation: Rotation) -> Response:
+    stored = step.storage.get(ACCOUNT_PATH, Account)
+    if stored is None or not rotation.is_for(_current(step)):
+        raise InvalidRequest("the mount's credentials were changed during a rotation")
+    account = structs.replace(stored, client_secret=rotation.secret, expires_ns=rotation.expires_ns)
+    step.storage.put(ACCOUNT_PATH, account)
+    return Response()
+
+
+async def _undo(ctx: MountContext, rotation: Rotation) -> None:
+    current = _current(ctx)
+    account = current if _is_same_application(current, rotation.account) else rotation.account
+    azure = Session(ctx, account, resource="rotation")
+    is_recent = ctx.now_ns - rotation.began_ns < REPLICATION_NS
+    try:
+        object_id = rotation.object_id or await _own_object_id(azure)
+        if rotation.key_id:
+            is_removed = await remove_password(azure, object_id, rotation.key_id)
+        else:
+            is_removed = await remove_named_password(azure, object_id, rotation.name)
+    except LoginRejected:
+        if is_recent or account is current:
+            raise
+        log.warning("cannot remove an unused password from Azure", extra={"display_name": rotation.name})
+        return
+    if is_recent and not is_removed:
+        raise NotReplicated("Azure may not have replicated the password of a failed rotation yet")
+
+
+async def _own_object_id(azure: Session) -> str:
+    application = await azure.graph.read(f"/applications(appId='{azure.account.client_id}')", Registration)
+    if application is None:
+        raise InvalidRequest("no application found for client_id")
+    return application.id
+
+
+def _current(ctx: Context) -> Account:
+    return account_of(ctx) if ctx.storage.exists(ACCOUNT_PATH) else Account()
+
+
+def _is_same_application(one: Account, other: Account) -> bool:
+    return is_same(one.client_id, other.client_id) and one.cloud.authority == other.cloud.authority
+
+
+def _is_rotating(step: Context, account: Account) -> bool:
+    rotations = (step.storage.get(ROTATIONS + name, Rotation) for name in step.storage.list(ROTATIONS.rstrip("/")))
+    return any(each is not None and each.is_for(account) for each in rotations)
+
+
+def _forget(step: MountContext, rotation: Rotation) -> Response:
+    step.storage.delete(rotation.path)
+    step.unschedule(rotation.path)
+    return Response()
+
+
+def _alone(ctx: MountContext) -> AbstractAsyncContextManager[None]:
+    return locked(ctx, [ROTATIONS], "the mount's password")

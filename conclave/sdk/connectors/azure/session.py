@@ -1,0 +1,250 @@
+"""Calls to Microsoft Graph and Resource Manager.
+
+    azure = Session(ctx, account_of(ctx))
+    group = await azure.graph.read(f"/groups/{group_id}", Group)
+
+Rules it enforces:
+
+* All calls of a session end within `SESSION_SECONDS_MAX`, so that the operation can still record how far it got.
+* A throttled call is repeated after `Retry-After`. If that is too late, no request of the mount calls the service until then.
+* A POST is not repeated after a 5xx, because it may have created something.
+* A link to a further page must stay below the service's address, since it is called with the token.
+
+Source: Microsoft Graph, "Throttling guidance" and "Paging"; Resource Manager, "Understand how requests are throttled".
+"""
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final, Generic, TypeVar
+from urllib.parse import quote, urlencode
+
+from msgspec import Struct, field
+
+from conclave.sdk.connectors.azure.account import Account
+from conclave.sdk.connectors.azure.tokens import Tokens
+from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClients, Reply
+from conclave.sdk.connectors.retries import is_throttled, is_transient, retry_after, with_retries
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.formats import NANOSECONDS
+
+T = TypeVar("T")
+
+SESSION_SECONDS_MAX: Final = 7.5
+PAGES_MAX: Final = 20
+THROTTLED_SECONDS_MAX: Final = 300.0
+"""A longer `Retry-After` is shortened to this, so that one response cannot stop revocations for days."""
+REPLICATION_PAUSES_SECONDS: Final = (0.25, 0.5, 1.0, 2.0)
+"""The pauses of a request that waits for replication."""
+REPLICATION_NS: Final = 600 * NANOSECONDS
+"""For this long after a change, "not found" may only mean that a replica has not got it yet."""
+
+
+class NotReplicated(Unavailable):
+    """A replica of Azure may not have an earlier change yet. This concerns one object, not the whole service."""
+
+
+class Retries(Struct, frozen=True, array_like=True):
+    """How often a failed call is repeated, and the first and the longest pause if Azure asks for none."""
+
+    count: int = 3
+    delay_seconds: int = 0
+    max_delay_seconds: int = 60
+
+
+class Fault(Struct):
+    """The error in a response of either service."""
+
+    code: str = ""
+    message: str = ""
+
+
+class _Failure(Struct):
+    error: Fault
+
+
+class _Page(Struct, Generic[T]):
+    value: list[T]
+    graph_link: str | None = field(default=None, name="@odata.nextLink")
+    resource_link: str | None = field(default=None, name="nextLink")
+
+
+class Connection:
+    """What a mount keeps between requests: connections, tokens, and until when each service throttles it."""
+
+    def __init__(self, account: Account) -> None:
+        self.clients = HttpClients()
+        self.tokens = Tokens(account, self.clients)
+        self.throttled_until: dict[str, float] = {}
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        await self.clients.aclose()
+
+
+class Session:
+    """The calls of one request or job.
+
+    Args:
+        resource: the name of the mount's open resource; a second account needs another.
+
+    Attributes:
+        deadline: the time of the event loop after which nothing is sent.
+    """
+
+    def __init__(
+        self, ctx: MountContext, account: Account, retries: Retries | None = None, *, resource: str = "azure"
+    ) -> None:
+        self.ctx = ctx
+        self.account = account
+        self.retries = retries or Retries()
+        self.connection = ctx.resource(resource, account, Connection)
+        self.deadline = _now_seconds() + SESSION_SECONDS_MAX
+        self.graph = Service(self, "Microsoft Graph", account.cloud.graph, "/v1.0")
+        self.resources = Service(self, "Resource Manager", account.cloud.resource_manager)
+
+    @property
+    def left_seconds(self) -> float:
+        """The time until the deadline."""
+        return self.deadline - _now_seconds()
+
+    async def patiently(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Run `work`, and repeat it for a few seconds while it raises `NotReplicated`."""
+        for seconds in REPLICATION_PAUSES_SECONDS:
+            try:
+                return await work()
+            except NotReplicated:
+                if self.left_seconds < seconds + 1:
+                    raise
+            await asyncio.sleep(seconds)
+        return await work()
+
+
+class Service:
+    """One of the two services, within a session. Paths are not percent-encoded, and contain only checked ids."""
+
+    def __init__(self, session: Session, name: str, address: str, version: str = "") -> None:
+        self._session = session
+        self._name = name
+        self._audience = address
+        self.address = address + version
+
+    async def call(self, method: str, path: str, value: Any = None, query: Mapping[str, str] | None = None) -> Reply:
+        """Send a request, and return the response, whatever its status is.
+
+        Raises:
+            Unavailable: there is no response in time, or no token.
+        """
+        return await self._send(method, self._address_of(path, query), value)
+
+    async def read(self, path: str, as_type: type[T], query: Mapping[str, str] | None = None) -> T | None:
+        """Return an object; None if it is not found.
+
+        Raises:
+            RequestError: as from `call` and `failure`.
+        """
+        reply = await self.call("GET", path, query=query)
+        if is_missing(reply):
+            return None
+        return self.checked(reply, f"reading {path}").read(as_type)
+
+    async def items(self, path: str, as_type: type[T], query: Mapping[str, str]) -> list[T]:
+        """Return the items on all pages of a list; errors as for `read`."""
+        address: str | None = self._address_of(path, query)
+        found: list[T] = []
+        for _ in range(PAGES_MAX):
+            if not (
+                address and address.replace(":443/", "/", 1).startswith(f"{self.address}/".replace(":443/", "/", 1))
+            ):
+                raise Unavailable(f"{self._name} links to a page at another address, which is not followed")
+            reply = self.checked(await self._send("GET", address, None), f"listing {path}")
+            page: _Page[T] = reply.read(_Page[as_type])  # type: ignore[valid-type]  # msgspec needs it at run time
+            found += page.value
+            if not (address := page.graph_link or page.resource_link):
+                return found
+        raise Unavailable(f"{self._name} lists {path} on more than {PAGES_MAX} pages")
+
+    def checked(self, reply: Reply, what: str) -> Reply:
+        """Return a successful response, or raise the `failure` of another."""
+        if not reply.is_success:
+            raise self.failure(reply, what)
+        return reply
+
+    def failure(self, reply: Reply, what: str) -> RequestError:
+        """Return `InvalidRequest` if Azure has rejected a call, and `Unavailable` if it may succeed later."""
+        fault = fault_of(reply)
+        said = f" {fault.code}: {fault.message}"[:REASON_CHARACTERS_MAX] if fault.code else ""
+        text = f"{self._name} fails at {what}: {reply.status}{said}"
+        if fault.code and reply.status in range(400, 500) and reply.status not in {401, 408, 429}:
+            return InvalidRequest(text)
+        return Unavailable(text, retry_after_seconds=max(1, math.ceil(_asked_pause(reply))))
+
+    def _address_of(self, path: str, query: Mapping[str, str] | None) -> str:
+        address = self.address + quote(path, safe="/$()='")
+        return f"{address}?{urlencode(query, safe='$', quote_via=quote)}" if query else address
+
+    async def _send(self, method: str, address: str, value: Any) -> Reply:
+        session, retries = self._session, self._session.retries
+        pauses = (
+            min(retries.delay_seconds * 2**attempt, retries.max_delay_seconds) for attempt in range(retries.count)
+        )
+        may_repeat = is_throttled if method == "POST" else is_transient
+        try:
+            async with asyncio.timeout_at(session.deadline):
+                await self._wait_while_throttled()
+                return await with_retries(
+                    lambda: self._send_once(method, address, value),
+                    when=lambda reply: may_repeat(reply) or reply.status == 401,
+                    pause=lambda reply: retry_after(reply) or next(pauses),
+                    attempts_max=retries.count + 1,
+                    seconds_max=session.left_seconds - 1,
+                )
+        except TimeoutError:
+            raise Unavailable(f"{self._name} does not respond within {SESSION_SECONDS_MAX:g} seconds") from None
+
+    async def _wait_while_throttled(self) -> None:
+        seconds = self._session.connection.throttled_until.get(self._name, 0.0) - _now_seconds()
+        if seconds > 0 and seconds > self._session.left_seconds - 1:
+            whole = math.ceil(seconds)
+            raise Unavailable(f"{self._name} throttles this mount for {whole} more seconds", retry_after_seconds=whole)
+        await asyncio.sleep(max(0.0, seconds))
+
+    async def _send_once(self, method: str, address: str, value: Any) -> Reply:
+        connection = self._session.connection
+        headers = {"Authorization": f"Bearer {await connection.tokens.get(self._session.ctx, self._audience)}"}
+        if self._session.left_seconds <= 0:  # The process was frozen, and another leader may have taken over.
+            raise TimeoutError
+        reply = await connection.clients.call(method, address, value=value, headers=headers)
+        if reply.status == 401:
+            connection.tokens.forget(self._audience)
+        elif is_throttled(reply):
+            connection.throttled_until[self._name] = _now_seconds() + _asked_pause(reply)
+        return reply
+
+
+def fault_of(reply: Reply) -> Fault:
+    """Return the error in a response; an empty one if there is none."""
+    if not reply.is_success:
+        with suppress(Unavailable):
+            return reply.read(_Failure).error
+    return Fault()
+
+
+def is_missing(reply: Reply) -> bool:
+    """Tell whether Azure reports that an object does not exist. The 404 of a proxy does not count."""
+    return reply.status == 404 and bool(fault_of(reply).code)
+
+
+def literal(text: str) -> str:
+    """Return text as a string in an OData filter."""
+    return "'" + text.replace("'", "''") + "'"
+
+
+def _asked_pause(reply: Reply) -> float:
+    return min(retry_after(reply), THROTTLED_SECONDS_MAX)
+
+
+def _now_seconds() -> float:
+    return asyncio.get_running_loop().time()

@@ -1,0 +1,117 @@
+"""Access tokens for a client secret, or for the node's managed identity.
+
+A token's audience is the address that it is sent to. So a changed address never gets a token for Microsoft's own services.
+`azure-identity` finds the managed identity, whose source differs between Azure's services. It is imported in a thread.
+
+Source: Microsoft identity platform, "OAuth 2.0 client credentials flow".
+"""
+
+import asyncio
+import logging
+import time
+from collections import defaultdict
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from conclave.sdk.connectors.azure.account import Account
+from conclave.sdk.connectors.http_client import HttpClients, Reply
+from conclave.sdk.connectors.retries import is_transient, with_retries
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import InvalidRequest, Unavailable
+
+MARGIN_SECONDS: Final = 300
+"""A token is replaced this long before it expires."""
+IDENTITY_SECONDS_MAX: Final = 3
+"""Time limit for each request to the source of a managed identity."""
+
+
+class LoginRejected(Unavailable):
+    """Entra ID rejects the account. No call can succeed, so all work of the mount waits."""
+
+
+class _Granted(Struct):
+    access_token: Annotated[str, Meta(pattern=r"^[!-~]+\Z")]
+    expires_in: Annotated[int, Meta(ge=0, le=2**31)]
+
+
+class _Refusal(Struct):
+    error: Annotated[str, Meta(pattern=r"^[a-z_]{1,64}\Z")]
+    error_codes: list[int] = []
+
+
+class Tokens:
+    """The cached tokens of one account."""
+
+    def __init__(self, account: Account, clients: HttpClients) -> None:
+        self._account = account
+        self._clients = clients
+        self._cached: dict[str, tuple[str, float]] = {}  # by audience: the token, and when to replace it
+        self._fetching: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    async def get(self, ctx: MountContext, audience: str) -> str:
+        """Return a token for the service at an address.
+
+        Raises:
+            InvalidRequest: the mount has no secret, and cannot use a managed identity.
+            Unavailable: no token was issued.
+        """
+        async with self._fetching[audience]:
+            token, until_seconds = self._cached.get(audience, ("", 0.0))
+            if time.monotonic() >= until_seconds:
+                granted = await self._fetch(ctx, f"{audience}/.default")
+                token = granted.access_token
+                self._cached[audience] = token, time.monotonic() + granted.expires_in - MARGIN_SECONDS
+            return token
+
+    def forget(self, audience: str) -> None:
+        """Drop a token that its service has rejected."""
+        self._cached.pop(audience, None)
+
+    async def _fetch(self, ctx: MountContext, scope: str) -> _Granted:
+        account = self._account
+        if not account.client_secret:
+            if ctx.request.namespace:
+                raise InvalidRequest("a mount in a namespace cannot use the node's managed identity: set client_secret")
+            return await ctx.call(lambda: _of_managed_identity(account.client_id, scope))
+        address = f"{account.cloud.authority}/{account.tenant_id}/oauth2/v2.0/token"
+        form = {"client_id": account.client_id, "client_secret": account.client_secret, "scope": scope}
+        form["grant_type"] = "client_credentials"
+        reply = await with_retries(lambda: self._clients.call("POST", address, form=form))
+        if not reply.is_success:
+            raise _refusal(reply)
+        return reply.read(_Granted)
+
+
+def _refusal(reply: Reply) -> Unavailable:
+    """Return an error with the codes only, because the description may quote the request."""
+    if is_transient(reply):
+        return Unavailable(f"Entra ID issues no token: status {reply.status}")
+    refusal = reply.read(_Refusal)
+    codes = "".join(f", AADSTS{code}" for code in refusal.error_codes[:3])
+    return LoginRejected(f"Entra ID rejects the mount's tenant_id, client_id or client_secret: {refusal.error}{codes}")
+
+
+def _of_managed_identity(client_id: str, scope: str) -> _Granted:
+    try:
+        from azure.identity import ManagedIdentityCredential  # noqa: PLC0415
+    except ImportError:
+        raise InvalidRequest(
+            "a managed identity needs the library azure-identity: "
+            "install Conclave with the extra 'azure', or set client_secret"
+        ) from None
+    for name in ("azure", "msal"):
+        logging.getLogger(name).setLevel(logging.CRITICAL)  # they would log every request
+    try:
+        with ManagedIdentityCredential(
+            client_id=client_id or None,
+            connection_timeout=IDENTITY_SECONDS_MAX,
+            read_timeout=IDENTITY_SECONDS_MAX,
+            retry_total=1,
+        ) as credential:
+            token = credential.get_token(scope)
+    except Exception as error:  # noqa: BLE001  # the edge of a library, whose messages may quote a response
+        raise Unavailable(
+            f"client_secret is not set, and the node's managed identity gives no token ({type(error).__name__})"
+        ) from None
+    return _Granted(token.token, int(token.expires_on - time.time()))

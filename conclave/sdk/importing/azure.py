@@ -1,0 +1,29 @@
+"""What the importers of the azure method and engine share: the account, with an unfinished rotation."""
+
+from conclave.sdk.connectors.azure.account import ACCOUNT_PATH, Account, checked
+from conclave.sdk.connectors.azure.rotation import Rotation, plan_rotation
+from conclave.sdk.importing.external import note_root_schedule
+from conclave.sdk.importing.importer import ImportContext
+from conclave.sdk.importing.record import Record
+
+
+def import_account(ctx: ImportContext, config: Record) -> None:
+    """Store the account in the record `config`, and continue its rotation."""
+    account = Account(
+        **config.take("tenant_id", "client_id", "client_secret", "environment"),
+        root_password_ttl=config.seconds("root_password_ttl"),
+        disable_automated_rotation=config.flag("disable_automated_rotation"),
+        expires_ns=config.time_ns("root_password_expiration_date"),
+    )
+    account = checked(account)
+    ctx.storage.put(ACCOUNT_PATH, account)
+    note_root_schedule(ctx, "config", config)
+    config.ignore("client_secret_key_id", "new_client_secret_created", "identity_token_ttl")
+    if config.text("identity_token_audience"):
+        ctx.note("config", "Conclave issues no identity tokens for its own mounts", "set client_secret")
+    elif not account.client_secret:
+        remedy = "give Conclave's nodes the same, or set client_secret"
+        ctx.note("config", "it relies on the server's AZURE_… variables or its managed identity", remedy)
+    expires_ns, key_id = config.time_ns("new_client_secret_expiration_date"), config.text("new_client_secret_key_id")
+    if secret := config.text("new_client_secret"):
+        plan_rotation(ctx, Rotation("imported", ctx.now_ns, account, expires_ns, key_id=key_id, secret=secret))

@@ -7,6 +7,7 @@ The packages, highest first; each imports only those below it (`docs/internals/a
 * `agent`: the agent and the proxy, whose logins and failover those plugins use
 * `workers`: the server's worker processes
 * `api`: HTTP
+* `plugins`: adds the plugins of installed packages to the registries of the next line
 * `system`, `engines`, `methods`: `sys/`, secrets engines and auth methods
 * `core`: the request path and the server's own state: mounts, tokens, policies, leases, audit
 * `sdk`, `config`, `client`: all that an engine imports; the configuration; an HTTP client for Vault's API

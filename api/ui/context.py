@@ -72,6 +72,8 @@ class PageContext:
         """
         self.mounts = mounts_of(await self.api.read("sys/internal/ui/mounts"))
         self.subject = subject_of(self.mounts, self.path)
+        if self.subject is not None:
+            await self.subject.load_engine()
         tabs = tabs_of(self.subject) if self.subject else []
         permissions = await self.api.permissions([*navigation.NEEDED_PATHS, *(tab.path for tab in tabs if tab.needs)])
         self.tabs = [tab for tab in tabs if tab.is_allowed(permissions)]

@@ -16,9 +16,10 @@ from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, Rejected,
 from conclave.client.settings import Settings
 from conclave.formats.text import clean_value, variable
 from conclave.migration.live.objects import Copier
-from conclave.migration.live.run import copy_server
+from conclave.migration.live.run import copy_server, use_plugins
 from conclave.migration.progress import Progress
 from conclave.migration.remote import Remote
+from conclave.plugins import PluginError
 
 TOKEN_VARIABLE: Final = "CONCLAVE_FROM_TOKEN"  # noqa: S105  (no token: a name)
 
@@ -29,6 +30,7 @@ def import_from_server(call: Call) -> int:
     source = _source_settings(call, target)
     _check_servers_differ(source, target)
     source = source._replace(token=_source_token(call))
+    _use_plugins(call)
     is_dry_run = call.flags.boolean("dry-run")
     with (
         closing(Remote(source, is_read_only=True)) as old,
@@ -44,6 +46,15 @@ def import_from_server(call: Call) -> int:
     heading = "Dry run: nothing is changed. The target may still reject some objects." if is_dry_run else "Copied:"
     show_report(call, copier.report.describe(), heading)
     return EXIT_SERVER if copier.has_failed else EXIT_OK
+
+
+def _use_plugins(call: Call) -> None:
+    """The declarations of a plugin say what is copied, so this process needs the plugin, too."""
+    _, names = variable(call.environment, "BAO_PLUGINS", "VAULT_PLUGINS")
+    try:
+        use_plugins([name for part in names.split(",") if (name := clean_value(part))])
+    except PluginError as error:
+        raise UsageError(str(error)) from None
 
 
 def _source_settings(call: Call, target: Settings) -> Settings:

@@ -37,13 +37,14 @@ from conclave.config.schema import (
     listener_name,
 )
 from conclave.config.seal_rules import complete_seals
-from conclave.config.seals import SEALS, Seal
+from conclave.config.seals import SEALS, PluginSeal, Seal
 from conclave.config.unsupported import unsupported_key
 from conclave.config.values import WrongValue, convert, headers, is_empty, meta_of, options, plain_type
 from conclave.formats.hcl import HclError, Item, Object, parse
 from conclave.formats.text import (
     FILE_BYTES_MAX,
     TextError,
+    clean_value,
     decode_text,
     plain_lines,
     read_file,
@@ -185,6 +186,7 @@ class _Reader:
         self._warnings: list[str] = []
         self._warnings_count = 0
         self._source = ""
+        self._unknown_seal: HclError | None = None  # raised unless there are plugins, which a later file may name
 
     def take_environment(self, environment: Mapping[str, str]) -> None:
         """Take the variables, which override files, each in its block."""
@@ -229,7 +231,10 @@ class _Reader:
         self._source = str(file)
         body = parse(_text(file), self._source).body
         seals = Object(tuple(item for item in body.items if item.key == "seal"), body.line)
-        return tuple(self._fields(ServerConfig, seals, "").get("seal", ()))
+        blocks = tuple(self._fields(ServerConfig, seals, "").get("seal", ()))
+        if self._unknown_seal is not None:
+            raise self._unknown_seal
+        return blocks
 
     def migration(self, file: Path, environment: Mapping[str, str]) -> MigrationConfig:
         """Read the file of `operator migrate`; its two blocks are `storage` blocks by other names."""
@@ -259,6 +264,8 @@ class _Reader:
         """
         self._source = ""
         values = self._values | self._overrides(ServerConfig)
+        if self._unknown_seal is not None and not values.get("plugins"):
+            raise self._unknown_seal
         if "storage" not in values:
             raise ConfigError('there is no storage block; add `storage "raft" { path = "…" }`')
         if not values.get("listener"):
@@ -308,7 +315,7 @@ class _Reader:
         body = Object(tuple(items), items[0].line)
         if key in _BLOCKS:
             blocks = [block for name in {item.key: None for item in items} for block in self._blocks(body, name, 1)]
-            found = [(block.labels[0].lower(), self._block(self._kind(key, block), block, inner)) for block in blocks]
+            found = [(block.labels[0].lower(), self._labelled(key, block, inner)) for block in blocks]
             if get_origin(kind) is Mapping:
                 return dict(found)
             return self._one_or_all(kind, key, [each for _, each in found], items)
@@ -341,10 +348,31 @@ class _Reader:
             raise HclError(f"{key}: expected one block, not {len(found)}", items[-1].line, self._source)
         return found[0]
 
+    def _labelled(self, key: str, block: Item, prefix: str) -> Struct:
+        try:
+            kind = self._kind(key, block)
+        except HclError as error:
+            if key != "seal":
+                raise
+            self._unknown_seal = self._unknown_seal or error
+            return self._plugin_seal(block)
+        return self._block(kind, block, prefix)
+
+    def _plugin_seal(self, block: Item) -> PluginSeal:
+        common = Object(tuple(item for item in block.value.items if item.key == "disabled"), block.line)
+        own = {item.key: _plain(item.value) for item in block.value.items if item.key != "disabled"}
+        try:
+            settings = options({key: value for key, value in own.items() if not is_empty(value)})
+        except WrongValue as error:
+            raise HclError(f'seal "{block.labels[0]}": {error}', block.line, self._source) from error
+        cleaned = tuple((key, clean_value(value)) for key, value in settings.items())
+        return PluginSeal(label=block.labels[0].lower(), settings=cleaned, **self._fields(Seal, common, "seal."))
+
     def _kind(self, key: str, block: Item) -> type[Struct]:
         kinds, label = _BLOCKS[key], block.labels[0].lower()
         if label not in kinds:
             known = " or ".join(f'"{name}"' for name in kinds)
+            known += ", or name its package in the key plugins" if key == "seal" else ""
             raise HclError(f'{key} "{label}" is not supported: use {known}', block.line, self._source)
         return kinds[label]
 

@@ -534,6 +534,13 @@ class ServerConfig(Struct, frozen=True):
     workers: Annotated[
         str, Meta(description='Processes that serve clients: 1 to 32, or "auto" for one per usable core.')
     ] = "1"
+    plugins: Annotated[
+        tuple[str, ...],
+        Meta(
+            description="Installed Python packages whose engines, auth methods, database plugins and seals may be loaded; "
+            "the same on every node. A plugin runs with the server's rights."
+        ),
+    ] = ()
     pid_file: Annotated[str, Meta(description="Write this process's id here, and remove it on exit.")] = ""
     default_lease_ttl_seconds: Annotated[
         float, Meta(ge=1, le=SECONDS_MAX, description="Lifetime of tokens and leases for which nothing else is set.")
@@ -592,6 +599,7 @@ ENVIRONMENT: Final[Mapping[str, str]] = {
     "UI": "ui",
     "LOG_LEVEL": "log_level",
     "PG_CONNECTION_URL": "storage.connection_url",
+    "PLUGINS": "plugins",
     "RAFT_NODE_ID": "storage.node_id",
     "RAFT_PATH": "storage.path",
     "RAFT_RETRY_JOIN_AS_NON_VOTER": "storage.retry_join_as_non_voter",

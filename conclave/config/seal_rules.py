@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import structs
 
-from conclave.config.seals import SEALS, Seal
+from conclave.config.seals import SEALS, PluginSeal, Seal
 from conclave.config.values import WrongValue, convert, meta_of
 from conclave.formats.text import variable
 
@@ -29,6 +29,8 @@ def complete_seals(blocks: Sequence[Seal], environment: Mapping[str, str]) -> tu
 
 
 def _completed(seal: Seal, environment: Mapping[str, str], *, may_override: bool) -> Seal:
+    if isinstance(seal, PluginSeal):
+        return seal
     values = {}
     for field in structs.fields(seal):
         rules = meta_of(field).extra or {}

@@ -172,6 +172,17 @@ class AzureSeal(Seal, frozen=True, kw_only=True):
     ] = ""
 
 
+class PluginSeal(Seal, frozen=True, kw_only=True):
+    """A block with another label. Its plugin checks its keys, when the node starts."""
+
+    label: str
+    settings: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def type(self) -> str:  # type: ignore[override]  # here, it differs between blocks
+        return self.label
+
+
 SEALS: Final[Mapping[str, type[Seal]]] = {
     kind.type: kind for kind in (ShamirSeal, StaticSeal, TransitSeal, Pkcs11Seal, AwsSeal, GoogleSeal, AzureSeal)
 }

@@ -28,7 +28,7 @@ class UnsupportedKey(Struct, frozen=True):
     silent_values: tuple[Any, ...] = NOTHING
 
 
-_PLUGINS: Final = "engines and auth methods come with the server, and there are no plugins"
+_PLUGINS: Final = "programs for Vault or OpenBao cannot run here; name Python packages in the key plugins"
 _PULLED: Final = "metrics are read from sys/metrics; let Prometheus or a collector's Prometheus input read them"
 _CACHES: Final = "caches are bounded, and never stale: the log itself updates them"
 _STANDBYS: Final = "every standby serves reads, and none of them is stale"

@@ -83,6 +83,10 @@ class Registry(MutableMapping[str, type[T]]):
         self._entries[point.name] = point.reference
         self.plugins[point.name], self._checks[point.name] = point, check
 
+    def peek(self, name: str) -> str | type[T]:
+        """Return a class if it is imported, or else its reference."""
+        return self._entries[name]
+
     async def load(self, name: str) -> None:
         """Wait until a name can be looked up without an import. Failures are reported by the lookup."""
         if not self.is_loading(name):
@@ -137,32 +141,37 @@ class Registry(MutableMapping[str, type[T]]):
             return attempt
 
     def _import(self, name: str, attempt: _Attempt, last: _Attempt | None) -> None:
-        reason = ""
+        reason, found = "", self._entries.get(name)
         try:
             if last is not None:
                 importlib.invalidate_caches()  # a missing library may have been installed
-            if isinstance(reference := self._entries[name], str):
-                found = _resolved(reference)
-                if name in self._checks:
-                    self._checks[name](name, found)
-                self._entries[name] = found
+            if isinstance(found, str):
+                found = _resolved(found)
+                if check := self._checks.get(name):
+                    check(name, found)
         except BaseException as error:  # noqa: BLE001  # the edge of a plugin, which may also call sys.exit
             reason = cause_of(error)
             if last is None or last.ended.result() != reason:
                 log.error("cannot load a plugin", extra={"plugin": name, "reason": reason})  # noqa: TRY400  (one line)
         with self._lock:
-            self._attempts[name] = attempt._replace(until_seconds=time.monotonic() + RETRY_SECONDS)
+            if self._attempts.get(name) is attempt:  # otherwise, the name was removed or replaced meanwhile
+                self._attempts[name] = attempt._replace(until_seconds=time.monotonic() + RETRY_SECONDS)
+                if found is not None and not reason:
+                    self._entries[name] = found
             attempt.ended.set_result(reason)
 
     @override
     def __setitem__(self, name: str, loaded: type[T]) -> None:
-        self._entries[name] = loaded
+        with self._lock:
+            self._entries[name] = loaded
+            self._attempts.pop(name, None)
 
     @override
     def __delitem__(self, name: str) -> None:
-        del self._entries[name]
-        for table in (self.plugins, self._checks, self._attempts):
-            table.pop(name, None)
+        with self._lock:
+            del self._entries[name]
+            for table in (self.plugins, self._checks, self._attempts):
+                table.pop(name, None)
 
     @override
     def __contains__(self, name: object) -> bool:

@@ -12,12 +12,15 @@ import asyncio
 import logging
 import os
 import re
+import threading
+import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future
 from hashlib import blake2b
 from pathlib import Path
-from typing import ClassVar, Final, Protocol, TypeVar
+from queue import SimpleQueue
+from typing import Any, ClassVar, Final, Protocol, TypeVar
 
 from msgspec import Struct
 
@@ -27,7 +30,10 @@ from conclave.sdk.errors import Unavailable
 from conclave.sdk.registry import cause_of
 from conclave.storage.barrier.seal import StoredKey
 
+log = logging.getLogger(__name__)
+
 T = TypeVar("T")
+_Call = tuple[Callable[[], Any], Future[Any]]
 
 CALL_SECONDS_MAX: Final = 20.0
 """Limit of one encryption or decryption, including the login."""
@@ -130,6 +136,14 @@ class KeyService(ABC):
         kind = next(kinds, "the service fails")
         return SealFailedInPublic(f'seal "{self.type}" cannot decrypt: {kind}; the log has the details', str(error))
 
+    async def run(self) -> None:
+        """Run `maintain`; its failure is logged, and the node goes on."""
+        try:
+            await self.maintain()
+        except (Exception, SystemExit) as error:  # noqa: BLE001  # the edge of a plugin
+            fields = {"seal": self.type, "reason": cause_of(error)}
+            log.error("a seal has stopped renewing its credentials", extra=fields)  # noqa: TRY400  (one line)
+
     async def maintain(self) -> None:  # noqa: B027  # most services need nothing
         """Keep the credentials valid while the node runs."""
 
@@ -177,7 +191,8 @@ class BlockingService(KeyService):
 
     def __init__(self, block: Block, *location: str) -> None:
         super().__init__(block, *location)
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="seal")
+        self._calls: SimpleQueue[_Call | None] = SimpleQueue()
+        self._has_thread = False
 
     @abstractmethod
     def encrypt_blocking(self, plaintext: bytes) -> tuple[str, bytes]:
@@ -194,7 +209,28 @@ class BlockingService(KeyService):
         return await self._in_thread(lambda: self.decrypt_blocking(stored))
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+        if not self._has_thread:
+            # A daemon, unlike an executor's threads: a call that hangs must not keep the process from ending.
+            threading.Thread(target=_serve, args=(self._calls,), name="seal", daemon=True).start()
+            weakref.finalize(self, self._calls.put, None)
+            self._has_thread = True
+        result: Future[T] = Future()
+        self._calls.put((work, result))
+        return await asyncio.wrap_future(result)
+
+
+def _serve(calls: SimpleQueue[_Call | None]) -> None:
+    while (call := calls.get()) is not None:
+        _run(*call)
+        del call  # it refers to the service, whose end stops this thread
+
+
+def _run(work: Callable[[], T], result: Future[T]) -> None:
+    if result.set_running_or_notify_cancel():
+        try:
+            result.set_result(work())
+        except BaseException as error:  # noqa: BLE001  # the caller handles it
+            result.set_exception(error)
 
 
 def silence(*loggers: str) -> None:

@@ -113,11 +113,9 @@ class Server:
         self.node = self._storage.new_node(self.store, self._is_authentic)
         self.store.connect(self.node)
         limits = Limits(int(config.default_lease_ttl_seconds), int(config.max_lease_ttl_seconds))
-        engines = {name: engine() for name, engine in ENGINES.items()}
-        methods = {name: method() for name, method in METHODS.items()}
         directory = self._storage.directory
         private = () if directory is None else (directory.resolve(),)
-        self.vault = Vault(self.store, self.node, self.node, self.node, engines, methods, limits, private)
+        self.vault = Vault(self.store, self.node, self.node, self.node, ENGINES, METHODS, limits, private)
         pipeline = self.vault.pipeline
         pipeline.lockouts = lockouts(config)
         self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)

@@ -20,7 +20,7 @@ from typing import Final
 import uvloop
 
 import conclave
-from conclave import revision
+from conclave import plugins, revision
 from conclave.cluster.transport.tls import report_loop_error
 from conclave.config.cpu_count import worker_count
 from conclave.config.display import banner
@@ -54,11 +54,12 @@ def serve(options: Options, signals: Signals) -> int:
             if options.dev is not None:
                 options = options._replace(dev=stack.enter_context(dev.prepared(options.dev)))
             loaded = _configuration(options)
+            plugins.add(plugins.find(loaded.config.plugins))
             share_interpreter()
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
             fork_server = _fork_server(stack) if worker_count(loaded.config) > 1 else None
             uvloop.run(run(loaded, options, signals, fork_server))
-    except (ConfigError, StartFailed, DevFailed) as error:
+    except (ConfigError, StartFailed, DevFailed, plugins.PluginError) as error:
         print(f"Error starting the server: {error}", file=sys.stderr)  # noqa: T201  (before there is a log)
         return 1
     return 0
@@ -105,6 +106,8 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
     found = revision.find()
     commit = {} if found is None else {"Commit": f"{found.commit}, {found.date}"}
     process = {"Version": version, "Python": platform.python_version(), "Workers": str(worker_count(config))}
+    if packages := dict.fromkeys(f"{point.package} {point.version}" for point in plugins.added()):
+        process["Plugins"] = ", ".join(packages)
     show(banner(config, where, process | commit))
     if fork_server is None and config.workers not in ("1", "auto"):
         log.warning("configuration", extra={"problem": 'storage "inmem" allows only one worker'})

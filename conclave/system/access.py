@@ -20,7 +20,7 @@ from conclave.core.policy.policies import Policy, PolicyStore
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Operation, Response
+from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NotFound, UnsupportedOperation
 from conclave.sdk.listing import Page, all_paths
 from conclave.sdk.names import DEFAULT, ROOT
@@ -59,15 +59,13 @@ class Survey:
 
     Args:
         query: the request to decide, without policies.
-        engine_of: returns the engine of a mount.
     """
 
-    def __init__(self, ctx: RequestContext, query: Query, engine_of: Callable[[Mount], Engine | None]) -> None:
+    def __init__(self, ctx: RequestContext, query: Query) -> None:
         assert ctx.acl is not None, "a survey needs a token"
         self._ctx = ctx
         self._acl = ctx.acl
         self._query = query
-        self._engine_of = engine_of
         self._identities = Identities(ctx.view.area(AREA_IDENTITY), ctx.view.random, ctx.now_ns)
         self._policies: dict[str, Policy] = {}  # with only their rules for the path
         self._effects: dict[str, Effect] = {}
@@ -205,7 +203,9 @@ class Survey:
 
     async def _call(self, mount: Mount, path: str, requested: Operation) -> dict[str, Any]:
         """Return the data of a read or a listing of an auth method; empty if it has no such path or record."""
-        engine = self._engine_of(mount)
+        await self._ctx.view.load_engines([mount])
+        engine = self._ctx.view.engine_of(mount)
+        self._is_truncated |= engine is None  # its roles may hold the policies, too
         try:
             match = engine.match(path, requested) if engine else None
             if match is None or match.declaration.writes or match.declaration.sudo:

@@ -200,7 +200,7 @@ class Lifecycle:
         self.vault.spawn(self._unsealer.automatic.run())
         self.vault.spawn(self.seal_manager.housekeeping.run())
         for service in filter(None, (self.seals.current, self.seals.disabled)):
-            self.vault.spawn(service.maintain())
+            self.vault.spawn(service.run())
 
     @property
     def unsafe_options(self) -> UnsafeOptions:

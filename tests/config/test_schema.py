@@ -216,7 +216,7 @@ def test_nothing_is_said_of_a_key_whose_value_asks_for_what_is_so_anyway(loading
             3,
             (
                 'seal "ocikms" is not supported: use "shamir" or "static" or "transit" or "pkcs11" '
-                'or "awskms" or "gcpckms" or "azurekeyvault"'
+                'or "awskms" or "gcpckms" or "azurekeyvault", or name its package in the key plugins'
             ),
         ),
         (

@@ -141,7 +141,7 @@ def with_every_mount(vault: Client) -> None:
         fields = {"type": versioned[1], "options": {"version": versioned[2]}} if versioned else {"type": name}
         outcome = vault.write(f"sys/{table}/{name}", fields)
         assert isinstance(outcome, Response), f"{mount} cannot be mounted: {outcome}"
-    mounted = {mount.path: type(vault.fake.pipeline.engine_of(mount)) for mount in vault.fake.view().router.mounts}
+    mounted = {mount.path: type(vault.fake.view().engine_of(mount)) for mount in vault.fake.view().router.mounts}
     assert {mount: mounted.get(mount) for mount in MOUNTS} == MOUNTS
 
 

@@ -76,13 +76,14 @@ from conclave.migration.kv import inputs, manifests
 from conclave.migration.kv.reading import DATA_BYTES_MAX
 from conclave.migration.kv.writing import VERSION_NUMBER_MAX
 from conclave.migration.snapshot import KEPT_BYTES_MAX
-from conclave.sdk import body_check, jwt
+from conclave.sdk import body_check, jwt, registry, seals
 from conclave.sdk.auth import token_fields
 from conclave.sdk.connectors import http_client
 from conclave.sdk.connectors.azure import session as azure_session
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
 from conclave.system import access
+from conclave.system import seals as seal_services
 from conclave.system.backup import founding
 from conclave.system.importing import imports as snapshot_imports
 from conclave.system.importing import marker
@@ -117,6 +118,8 @@ FIGURES: dict[str, list[float]] = {
     "snapshot of Vault or OpenBao": [RECORD_BYTES_MAX, KEPT_BYTES_MAX],
     "storage path": [tree.DEPTH_MAX],
     "path of a mount": [mounts.PATH_CHARACTERS_MAX],
+    "import of a plugin": [registry.LOAD_SECONDS_MAX, registry.RETRY_SECONDS],
+    "seal of a plugin": [seal_services.START_SECONDS_MAX, seals.CALL_SECONDS_MAX, seals.STORED_BYTES_MAX],
     "policy": [policies.POLICY_CHARACTERS_MAX, policies.NAME_CHARACTERS_MAX],
     "`sys/policies/access`": [access.EXAMINED_MAX, access.SHOWN_MAX, access.SHOWN_MAX, SURVEYED_PATH_CHARACTERS_MAX],
     "token, role or user": [token_fields.POLICIES_MAX, cidrs.CIDRS_MAX],

@@ -1,5 +1,6 @@
 """The two mount tables, `sys/mounts` and `sys/auth`: list, enable, tune, move and disable."""
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -11,7 +12,7 @@ from conclave.api.ui import navigation
 from conclave.api.ui.client import PAGE_NAMES, Permissions
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.forms import Form
-from conclave.api.ui.mounts import Mount, mount_at, mounts_of
+from conclave.api.ui.mounts import Mount, mount_at, mounts_of, summaries
 from conclave.api.ui.routing import action, page
 from conclave.core.login.lockout import LockoutFields
 from conclave.core.routing.mounts import BUILT_IN_TYPES, FIXED_PATHS
@@ -21,6 +22,7 @@ from conclave.sdk.engine import Engine
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.descriptions import Field, fields_of
 from conclave.sdk.names import AUTH_PREFIX
+from conclave.sdk.registry import Registry
 from conclave.system.routes.mounts import Settings
 
 _REMOUNT: Final = "sys/remount"
@@ -47,7 +49,7 @@ class Table(NamedTuple):
     title: str
     noun: str
     command: str
-    registry: Mapping[str, type[Engine]]
+    registry: Registry[Engine]
 
     def path_of(self, mount: Mount) -> str:
         """Return the API path that enables and disables a mount."""
@@ -110,8 +112,8 @@ async def enable(ctx: PageContext) -> Response:
         elif "path" in form.error or "mount" in form.error:
             form.controls["path"].error, form.error = form.error, ""
     types = [
-        (name, navigation.icon_of(Mount(table.prefix, name)), (engine.__doc__ or "").partition("\n")[0])
-        for name, engine in table.registry.items()
+        (name, navigation.icon_of(Mount(table.prefix, name)), summary)
+        for name, summary in (await asyncio.to_thread(summaries, table.registry)).items()
         if name not in BUILT_IN_TYPES
     ]
     values = {"table": table, "form": form, "types": types, "chosen": kind}

@@ -102,6 +102,7 @@ class Subject(Struct, frozen=True):
     is_authenticated: bool = True
     namespace: Namespace = ROOT_NAMESPACE
     clear_keys: tuple[str, ...] = ()  # `Declaration.audited_in_clear`
+    version: str = RUNNING_VERSION  # of the mount's engine
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
 
 
@@ -145,7 +146,7 @@ def response_record(
     if isinstance(outcome, Response):
         if outcome.auth is not None and outcome.auth.mfa_requirement is None:
             given = response["auth"] = _given_auth(outcome.auth, style)
-        response |= _mount(subject.mount, "mount_running_plugin_version")
+        response |= _mount(subject, "mount_running_plugin_version")
         if outcome.lease is not None:
             response["secret"] = {"lease_id": outcome.lease.lease_id} if outcome.lease.lease_id else {}
         if outcome.data is not None:
@@ -155,7 +156,7 @@ def response_record(
         if outcome.warnings:
             response["warnings"] = [redacted(warning) for warning in outcome.warnings]
     else:
-        response |= _mount(subject.mount, "mount_running_plugin_version")
+        response |= _mount(subject, "mount_running_plugin_version")
         if not _is_nothing(outcome):
             response["data"] = hidden(dict(outcome.data), style, clear) | {"error": style.hide(_error_text(outcome))}
     shown = _shown(subject, style, is_allowed=is_admitted)
@@ -285,7 +286,7 @@ def _request(subject: Subject, style: Style, audited: AuditedToken, hashed: Hash
     shown: dict[str, Any] = {"id": request.id, "operation": subject.operation.value}
     if audited.client_id:
         shown["client_id"] = audited.client_id
-    shown |= _mount(subject.mount, "mount_running_version")
+    shown |= _mount(subject, "mount_running_version")
     if audited.token:
         shown["client_token"] = audited.token
     if audited.accessor:
@@ -312,14 +313,15 @@ def _header(header: AuditedHeader, style: Style) -> list[str]:
     return [style.hide(value) for value in header.values] if header.is_hashed else header.values
 
 
-def _mount(mount: Mount | None, version_key: str) -> dict[str, Any]:
+def _mount(subject: Subject, version_key: str) -> dict[str, Any]:
+    mount = subject.mount
     if mount is None:
         return {}
     return {
         "mount_point": mount.path,
         "mount_type": mount.type,
         "mount_accessor": mount.accessor,
-        version_key: RUNNING_VERSION,
+        version_key: subject.version,
         "mount_class": "auth" if mount.is_auth else "secret",
     }
 

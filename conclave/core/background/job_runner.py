@@ -31,7 +31,7 @@ from conclave.core.leases.secret_leases import AREA_PENDING_LEASES
 from conclave.core.leases.store import LeaseRecord, leases_of
 from conclave.core.local_node import LocalNode
 from conclave.core.request.pacing import Throttle
-from conclave.core.request.pipeline import NO_RESPONSE
+from conclave.core.request.pipeline import EXIT_CALLED, NO_RESPONSE
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import namespace_id_in
@@ -43,7 +43,7 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import redacted
 from conclave.sdk.connectors.resources import BlockingCalls, Copy, ResourcePool
 from conclave.sdk.engine import CALL_SECONDS_MAX, JobResult, MountInfo, Operation, Request, Resource, Response, Step
-from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Sealed, Unavailable
+from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailable
 from conclave.storage.barrier.queues import queue_of, time_of
 from conclave.storage.errors import StorageError, TransactionClosed
 
@@ -398,6 +398,8 @@ class JobRunner:
         try:
             async with asyncio.timeout(CALL_SECONDS_MAX):
                 await self._attempt(job)
+        except SystemExit:
+            return await self._failed(job, EXIT_CALLED)
         except ClusterError as error:  # it is done again: by the next leader, or when less is in flight
             log.info("a job could not be committed", extra={"reason": str(error)})
             queue.unreachable(self._node.store.now_ns())
@@ -423,6 +425,7 @@ class JobRunner:
         return ""
 
     async def _attempt(self, job: Job) -> None:
+        await self.load_engine(job.mount_uuid, view_of_mount(self._view(), job.mount_uuid))
         view = self._writing()
         context = self._context(job, view)
         if context is None:  # its mount was disabled, and had nothing in external systems
@@ -533,12 +536,10 @@ class JobRunner:
         """Return the context in which an engine works for a mount without a request.
 
         Raises:
-            InternalError: this node has no such engine.
+            NotLoaded: this node cannot use that engine.
         """
         pipeline = self._node.pipeline
-        engine = pipeline.engine_of(mount)
-        if engine is None:
-            raise InternalError(f"no engine of type {mount.type!r}")
+        engine = view.engines_of(mount).require(mount.engine_key)
         info = mount.info(view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
         plan = Plan(engine, None, {}, Location(mount.path, mount, "", view.namespace), info)
         request = Request(str(uuid.uuid4()), Operation.UPDATE, mount.path, namespace=view.namespace.path)
@@ -546,6 +547,12 @@ class JobRunner:
         context.run_step = partial(self._step, mount)
         context.earliest_task_ns = view.now_ns + TASK_PAUSE_NS
         return context
+
+    async def load_engine(self, mount_uuid: str, view: StateView) -> None:
+        """Wait for the import of a mount's engine, before its context is created."""
+        mount = None if view.is_sealed else self._mount(mount_uuid, view)
+        if mount is not None and view.is_loading(mount):
+            await view.load_engines([mount])
 
     def context_of(self, mount_uuid: str, view: StateView) -> RequestContext:
         """Return the context in which the engine of a mount works for a request to `sys/`.

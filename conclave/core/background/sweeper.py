@@ -85,8 +85,8 @@ class Sweeper:
         return 1 + len(uuids)
 
     def _add(self, view: StateView, mount: Mount | None) -> None:
-        if mount is not None:
-            engine = (view.methods if mount.is_auth else view.engines).get(mount.engine_key)
+        if mount is not None and not view.is_loading(mount):  # otherwise, the next round finds it
+            engine = view.engine_of(mount)
             if engine is not None and engine.swept:
                 self._places.append(_Place(engine, mount.uuid, engine.swept))
 

@@ -25,6 +25,8 @@ class Plan(Struct, frozen=True):
         is_local: whether it concerns the addressed node itself.
         is_authenticated: whether it needs a token. Paths that do not exist need one, too, so that nobody can probe for them.
         may_leave: whether such a request to the root namespace may belong to another one.
+        lacks_engine: whether this node cannot use the mount's engine. That may change, so such a plan is not cached.
+        is_loading: whether the request should wait for that engine, and be planned again.
     """
 
     engine: Engine | None
@@ -41,3 +43,5 @@ class Plan(Struct, frozen=True):
     is_costly: bool = False  # see `Engine.costly`
     is_preparable: bool = False  # see `Engine.preparable`
     may_leave: bool = False
+    lacks_engine: bool = False
+    is_loading: bool = False

@@ -206,7 +206,7 @@ class RequestContext(FeatureGates, MountContext):
         mount = location.mount
         if mount is None or mount.is_auth or location.relative_path:
             return None
-        engine = self.view.engines.get(mount.engine_key)
+        engine = self.view.engine_of(mount)
         return None if engine is None else engine.public_keys(self.for_mount(mount))
 
     @override

@@ -67,12 +67,12 @@ def renew(ctx: RequestContext, record: TokenRecord, text: str, increment_seconds
         raise InvalidRequest("lease is not renewable")
     try:
         mount = _method_mount(ctx, record)
-        origin = ctx if mount is None else ctx.for_mount(mount)
-        parameters = _own_parameters(ctx, record) if mount is None else _confirm(origin, mount, record)
+        parameters = _own_parameters(ctx, record) if mount is None else _confirm(ctx, mount, record)
     except InvalidRequest as error:
         raise _rejected(error) from None
     if isinstance(parameters, Awaitable):
         return _renew_later(parameters, record, text, increment_seconds)
+    origin = ctx if mount is None else ctx.for_mount(mount)
     return _renewed(ctx, origin.mount, parameters, record, text, increment_seconds)
 
 
@@ -186,9 +186,16 @@ def _confirm(ctx: RequestContext, mount: Mount, record: TokenRecord) -> Renewal:
 
     Raises:
         InvalidRequest: the method rejected the renewal.
+        NotLoaded: this node cannot use the method.
     """
-    method = ctx.view.methods.get(mount.engine_key)
-    if method is None:
-        raise InvalidRequest(f"no auth method of type {mount.type!r}")
-    path = record.path.removeprefix(mount.path)
-    return method.renewal(ctx, IssuedToken(path, record.policies, record.meta or {}, record.evidence))
+    issued = IssuedToken(record.path.removeprefix(mount.path), record.policies, record.meta or {}, record.evidence)
+
+    def confirm() -> Renewal:
+        return ctx.view.methods.require(mount.engine_key).renewal(ctx.for_mount(mount), issued)
+
+    async def confirm_when_loaded() -> TokenParameters | None:
+        await ctx.view.load_engines([mount])
+        parameters = confirm()
+        return await parameters if isinstance(parameters, Awaitable) else parameters
+
+    return confirm_when_loaded() if ctx.view.is_loading(mount) else confirm()

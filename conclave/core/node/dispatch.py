@@ -47,6 +47,9 @@ class Dispatcher:
             self._local.serve_sealed(match, request, done)
             return
         plan, routed, view = planner.route(request, node.view(node.serving_keys(), node.store.reading()))
+        if plan.is_loading:
+            self._runner.run_when_loaded(plan, self._dispatch, request, done)
+            return
         if self._rate_limiter.has_limits and not request.is_counted:
             done = with_headers(done, self._within_limits(plan, routed, view))
         if plan.is_local:

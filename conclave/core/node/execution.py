@@ -36,6 +36,7 @@ from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.threads.pool import NODE, Requester, Threads
 from conclave.sdk.engine import CALL_SECONDS_MAX, Later, MountContext, Operation, Request, Response, Step
 from conclave.sdk.errors import RequestError, TooLarge, Unavailable
+from conclave.sdk.registry import NotLoaded
 from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.storage.state.transaction import Transaction
 
@@ -79,7 +80,11 @@ class Execution(Executor, Runtime):
             done(Reply.NOT_HAPPENED)
             return
         keys, transaction = node.serving_keys(), node.store.writing()
-        plan, request, view = pipeline.planner.route(request, node.view(keys, transaction))
+        plan, routed, view = pipeline.planner.route(request, node.view(keys, transaction))
+        if plan.is_loading:
+            self._runner.run_when_loaded(plan, partial(self._execute, request_id), request, done, Reply.NOT_HAPPENED)
+            return
+        request = routed
         attempt = Attempt(request_id, node.leading_term, is_confidential=bool(view.namespace.seal_ids))
         audit = RequestAudit(self._runner.broker)
         done = partial(self._record, request, audit, done)
@@ -89,6 +94,8 @@ class Execution(Executor, Runtime):
         except Exception as error:  # noqa: BLE001  # Any failure drops the changes, but counts as a use of the token.
             result, transaction = self._runner.error_of(error), node.store.writing()
             pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))
+        if isinstance(result, NotLoaded) and request.forwarded_by:  # The client's node may have the plugin.
+            result = NotLoaded(*(message.replace("this node", "the active node") for message in result.messages))
         if isinstance(result, (Response, RequestError)):
             done = done if transaction.has_changes else self._kept(request, request_id, done)
             self._conclude(transaction, attempt, result, done)

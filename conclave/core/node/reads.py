@@ -98,5 +98,7 @@ class Reads:
         """Plan a read again, because mounts and tokens may have changed, and serve it."""
         node = self._node
         plan, routed, view = node.pipeline.planner.route(request, node.view(node.serving_keys(), node.store.reading()))
-        if plan.writes or not self._read(plan, routed, view, request, done):
+        if plan.is_loading:
+            self._runner.run_when_loaded(plan, self._after_barrier, request, done)
+        elif plan.writes or not self._read(plan, routed, view, request, done):
             self._writes.start(plan, request, done)

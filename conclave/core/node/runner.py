@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.audit.large_records import is_large_response
+from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.request.outcomes import Done, Outcome
@@ -55,6 +56,32 @@ class Runner:
         except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
             done(self.error_of(error))
         self.slow_log.ended(request, began)
+
+    def run_when_loaded(
+        self,
+        plan: Plan,
+        step: Callable[[Request, Callable[[Outcome | T], None]], None],
+        request: Request,
+        done: Callable[[Outcome | T], None],
+        stopped: T | None = None,
+    ) -> None:
+        """Run a step again after the import of a plan's engine, whatever its result."""
+        mount, pipeline = plan.location.mount, self._node.pipeline
+        assert mount is not None, "only mounts have engines"
+        if_stopped = Unavailable(STOPPING) if stopped is None else stopped
+
+        async def resume() -> None:
+            try:
+                await (pipeline.methods if mount.is_auth else pipeline.engines).load(mount.engine_key)
+            except asyncio.CancelledError:
+                done(if_stopped)
+                raise
+            self.run(step, request, done, stopped)
+
+        if self._node.is_stopping:  # A stop cancels a new task unstarted.
+            done(if_stopped)
+        else:
+            self._node.spawn(resume())
 
     def error_of(self, error: Exception) -> RequestError:
         """Return the client's error for an exception."""

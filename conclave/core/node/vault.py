@@ -7,6 +7,7 @@ Requests enter at `dispatch.py`. `system/lifecycle.py` has init, unseal and join
 """
 
 import asyncio
+import contextlib
 import logging
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -33,6 +34,7 @@ from conclave.core.node.writes import Writes
 from conclave.core.quotas.rate_limits import RateLimiter, RateLimitTable
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
+from conclave.core.routing.mounts import Mount
 from conclave.core.seal.keys import Keys
 from conclave.core.search.indexes import Indexes
 from conclave.core.state.cluster_settings import Settings
@@ -52,6 +54,7 @@ from conclave.core.state.view import (
 from conclave.core.threads.pool import Threads
 from conclave.sdk.engine import Engine
 from conclave.sdk.errors import InternalError, RequestError, Sealed, Unavailable
+from conclave.sdk.registry import NotLoaded, Registry
 from conclave.storage.errors import StorageError, TransactionClosed, is_corruption
 from conclave.storage.state.transaction import Transaction
 
@@ -86,8 +89,8 @@ class Vault(LocalNode):
         replica: Replica,
         peers: Peers,
         membership: Membership,
-        engines: Mapping[str, Engine],
-        methods: Mapping[str, Engine],
+        engines: Registry[Engine] | Mapping[str, Engine],
+        methods: Registry[Engine] | Mapping[str, Engine],
         limits: Limits | None = None,
         forbidden_directories: Sequence[Path] = (),
     ) -> None:
@@ -104,6 +107,7 @@ class Vault(LocalNode):
         self._subscribers: list[tuple[Event, Callable[[], None]]] = []
         self._unsubscribe: list[Callable[[], None]] = []
         self._tasks: set[asyncio.Task[Any]] = set()
+        self._logged_faults: set[str] = set()  # of plugins
 
         self.http_rules = HttpRules()
         self.pacer = Pacer(self.http_rules.send_responses)
@@ -233,12 +237,28 @@ class Vault(LocalNode):
             view = self.view(keys, self.store.reading())
             router, below = view.router, view.namespaces
             self.http_rules.passed_headers = OWN_HEADERS | router.passed_headers() | below.passed_headers()
-            engines = filter(None, map(self.pipeline.engine_of, router.mounts))
-            self.http_rules.wants_certificates = below.wants_certificates or any(
-                each.reads_certificates for each in engines
-            )
+            self.http_rules.wants_certificates = _wants_certificates(view)
+            unloaded = [mount for mount in router.mounts if mount.engine_key not in view.engines_of(mount).loaded]
         except StorageError as error:  # see above; the old ones remain
             self.failure(error)
+            return
+        if unloaded:
+            self.spawn(self._load_engines(view, unloaded))
+
+    async def _load_engines(self, view: StateView, mounts: Sequence[Mount]) -> None:
+        """Import the engines of the root namespace before their first requests; those of others are imported then."""
+        for mount in {(each.is_auth, each.engine_key): each for each in mounts}.values():
+            await view.load_engines([mount])
+            try:
+                view.engines_of(mount).require(mount.engine_key)
+            except NotLoaded as error:
+                if str(error) not in self._logged_faults:
+                    self._logged_faults.add(str(error))
+                    log.warning("cannot serve a mount", extra={"mount": mount.path, "reason": str(error)})
+        if self.keys is not None:
+            with contextlib.suppress(StorageError):  # `_use_mounts` has reported it
+                self.http_rules.wants_certificates = _wants_certificates(self.view(self.keys, self.store.reading()))
+            self.publish(Event.RULES_CHANGED)
 
     async def stop(self) -> None:
         """Seal, and cancel all tasks of this node; waiting requests are rejected."""
@@ -331,3 +351,13 @@ class Vault(LocalNode):
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
+
+
+def _wants_certificates(view: StateView) -> bool:
+    """Whether a mount reads client certificates. An auth method that is not imported yet may do so."""
+    for mount in view.router.mounts:
+        engines = view.engines_of(mount)
+        engine = engines.loaded.get(mount.engine_key)
+        if engine.reads_certificates if engine else mount.is_auth and mount.engine_key in engines:
+            return True
+    return view.namespaces.wants_certificates

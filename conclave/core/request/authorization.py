@@ -164,7 +164,10 @@ class Authorizer:
         policies = () if token is None else self._caches.policies(view, token)
         mount, namespace = plan.location.mount, plan.location.namespace
         clear_keys = () if plan.declaration is None else plan.declaration.audited_in_clear
-        return Subject(request, operation, mount, token, policies, plan.is_authenticated, namespace, clear_keys)
+        version = "" if mount is None else view.version_of(mount)
+        return Subject(
+            request, operation, mount, token, policies, plan.is_authenticated, namespace, clear_keys, version
+        )
 
 
 def _fills_cubbyhole(plan: Plan) -> bool:

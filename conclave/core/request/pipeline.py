@@ -28,13 +28,14 @@ from conclave.core.request.authorization import Authorizer, NeedsLeader
 from conclave.core.request.completion import Completion, has_content, with_mount_type
 from conclave.core.request.planning import Planner
 from conclave.core.request.request_audit import Audit
-from conclave.core.routing.mounts import Mount
+from conclave.core.routing.engines import Engines
 from conclave.core.state.view import Limits, StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import CALL_SECONDS_MAX, Declaration, Engine, Later, Match, Request, Response, Step
 from conclave.sdk.errors import InvalidCredentials, RequestError, TooLarge, Unavailable
 from conclave.sdk.fields.bodies import bounded, decode_fields, reject_long
 from conclave.sdk.fields.marks import check_marks
+from conclave.sdk.registry import Registry
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import LimitExceeded
 from conclave.storage.state.transaction import Transaction
@@ -44,6 +45,8 @@ SYSTEM_ENGINE: Final = "system"
 DEFAULT_LEASE_TTL_SECONDS: Final = 2_764_800
 """32 days: Vault's default for both lifetimes."""
 NO_RESPONSE: Final = f"the external system did not respond within {CALL_SECONDS_MAX} seconds"
+EXIT_CALLED: Final = "an engine has called sys.exit"
+"""That would stop the event loop, so it becomes an ordinary failure."""
 
 
 class Pipeline:
@@ -58,20 +61,20 @@ class Pipeline:
 
     def __init__(
         self,
-        engines: Mapping[str, Engine],
-        methods: Mapping[str, Engine],
+        engines: Registry[Engine] | Mapping[str, Engine],
+        methods: Registry[Engine] | Mapping[str, Engine],
         runtime: Runtime,
         limits: Limits | None = None,
     ) -> None:
-        self.engines: dict[str, Engine] = dict(engines)
-        self.methods: dict[str, Engine] = dict(methods)
+        self.engines = Engines(engines)
+        self.methods = Engines(methods)
         self.limits = limits or Limits(DEFAULT_LEASE_TTL_SECONDS, DEFAULT_LEASE_TTL_SECONDS)
         self.runtime = runtime
         self.caches = Caches()
         self.namespace_keys: dict[str, bytes] = {}  # filled by `NamespaceKeys`
         self.lockouts = Lockouts()
         self.metrics = Metrics()
-        self.planner = Planner(self.engine_of, self.caches, self.metrics)
+        self.planner = Planner(self.caches, self.metrics)
         self.authorizer = Authorizer(self.caches, runtime)
         self.completion = Completion(self.caches, self.metrics, runtime)
 
@@ -93,11 +96,6 @@ class Pipeline:
             router_of=self.caches.router,
             namespace_keys=self.namespace_keys,
         )
-
-    def engine_of(self, mount: Mount) -> Engine | None:
-        """Return the engine of a mount; None if this node does not have it."""
-        registry = self.methods if mount.is_auth else self.engines
-        return registry.get(mount.engine_key)
 
     # -- the path of a request --
 
@@ -149,6 +147,8 @@ class Pipeline:
             raise
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
+        except SystemExit as error:
+            raise RuntimeError(EXIT_CALLED) from error
         finally:
             if times is not None:
                 times.observe((time.perf_counter() - began_seconds) * 1e3)
@@ -190,6 +190,8 @@ class Pipeline:
                 response = await work
         except TimeoutError:
             raise Unavailable(NO_RESPONSE) from None
+        except SystemExit as error:
+            raise RuntimeError(EXIT_CALLED) from error
         except OSError as error:
             if context.plan.engine is None or not context.plan.engine.calls_outside:
                 raise

@@ -4,8 +4,8 @@ A request that cannot be served gets a plan, too. Its rejection waits until the 
 valid token learns nothing, not even whether a path exists.
 """
 
-from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from msgspec import structs
 
@@ -14,14 +14,17 @@ from conclave.core.context.plans import Plan
 from conclave.core.policy.acl import CACHED_PATH_CHARACTERS_MAX
 from conclave.core.request import namespace_routing
 from conclave.core.routing.locations import Location
-from conclave.core.routing.mounts import SYSTEM_PATH, Mount
+from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.routing.router import no_handler
 from conclave.core.state.router_cache import router_for
 from conclave.core.state.view import AREA_MOUNTS, StateView
-from conclave.sdk.engine import Declaration, Engine, Match, Operation, Request
-from conclave.sdk.errors import InternalError, RequestError, Sealed, UnsupportedOperation, unsupported_path
+from conclave.sdk.engine import Declaration, Engine, Match, MountInfo, Operation, Request
+from conclave.sdk.errors import RequestError, Sealed, UnsupportedOperation, unsupported_path
+from conclave.sdk.registry import NotLoaded
 from conclave.storage.errors import StorageError
 from conclave.telemetry.metrics import Metrics
+
+STILL_LOADING: Final = "this node is still loading the engine of this mount; try again"
 
 
 class Planner:
@@ -31,9 +34,8 @@ class Planner:
         open_paths: the node's configuration serves these without a token.
     """
 
-    def __init__(self, engine_of: Callable[[Mount], Engine | None], caches: Caches, metrics: Metrics) -> None:
+    def __init__(self, caches: Caches, metrics: Metrics) -> None:
         self.open_paths: frozenset[str] = frozenset()
-        self._engine_of = engine_of
         self._caches = caches
         self._metrics = metrics
         self._while_sealed: dict[str, dict[Operation, Declaration]] = {}
@@ -67,7 +69,7 @@ class Planner:
         plan = self._caches.plans.get(key) if usable else None
         if plan is None:
             plan = self._plan(request, view)
-            if usable and len(request.path) <= CACHED_PATH_CHARACTERS_MAX:
+            if usable and not plan.lacks_engine and len(request.path) <= CACHED_PATH_CHARACTERS_MAX:
                 self._caches.plans.offer(key, plan)
         assert isinstance(plan, Plan), "the cache contains only plans"
         if request.path in self.open_paths and not (request.needs_token or view.namespace.id):
@@ -84,11 +86,13 @@ class Planner:
         mount, relative_path = location.mount, location.relative_path
         if mount is None:
             return Plan(None, None, {}, location, rejection=partial(no_handler, location.path), may_leave=True)
-        engine = self._engine_of(mount)
         info = router.info(mount, view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
-        if engine is None:
-            unknown = partial(InternalError, f"no engine of type {mount.type!r}")
-            return Plan(None, None, {}, location, info, unknown)
+        if view.is_loading(mount):
+            return _without_engine(location, info, NotLoaded(STILL_LOADING), is_loading=True)
+        try:
+            engine = view.engines_of(mount).require(mount.engine_key)
+        except NotLoaded as error:
+            return _without_engine(location, info, error)
         is_listing = request.operation.is_listing
         try:
             match = engine.match(relative_path.rstrip("/") if is_listing else relative_path, request.operation)
@@ -182,6 +186,28 @@ class Planner:
         if declared is None:
             raise UnsupportedOperation
         return Match(declared, {}) if declared.while_sealed else None
+
+
+def _without_engine(location: Location, info: MountInfo, error: NotLoaded, *, is_loading: bool = False) -> Plan:
+    """Return the plan for a mount whose engine this node cannot use now.
+
+    Without its declarations, any request to an auth method may be a login. So it needs no token, and gets no details.
+    """
+    mount, messages = location.mount, tuple(error.messages)
+    assert mount is not None, "only mounts have engines"
+    if mount.is_auth:
+        messages = (f'this node cannot load the plugin "{mount.type}" of this auth method; its log has the reason',)
+    return Plan(
+        None,
+        None,
+        {},
+        location,
+        info,
+        partial(NotLoaded, *messages),
+        is_authenticated=not mount.is_auth,
+        lacks_engine=True,
+        is_loading=is_loading,
+    )
 
 
 def _is_trimmed(request: Request, location: Location) -> bool:

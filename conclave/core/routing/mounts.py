@@ -31,7 +31,7 @@ PATH_CHARACTERS_MAX: Final = 1024
 """The longest path of a mount."""
 
 RUNNING_VERSION: Final = "v0.1.0+builtin.conclave"
-"""The reported version of each engine: all of them are part of the server."""
+"""The reported version of each built-in engine."""
 _DEFAULT_HEADERS: Final = {SYSTEM_PATH: ["Accept"], IDENTITY_PATH: ["Authorization"]}
 GENERIC: Final = "generic"
 """The name of kv version 1 before Vault 0.10, which old configuration files still use; such a mount keeps its name."""
@@ -134,8 +134,8 @@ class Mount(Struct, array_like=True, frozen=True):
             response_headers=frozenset(name.lower() for name in self.allowed_response_headers),
         )
 
-    def describe(self) -> dict[str, Any]:
-        """Return its description for sys/mounts and sys/auth."""
+    def describe(self, running_version: str = RUNNING_VERSION) -> dict[str, Any]:
+        """Return its description for sys/mounts and sys/auth, with the version of its engine on this node."""
         described: dict[str, Any] = {
             "accessor": self.accessor,
             "config": self._config(),
@@ -144,13 +144,13 @@ class Mount(Struct, array_like=True, frozen=True):
             "local": self.local,
             "options": self.options,
             "plugin_version": self.plugin_version,
-            "running_plugin_version": RUNNING_VERSION,
+            "running_plugin_version": running_version,
             "running_sha256": "",
             "seal_wrap": self.seal_wrap,
             "type": self.type,
             "uuid": self.uuid,
         }
-        if self.engine_key not in BUILT_IN_TYPES:
+        if self.engine_key not in BUILT_IN_TYPES and running_version == RUNNING_VERSION:
             described["deprecation_status"] = "supported"
         return described
 

@@ -79,7 +79,7 @@ class Search:
         """
         query = self._query
         for mount in self._mounts:
-            engine = None if mount.is_auth else self._ctx.view.engines.get(mount.engine_key)
+            engine = None if mount.is_auth else self._ctx.view.engine_of(mount)
             is_wanted = mount.overlaps(query.prefix) and query.after[: len(mount.path)] <= mount.path
             if engine is not None and engine.searchable is not None and is_wanted and self._acl.reaches(mount.path):
                 yield from self._search_mount(mount, engine)

@@ -20,7 +20,7 @@ def index_mount(view: StateView, mount: Mount) -> None:
         return
     index = view.root.area(AREA_MOUNT_INDEX)
     index.put(mount.uuid, view.namespace.id.encode())
-    engine = (view.methods if mount.is_auth else view.engines).get(mount.engine_key)
+    engine = view.engine_of(mount)
     if engine is not None and engine.swept:
         index.put(SWEPT + mount.uuid, engine.swept.encode())
     if engine is not None and engine.reads_certificates:

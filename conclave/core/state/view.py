@@ -8,12 +8,14 @@ A `StateView` belongs to one namespace, and its areas lie below that namespace's
 namespace only explicitly, through `root`, `within`, `of` or `above`.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
 
 from typing_extensions import override
 
+from conclave.core.routing.engines import Engines
+from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace, NamespaceTable, namespace_id_in
 from conclave.core.routing.router import Router
 from conclave.core.state.namespace_view import NamespaceCipher, NamespaceRecords, SealableDirectory
@@ -76,7 +78,7 @@ class StateView:
         now_ns: the request's time.
         random: returns this many random bytes.
         limits: system-wide lifetimes.
-        engines, methods: the registries, type → instance.
+        engines, methods: this node's secrets engines and auth methods.
         router_of: returns the router of the mounts as seen by the transaction.
         namespace_keys: the keys of unsealed namespaces that this node holds, by id.
     """
@@ -103,8 +105,8 @@ class StateView:
         now_ns: int,
         random: Callable[[int], bytes],
         limits: Limits,
-        engines: Mapping[str, Engine],
-        methods: Mapping[str, Engine],
+        engines: Engines,
+        methods: Engines,
         router_of: Callable[["StateView"], Router],
         namespace_keys: Mapping[str, bytes],
     ) -> None:
@@ -119,6 +121,27 @@ class StateView:
         self.namespace_keys = namespace_keys
         self.router_of = router_of
         self._directories: dict[str, Records] = {}  # by the area's name, or the mount's id
+
+    def engines_of(self, mount: Mount) -> Engines:
+        """Return the table in which a mount's `engine_key` is looked up."""
+        return self.methods if mount.is_auth else self.engines
+
+    def engine_of(self, mount: Mount) -> Engine | None:
+        """Return the engine of a mount; None if this node cannot use it."""
+        return self.engines_of(mount).find(mount.engine_key)
+
+    def version_of(self, mount: Mount) -> str:
+        """Return the version of a mount's engine; empty if this node does not have it."""
+        return self.engines_of(mount).version_of(mount.engine_key)
+
+    def is_loading(self, mount: Mount) -> bool:
+        """Tell whether `load_engines` would wait for a mount."""
+        return self.engines_of(mount).is_loading(mount.engine_key)
+
+    async def load_engines(self, mounts: Iterable[Mount]) -> None:
+        """Import the engines of some mounts in a thread, one after the other."""
+        for mount in {(each.is_auth, each.engine_key): each for each in mounts}.values():
+            await self.engines_of(mount).load(mount.engine_key)
 
     def area(self, name: str) -> Records:
         """Return the directory of one area (`AREA_…`)."""

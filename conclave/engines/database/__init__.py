@@ -66,7 +66,7 @@ class Database(Engine):
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     swept = "spared/"
-    plugins = tuple(DATABASES)
+    plugins = DATABASES
 
     # -- connections --
 

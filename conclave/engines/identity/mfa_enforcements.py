@@ -74,7 +74,7 @@ def _check(ctx: RequestContext, before: Enforcement, after: Enforcement) -> None
     finders: dict[str, Callable[[str], object]] = {
         "mfa_method_ids": store.mfa.methods().get,
         "auth_method_accessors": auth_mounts(ctx).get,
-        "auth_method_types": ctx.view.methods.get,
+        "auth_method_types": lambda name: name if name in ctx.view.methods else None,
         "identity_entity_ids": store.entity,
         "identity_group_ids": store.groups.head,
     }

@@ -4,12 +4,13 @@ Mounts and identities come first, because the rest refers to their new accessors
 so that no login is possible without its restrictions. Quotas come last, because they would slow the copy down.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
 from msgspec import structs
 
+from conclave import plugins
 from conclave.engines.identity import Identity
 from conclave.engines.kv.v1 import KvV1
 from conclave.engines.kv.v2 import Kv
@@ -225,3 +226,15 @@ def _prepare_quota_config(config: Fields, _outcome: Outcome) -> None:
     """Remove the defaults of Vault that are paths which Conclave does not have."""
     exempt = config.get("rate_limit_exempt_paths") or ()
     config["rate_limit_exempt_paths"] = [path for path in exempt if not path.startswith("sys/generate-recovery-token/")]
+
+
+def use_plugins(packages: Sequence[str]) -> None:
+    """Import the plugins of some packages, so that their mounts are copied, too.
+
+    Raises:
+        PluginError: one of them cannot be used.
+    """
+    points = plugins.find(packages)
+    plugins.add(points)
+    if problem := next(filter(None, map(plugins.problem_of, points)), ""):
+        raise plugins.PluginError(problem)

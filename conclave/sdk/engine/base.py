@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import ClassVar
 
 from conclave.cluster.features import Feature
@@ -43,8 +43,8 @@ class Engine:
     """Whether it needs `Request.client_certificates`. Listeners provide them while such an engine is mounted."""
     has_lockout: ClassVar[bool] = False
     """Whether failed logins lock a user of this auth method: true if it implements `login_alias`."""
-    plugins: ClassVar[tuple[str, ...]] = ()
-    """The names of its database plugins, for the catalog. It then implements `reload_plugin`."""
+    plugins: ClassVar[Collection[str]] = ()
+    """The names of its database plugins. It then implements `reload_plugin`."""
     sets_any_header: ClassVar[bool] = False
     """Whether its responses may have headers that the mount's `allowed_response_headers` does not list."""
     prefers_specific_patterns: ClassVar[bool] = False

@@ -9,7 +9,8 @@ import msgspec
 from conclave.config.display import sanitized
 from conclave.config.reader import ConfigError, load
 from conclave.config.schema import ServerConfig
-from conclave.server.diagnose import listeners, machine, seals, storage
+from conclave.plugins import PluginError, add, find
+from conclave.server.diagnose import listeners, machine, plugins, seals, storage
 from conclave.server.diagnose.results import Result, Status, group
 from conclave.server.options import StartFailed
 from conclave.server.sockets import node_addresses
@@ -40,6 +41,7 @@ _CHECKS: Final[Mapping[str, Mapping[str, Check]]] = {
         "Check Listener TLS": listeners.tls,
         "Create Listeners": listeners.sockets,
     },
+    "Check Plugins": {"Import Plugins": plugins.imports},
     "Check Seal": {"Check Autounseal Encryption": seals.encryption, "Check Initialize Blocks": seals.initialization},
 }
 _SHORT_NAMES: Final = {
@@ -60,7 +62,8 @@ def diagnose(paths: Sequence[Path], environment: Mapping[str, str], skipped: Seq
     """Run all checks but the `skipped` ones, whose names come from `check_named`."""
     try:
         loaded = load(paths, environment)
-    except ConfigError as error:
+        add(find(loaded.config.plugins))
+    except (ConfigError, PluginError) as error:
         return group(TITLE, [Result(CONFIGURATION, Status.FAIL, str(error))])
     warnings = [Result("Check Keys", Status.WARN, text) for text in loaded.warnings]
     results = [group(CONFIGURATION, warnings) if warnings else Result(CONFIGURATION, Status.OK)]

@@ -16,6 +16,7 @@ from conclave.core.state.view import AREA_LEASES, AREA_MOUNTS, StateView
 from conclave.sdk.engine import Engine
 from conclave.sdk.importing import Record, Source, Unsupported
 from conclave.sdk.names import AUTH_PREFIX
+from conclave.sdk.registry import NotLoaded
 from conclave.system.importing.target import Obstacles
 
 PLUGIN_CATALOG: Final = "core/plugin-catalog/"
@@ -128,15 +129,19 @@ def _engine_of(namespace: NamespaceImport, mount: Mount, entry: Record) -> Engin
     Raises:
         Unsupported: there is none.
     """
-    engine = (namespace.view.methods if mount.is_auth else namespace.view.engines).get(mount.engine_key)
+    engines = namespace.view.engines_of(mount)
     what, remedy = ("auth method", _KEEP_METHOD) if mount.is_auth else ("secrets engine", _KEEP_ENGINE)
-    if engine is None:
+    if mount.engine_key not in engines:
         raise Unsupported(f"Conclave has no {what} of the type {mount.type}", remedy)
+    try:
+        engine = engines.require(mount.engine_key)
+    except NotLoaded as error:
+        raise Unsupported(str(error), "repair the plugin on the active node, and import again") from None
     if not engine.importer:
         raise Unsupported(f"the {what} {mount.type} cannot import records", "enable and configure it after the import")
     if entry.flag("tainted"):
         raise Unsupported("it was being disabled or moved", "to keep it, let the move end, and take a new snapshot")
-    if _is_external(namespace.run.source, mount, entry):
+    if mount.engine_key not in engines.plugins and _is_external(namespace.run.source, mount, entry):
         if mount.is_auth:  # its own code may reject logins that the built-in method accepts
             reason = f"it is served by an external plugin, which may check more than the built-in {mount.type}"
             raise Unsupported(reason, "enable and configure the built-in method after the import")

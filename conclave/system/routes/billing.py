@@ -83,6 +83,7 @@ class BillingOperations(Engine):
         async for view in cooperatively(open_namespaces(ctx.view), AT_ONCE):
             async for mount in cooperatively(view.router.mounts, AT_ONCE):
                 for listing in () if mount.is_auth else _LISTINGS.get(mount.engine_key, ()):
+                    await view.load_engines([mount])
                     context = self.lifecycle.vault.jobs.context(mount, view)
                     counts[listing.metric][listing.type] += await _count(context, listing, listing.path)
         metrics = [_describe(name, by_type) for name, by_type in counts.items()]

@@ -97,7 +97,7 @@ class ExplainOperations(Engine):
             query = msgspec.structs.replace(query, sudo_needed=declared.sudo, is_granted=declared.is_granted)
         if declared is not None and (declared.is_granted or not declared.authenticated):
             ctx.warn("this request needs no policy that allows it")
-        return Survey(ctx, query, self.lifecycle.vault.pipeline.engine_of).respond()
+        return Survey(ctx, query).respond()
 
     def _declaration(self, ctx: RequestContext, path: str, requested: Operation) -> Declaration | None:
         usual = Operation.UPDATE if requested is Operation.CREATE else requested

@@ -100,6 +100,7 @@ class LeaseOperations(Engine):
 
     async def _renew(self, ctx: RequestContext, lease_id: str, increment_seconds: int) -> Step:
         lease = _renewable(ctx, lease_id)
+        await self.lifecycle.vault.jobs.load_engine(lease.mount_uuid, ctx.view)
         context = self.lifecycle.vault.jobs.context_of(lease.mount_uuid, ctx.view)
         held = secret_leases.as_held(lease, increment_seconds)
         try:

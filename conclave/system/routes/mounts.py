@@ -7,7 +7,7 @@ one small step, however large the mount is.
 Source: Vault's API pages "sys/mounts", "sys/auth", "sys/remount", "sys/internal/ui/mounts"; recorded from a real server.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -15,12 +15,13 @@ from msgspec import Meta, Struct
 
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.caller import acl_of_caller
-from conclave.core.context.request_context import RequestContext
+from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.leases.revocation import delete_aliases_later, is_clearing, revoke_mount, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned
 from conclave.core.quotas.rate_limits import RateLimitTable
 from conclave.core.request import namespace_routing
+from conclave.core.routing.engines import Engines
 from conclave.core.routing.mounts import (
     BUILT_IN_TYPES,
     CUBBYHOLE_PATH,
@@ -28,7 +29,6 @@ from conclave.core.routing.mounts import (
     GENERIC,
     IDENTITY_PATH,
     OLDER_TYPES,
-    RUNNING_VERSION,
     SYSTEM_PATH,
     TOKEN_PATH,
     Mount,
@@ -43,7 +43,7 @@ from conclave.core.state.view import AREA_MOUNTS, AREA_QUOTAS, Limits, StateView
 from conclave.crypto.primitives import new_uuid
 from conclave.formats.durations import parse_seconds
 from conclave.sdk.cooperative import cooperatively
-from conclave.sdk.engine import Engine, Feature, Later, Response, operation
+from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.marks import check_marks, common, ignored, keeps_omitted, needs
@@ -63,7 +63,7 @@ _RELEASED_ENGINES: Final = frozenset({"approle", "kv", "kv-v2", "transit", "user
 _KV_VERSIONS: Final = frozenset({"1", "2"})
 _UNTUNABLE_PATHS: Final = frozenset({SYSTEM_PATH, CUBBYHOLE_PATH, IDENTITY_PATH})
 _NEW: Final = needs(Feature.VAULT_FIELDS)
-_VERSION: Final = "Only the running version: engines come with the server."
+_VERSION: Final = "Only the running version: each node runs the one that is installed."
 
 # -- fields --
 
@@ -164,9 +164,9 @@ class MountOperations(Engine):
         return _describe_tuning(ctx, normalize(path, is_auth=False))
 
     @operation("mounts/{path...}/tune", update=Tune)
-    def tune_mount(self, ctx: RequestContext, path: str, body: Tune) -> Response:
+    def tune_mount(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of a secrets engine."""
-        return _tune(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=False), body)
+        return _tune_when_loaded(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=False), body)
 
     @operation("mounts/{path...}", read=True)
     def read_mount(self, ctx: RequestContext, path: str) -> Response:
@@ -174,12 +174,12 @@ class MountOperations(Engine):
         return _describe(ctx, _named(path, is_auth=False), "No secret engine mount at")
 
     @operation("mounts/{path...}", update=Enable)
-    def enable_mount(self, ctx: RequestContext, path: str, body: Enable) -> Response:
+    def enable_mount(self, ctx: RequestContext, path: str, body: Enable) -> Response | Later:
         """Enable a secrets engine at a path."""
         full_path = _named(path, is_auth=False)
         if is_auth_path(full_path):
             raise InvalidRequest(f'cannot mount "{full_path}"')
-        return _enable(ctx, full_path, body, ctx.view.engines)
+        return _enable_when_loaded(ctx, full_path, body, ctx.view.engines)
 
     @operation("mounts/{path...}", delete=True)
     def disable_mount(self, ctx: RequestContext, path: str) -> Response:
@@ -200,9 +200,9 @@ class MountOperations(Engine):
         return _describe_tuning(ctx, normalize(path, is_auth=True))
 
     @operation("auth/{path...}/tune", update=Tune, sudo=True)
-    def tune_method(self, ctx: RequestContext, path: str, body: Tune) -> Response:
+    def tune_method(self, ctx: RequestContext, path: str, body: Tune) -> Response | Later:
         """Change settings of an auth method."""
-        return _tune(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=True), body)
+        return _tune_when_loaded(ctx, self.lifecycle.vault.jobs, normalize(path, is_auth=True), body)
 
     @operation("auth/{path...}", read=True, sudo=True)
     def read_method(self, ctx: RequestContext, path: str) -> Response:
@@ -210,9 +210,9 @@ class MountOperations(Engine):
         return _describe(ctx, _named(path, is_auth=True), "No auth engine at")
 
     @operation("auth/{path...}", update=Enable, sudo=True)
-    def enable_method(self, ctx: RequestContext, path: str, body: Enable) -> Response:
+    def enable_method(self, ctx: RequestContext, path: str, body: Enable) -> Response | Later:
         """Enable an auth method at a path."""
-        return _enable(ctx, _named(path, is_auth=True), body, ctx.view.methods)
+        return _enable_when_loaded(ctx, _named(path, is_auth=True), body, ctx.view.methods)
 
     @operation("auth/{path...}", delete=True, sudo=True)
     def disable_method(self, ctx: RequestContext, path: str) -> Response:
@@ -221,20 +221,14 @@ class MountOperations(Engine):
 
     @operation("remount", update=Remount, sudo=True)
     @hints(title="Move a mount", destroys="The mount's leases are revoked, and its old path stops working.")
-    def remount(self, ctx: RequestContext, body: Remount) -> Response:
+    def remount(self, ctx: RequestContext, body: Remount) -> Response | Later:
         """Move a mount to another path, also into or out of a namespace below; its leases are revoked."""
         source, target = body.from_.strip("/"), body.to.strip("/")
         if not source or not target:
             raise InvalidRequest("both 'from' and 'to' path must be specified as a string")
-        _move(ctx, f"{source}/", f"{target}/")
-        move = Migration(new_uuid(ctx.random), f"{source}/", f"{target}/")
-        before = ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()
-        ctx.storage.put(_MIGRATIONS, Migrations([*before.moves, move][-MIGRATIONS_MAX:]))
-        return Response(
-            {"migration_id": move.id},
-            is_doubled=True,
-            warnings=["The mount has been moved, and its leases are revoked; their records are being cleared."],
-        )
+        view, within = namespace_routing.descend(ctx.view, f"{source}/")
+        mount = view.router.locate(within).mount
+        return _when_loaded(ctx, mount, lambda step: _remount(step, f"{source}/", f"{target}/"))
 
     @operation("remount/status/{migration_id}", read=True)
     def remount_status(self, ctx: RequestContext, migration_id: str) -> Response:
@@ -258,7 +252,7 @@ class MountOperations(Engine):
         def show(mount: Mount) -> None:
             table = tables["auth" if mount.is_auth else "secret"]
             if acl is not None and acl.reaches(mount.path):
-                table[mount.table_path] = mount.describe()
+                table[mount.table_path] = mount.describe(ctx.view.version_of(mount))
             elif mount.listing_visibility == "unauth":
                 table[mount.table_path] = {
                     "description": mount.description,
@@ -282,7 +276,7 @@ class MountOperations(Engine):
                 f'"{path.strip("/")}/"'
             )
         below = view.namespace.path.removeprefix(ctx.view.namespace.path)
-        return Response(mount.describe() | {"path": below + mount.table_path})
+        return Response(mount.describe(ctx.view.version_of(mount)) | {"path": below + mount.table_path})
 
 
 def _table(ctx: RequestContext) -> MountTable:
@@ -296,6 +290,20 @@ def _named(path: str, *, is_auth: bool) -> str:
     return normalize(path, is_auth=is_auth)
 
 
+def _when_loaded(
+    ctx: RequestContext, mount: Mount | None, work: Callable[[RequestContext], Response]
+) -> Response | Later:
+    """Do work that needs the engine of a mount: at once, or as a step after its import."""
+    if mount is None or not ctx.view.is_loading(mount):
+        return work(ctx)
+
+    async def later() -> Step:
+        await ctx.view.load_engines([mount])
+        return lambda step: work(core_context(step))
+
+    return later()  # type: ignore[return-value]  # a coroutine of a handler may return its last step
+
+
 # -- showing --
 
 
@@ -303,7 +311,7 @@ def _describe_all(ctx: RequestContext, *, is_auth: bool) -> Response | Later:
     described: dict[str, Any] = {}
 
     def describe(mount: Mount) -> None:
-        described[mount.table_path] = mount.describe()
+        described[mount.table_path] = mount.describe(ctx.view.version_of(mount))
 
     mounts = [mount for mount in ctx.view.router.mounts if mount.is_auth is is_auth]
     return _after_each(mounts, describe, Response(described, is_doubled=True))
@@ -328,7 +336,7 @@ def _describe(ctx: RequestContext, path: str, absent: str) -> Response:
     mount = _table(ctx).at(path)
     if mount is None:
         raise InvalidRequest(f"{absent} {table_path_of(path)}")
-    return Response(mount.describe(), is_doubled=True)
+    return Response(mount.describe(ctx.view.version_of(mount)), is_doubled=True)
 
 
 def _describe_tuning(ctx: RequestContext, path: str) -> Response:
@@ -343,12 +351,20 @@ def _describe_tuning(ctx: RequestContext, path: str) -> Response:
 # -- enabling and disabling --
 
 
-def _enable(ctx: RequestContext, path: str, body: Enable, known: Mapping[str, Engine]) -> Response:
+def _enable_when_loaded(ctx: RequestContext, path: str, body: Enable, known: Engines) -> Response | Later:
     settings = convert_fields(NewSettings, body.config)
     kind = (body.plugin_name or settings.plugin_name) if body.type == "plugin" else body.type
     _check_type(kind, known, is_auth=is_auth_path(path))
     settings.plugin_version = body.plugin_version or settings.plugin_version
     mount = new_mount(path, kind, ctx.random, ctx.now_ns, body.options)
+    if mount.engine_key in known.plugins:
+        ctx.require(Feature.PROVIDERS, "a plugin")
+    return _when_loaded(ctx, mount, lambda step: _enable(step, mount, body, settings))
+
+
+def _enable(ctx: RequestContext, mount: Mount, body: Enable, settings: NewSettings) -> Response:
+    path, kind = mount.path, mount.type
+    engine = ctx.view.engines_of(mount).require(mount.engine_key)
     _check_kv_version(mount)
     if body.options is None and "options" in ctx.request.parameters() and not mount.options:
         mount = msgspec.structs.replace(mount, options=None)  # an explicit null is shown as one
@@ -369,7 +385,7 @@ def _enable(ctx: RequestContext, path: str, body: Enable, known: Mapping[str, En
     _check_new_lifetimes(mount, ctx.view.limits)
     if mount.engine_key not in _RELEASED_ENGINES and not ctx.supports(Feature.MORE_ENGINES):
         raise Unavailable(f"an engine of type {kind} can be enabled once every node of the cluster is upgraded")
-    if (feature := known[mount.engine_key].feature) is not None:
+    if (feature := engine.feature) is not None:
         ctx.require(feature)
     child = ctx.view.namespaces.child(ctx.view.namespace, path.partition("/")[0])
     if child is not None:
@@ -385,7 +401,7 @@ def _index_mount(ctx: RequestContext, view: StateView, mount: Mount) -> None:
         ctx.require(Feature.VAULT_FIELDS, f"passing on more than {HEADERS_MAX} different headers in namespaces")
 
 
-def _check_type(kind: str, known: Mapping[str, Engine], *, is_auth: bool) -> None:
+def _check_type(kind: str, known: Engines, *, is_auth: bool) -> None:
     if not kind:
         raise InvalidRequest("backend type must be specified as a string")
     if kind == "token" and kind in known:
@@ -431,6 +447,18 @@ def _disable(ctx: RequestContext, path: str) -> Response:
     return Response()
 
 
+def _remount(ctx: RequestContext, source: str, target: str) -> Response:
+    _move(ctx, source, target)
+    move = Migration(new_uuid(ctx.random), source, target)
+    before = ctx.storage.get(_MIGRATIONS, Migrations) or Migrations()
+    ctx.storage.put(_MIGRATIONS, Migrations([*before.moves, move][-MIGRATIONS_MAX:]))
+    return Response(
+        {"migration_id": move.id},
+        is_doubled=True,
+        warnings=["The mount has been moved, and its leases are revoked; their records are being cleared."],
+    )
+
+
 def _move(ctx: RequestContext, source: str, target: str) -> None:
     view = ctx.view
     old, old_path = namespace_routing.descend(view, source)
@@ -440,6 +468,8 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
     if old.namespace.seal_ids != new.namespace.seal_ids:
         raise InvalidRequest("a mount cannot move between namespaces with different keys")
     mount = MountTable(old.area(AREA_MOUNTS)).move(old_path, new_path, MountTable(new.area(AREA_MOUNTS)))
+    if new.namespace.id and not old.namespace.id:
+        new.engines_of(mount).require(mount.engine_key)  # its declarations go into the index
     revoke_moved(old, mount)
     _index_mount(ctx, new, mount)
     if mount.is_auth and old.namespace.id != new.namespace.id:
@@ -450,6 +480,10 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
 
 
 # -- tuning --
+
+
+def _tune_when_loaded(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Response | Later:
+    return _when_loaded(ctx, _table(ctx).at(path), lambda step: _tune(step, jobs, path, body))
 
 
 def _tune(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Response:
@@ -525,7 +559,7 @@ def _with_settings(ctx: RequestContext, mount: Mount, body: Settings) -> Mount:
         "plugin_version": body.plugin_version,
     }
     if body.user_lockout_config is not None:
-        method = ctx.view.methods.get(mount.engine_key) if mount.is_auth else None
+        method = ctx.view.methods.require(mount.engine_key) if mount.is_auth else None
         if method is None or not method.has_lockout:
             raise InvalidRequest(f'tuning of user lockout configuration for auth type "{mount.type}" not allowed')
         sent = convert_fields(LockoutFields, body.user_lockout_config)
@@ -538,8 +572,9 @@ def _check_settings(ctx: RequestContext, mount: Mount, body: Settings) -> None:
         raise InvalidRequest(f"invalid listing_visibility {body.listing_visibility}")
     if body.token_type is not None and body.token_type not in _TOKEN_TYPES:
         raise InvalidRequest("invalid value for 'token_type'")
-    if body.plugin_version and body.plugin_version != RUNNING_VERSION:
-        raise InvalidRequest(f"no version {body.plugin_version} of {mount.type}: engines come with the server")
+    running = ctx.view.version_of(mount)
+    if body.plugin_version and body.plugin_version not in (running, running.removeprefix("v"), mount.plugin_version):
+        raise InvalidRequest(f"no version {body.plugin_version} of {mount.type}: this node has {running or 'none'}")
     if body.trim_request_trailing_slashes and mount.path in FIXED_PATHS:  # some of their paths choose a namespace
         raise InvalidRequest(f"cannot tune parameter trim_request_trailing_slashes of {mount.path}")
     if body.identity_token_key and not _has_signing_key(ctx, body.identity_token_key):

@@ -1,7 +1,10 @@
-"""sys/plugins: the catalog of built-in engines, auth methods and database plugins, and their reload.
+"""sys/plugins: the catalog of this node's engines, auth methods and database plugins, and their reload.
 
-Nothing can be added to the catalog, so there are no runtimes and no pinned versions. Engines read their settings from storage
-for each request; a reload closes the connections and fetched keys that the leader holds for a mount.
+Plugins come from the node's configuration, so nothing can be registered, and there are no runtimes or pinned versions. The
+catalog imports nothing.
+
+Engines read their settings from storage for each request; a reload closes the connections and fetched keys that the leader
+holds for a mount.
 
 Source: Vault's API pages "sys/plugins/catalog", "…/reload", "…/pins" and "…/runtimes/catalog"; recorded from a real server.
 """
@@ -15,6 +18,7 @@ from conclave.core.request.namespace_routing import open_namespaces
 from conclave.core.routing.mounts import BUILT_IN_TYPES, GENERIC, OLDER_TYPES, RUNNING_VERSION, Mount, mount_path_in
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import new_uuid
+from conclave.engines import DATABASES
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
@@ -27,7 +31,7 @@ MOUNTS_MAX: Final = 1024
 """Limit of the mounts that one reload names."""
 AT_ONCE: Final = 64
 """Mounts or namespaces examined before yielding to the event loop."""
-_BUILT_IN_ONLY: Final = "engines, auth methods and database plugins come with the server"
+_INSTALLED: Final = 'plugins are Python packages, which are installed on each node and named in its key "plugins"'
 
 
 class WhichVersion(Struct):
@@ -62,14 +66,14 @@ class PluginOperations(Engine):
     @operation("plugins/catalog", read=True)
     def read_catalog(self, ctx: RequestContext) -> Response:
         """List all engines, auth methods and database plugins."""
-        kinds = {kind: _built_in(ctx.view, kind) for kind in KINDS}
-        detailed = [_describe(name) | {"type": kind} for kind, names in kinds.items() for name in names]
+        kinds = {kind: _names(ctx.view, kind) for kind in KINDS}
+        detailed = [_describe(ctx.view, kind, name) | {"type": kind} for kind, names in kinds.items() for name in names]
         return Response({**kinds, "detailed": detailed})
 
     @operation("plugins/catalog/{kind}", list=True, sudo=True)
     def list_catalog(self, ctx: RequestContext, kind: str) -> Response:
         """List the plugins of a kind: `secret`, `auth` or `database`."""
-        names = _built_in(ctx.view, kind)
+        names = _names(ctx.view, kind)
         if not names:
             raise NotFound
         return Response({"keys": names})
@@ -77,23 +81,25 @@ class PluginOperations(Engine):
     @operation("plugins/catalog/{kind}/{name}", read=WhichVersion, sudo=True)
     def read_plugin(self, ctx: RequestContext, kind: str, name: str, body: WhichVersion) -> Response:
         """Describe a plugin."""
-        if name not in _built_in(ctx.view, kind) or body.version not in ("", RUNNING_VERSION):
+        if name not in _names(ctx.view, kind):
             raise NotFound
-        external = {"args": None, "command": "", "declarative": False, "oci": False, "sha256": ""}
-        return Response(_describe(name) | external)
+        described = _describe(ctx.view, kind, name)
+        if body.version not in ("", described["version"], described["version"].removeprefix("v")):
+            raise NotFound
+        return Response(described | {"args": None, "command": "", "declarative": False, "oci": False, "sha256": ""})
 
     @operation("plugins/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
     @operation("plugins/runtimes/catalog/{kind}/{name}", update=True, writes=False, sudo=True)
     def register(self, ctx: RequestContext, kind: str, name: str) -> Response:
         """Reject: nothing can be registered."""
         del ctx, kind
-        raise InvalidRequest(f'cannot register "{name}": {_BUILT_IN_ONLY}')
+        raise InvalidRequest(f'cannot register "{name}": {_INSTALLED}')
 
     @operation("plugins/catalog/{kind}/{name}", delete=True, writes=False, sudo=True)
     def deregister(self, ctx: RequestContext, kind: str, name: str) -> Response:
-        """Reject: built-in plugins cannot be removed, and there are no others."""
-        if name in _built_in(ctx.view, kind):
-            raise InvalidRequest(f'cannot deregister "{name}": {_BUILT_IN_ONLY}')
+        """Reject: only the configuration removes a plugin."""
+        if name in _names(ctx.view, kind):
+            raise InvalidRequest(f'cannot deregister "{name}": {_INSTALLED}')
         return Response()
 
     @operation("plugins/runtimes/catalog", read=WhichRuntimes, list=WhichRuntimes, sudo=True)
@@ -124,11 +130,11 @@ class PluginOperations(Engine):
 
     @operation("plugins/pins/{kind}/{name}", update=WhichVersion, writes=False)
     def pin(self, ctx: RequestContext, kind: str, name: str, body: WhichVersion) -> Response:
-        """Reject: the version of a plugin changes with that of the server."""
+        """Reject: each node runs the version that is installed."""
         del ctx
         if not body.version:
             raise InvalidRequest("missing plugin version")
-        raise InvalidRequest(f'cannot pin version {body.version} of {kind} plugin "{name}": {_BUILT_IN_ONLY}')
+        raise InvalidRequest(f'cannot pin version {body.version} of {kind} plugin "{name}": {_INSTALLED}')
 
     @operation("plugins/pins/{kind}/{name}", delete=True, writes=False)
     def unpin(self, ctx: RequestContext, kind: str, name: str) -> Response:
@@ -170,7 +176,8 @@ class PluginOperations(Engine):
         """Reload a plugin in one namespace, and return the number of its mounts or connections."""
         vault, count = self.lifecycle.vault, 0
         async for mount in cooperatively(view.router.mounts, AT_ONCE):
-            engine = vault.pipeline.engine_of(mount)
+            await view.load_engines([mount])
+            engine = view.engine_of(mount)
             if kind in (ANY_KIND, "auth" if mount.is_auth else "secret") and _current_name(mount.type) == _current_name(
                 name
             ):
@@ -191,18 +198,23 @@ class PluginOperations(Engine):
         return step
 
 
-def _built_in(view: StateView, kind: str) -> list[str]:
+def _names(view: StateView, kind: str) -> list[str]:
     """Return the names of a kind, sorted; empty for an unknown kind."""
     names: dict[str, set[str]] = {
         "auth": set(view.methods),
-        "database": {name for engine in view.engines.values() for name in engine.plugins},
+        "database": set(DATABASES),
         "secret": {*view.engines, *OLDER_TYPES} - {"kv-v2", GENERIC},
     }
     return sorted(names.get(kind, set()) - BUILT_IN_TYPES)
 
 
-def _describe(name: str) -> dict[str, Any]:
-    return {"builtin": True, "deprecation_status": "supported", "name": name, "version": RUNNING_VERSION}
+def _describe(view: StateView, kind: str, name: str) -> dict[str, Any]:
+    point = {"auth": view.methods.plugins, "database": DATABASES.plugins, "secret": view.engines.plugins}[kind].get(
+        name
+    )
+    if point is None:
+        return {"builtin": True, "deprecation_status": "supported", "name": name, "version": RUNNING_VERSION}
+    return {"builtin": False, "name": name, "package": point.package, "version": f"v{point.version}"}
 
 
 def _current_name(name: str) -> str:

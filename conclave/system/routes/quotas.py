@@ -242,7 +242,7 @@ def _checked_role(ctx: RequestContext, path: str, role: str) -> str:
         return ""
     location = _locate(ctx, path)
     mount = location.mount
-    method = ctx.view.methods.get(mount.engine_key) if mount is not None and mount.is_auth else None
+    method = ctx.view.methods.require(mount.engine_key) if mount is not None and mount.is_auth else None
     if mount is None or method is None or not method.has_roles:
         raise InvalidRequest(f'Mount path "{path}" does not support use with role-based quotas')
     if location.path != mount.path:

@@ -17,9 +17,10 @@ from conclave.core.policy.acl import Acl
 from conclave.core.request import namespace_routing
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.router import no_handler
+from conclave.core.state.view import StateView
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Later, Response, operation
-from conclave.sdk.errors import NotFound, PermissionDenied, unsupported_path
+from conclave.sdk.errors import PermissionDenied, unsupported_path
 from conclave.sdk.fields.marks import ignored
 from conclave.system.routes import openapi
 
@@ -47,13 +48,21 @@ class SpecOperations(Engine):
     def describe_api(self, ctx: RequestContext, body: SpecFields) -> Response | Later:
         """Describe all paths that are visible to the client, as OpenAPI."""
         acl = acl_of_caller(ctx)
-        mounts = sorted(ctx.view.router.mounts, key=lambda mount: mount.path)
-        described = (_described(ctx, acl, mount, is_generic=body.generic_mount_paths) for mount in mounts)
+        mounts = sorted(
+            (mount for mount in ctx.view.router.mounts if _is_shown(acl, mount)), key=lambda mount: mount.path
+        )
+        described = (_described(ctx, mount, is_generic=body.generic_mount_paths) for mount in mounts)
         version = "" if acl is None and "version" in ctx.request.redacted else conclave.SERVED_VERSION
-        return _document(described, version) if len(mounts) <= PIECE else _document_later(described, version)
+
+        async def later() -> Response:
+            await ctx.view.load_engines(mounts)
+            return _document([paths async for paths in cooperatively(described, PIECE)], version)
+
+        is_quick = len(mounts) <= PIECE and not any(map(ctx.view.is_loading, mounts))
+        return _document(described, version) if is_quick else later()
 
     @operation("internal/help/{path...}", read=True, authenticated=False)
-    def help_on_path(self, ctx: RequestContext, path: str) -> Response:
+    def help_on_path(self, ctx: RequestContext, path: str) -> Response | Later:
         """Describe one path."""
         view, within = namespace_routing.descend(ctx.view, path)
         if acl_of_caller(ctx, view) is None:
@@ -61,34 +70,33 @@ class SpecOperations(Engine):
         location = view.router.locate(within)
         if location.mount is None:
             raise no_handler(path)
-        engine = _engine_of(ctx, location.mount)
-        if engine is None:
-            raise NotFound
-        help_text = openapi.help_text(type(engine), location.relative_path)
-        if help_text is None:
-            raise unsupported_path()
-        paths = openapi.mount_paths(location.mount.path, type(engine))
-        document = msgspec.json.decode(openapi.openapi([paths], conclave.SERVED_VERSION))
-        return Response({"help": help_text, "see_also": None, "openapi": document}, is_bare=True)
+        mount = location.mount
+
+        async def later() -> Response:
+            await view.load_engines([mount])
+            return _help(view, mount, location.relative_path)
+
+        return later() if view.is_loading(mount) else _help(view, mount, location.relative_path)
 
 
-def _described(ctx: RequestContext, acl: Acl | None, mount: Mount, *, is_generic: bool) -> bytes:
-    """Return the paths of a mount; nothing if it is not visible to the client."""
-    is_shown = (acl is not None and acl.reaches(mount.path)) or mount.listing_visibility == "unauth"
-    engine = _engine_of(ctx, mount)
-    return (
-        openapi.mount_paths(mount.path, type(engine), is_generic=is_generic) if is_shown and engine is not None else b""
-    )
+def _help(view: StateView, mount: Mount, relative_path: str) -> Response:
+    engine = type(view.engines_of(mount).require(mount.engine_key))
+    help_text = openapi.help_text(engine, relative_path)
+    if help_text is None:
+        raise unsupported_path()
+    document = msgspec.json.decode(openapi.openapi([openapi.mount_paths(mount.path, engine)], conclave.SERVED_VERSION))
+    return Response({"help": help_text, "see_also": None, "openapi": document}, is_bare=True)
+
+
+def _is_shown(acl: Acl | None, mount: Mount) -> bool:
+    return (acl is not None and acl.reaches(mount.path)) or mount.listing_visibility == "unauth"
+
+
+def _described(ctx: RequestContext, mount: Mount, *, is_generic: bool) -> bytes:
+    """Return the paths of a mount; nothing if this node cannot use its engine."""
+    engine = ctx.view.engine_of(mount)
+    return b"" if engine is None else openapi.mount_paths(mount.path, type(engine), is_generic=is_generic)
 
 
 def _document(mounts: Iterable[bytes], version: str) -> Response:
     return Response(raw=openapi.openapi(filter(None, mounts), version), content_type=JSON)
-
-
-async def _document_later(mounts: Iterable[bytes], version: str) -> Response:
-    return _document([described async for described in cooperatively(mounts, PIECE)], version)
-
-
-def _engine_of(ctx: RequestContext, mount: Mount) -> Engine | None:
-    registry = ctx.view.methods if mount.is_auth else ctx.view.engines
-    return registry.get(mount.engine_key)

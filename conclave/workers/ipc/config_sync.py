@@ -21,6 +21,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.quotas.rate_limits import RateLimit
 from conclave.core.state.cluster_settings import QuotaSettings
 from conclave.core.state.http_settings import HttpSettings
+from conclave.sdk.registry import EntryPoint
 from conclave.storage.barrier.keyring import Keyring
 from conclave.workers.ipc.channel import LENGTH_BYTES
 
@@ -50,6 +51,7 @@ class WorkerConfig(Struct, frozen=True):
     listeners: Sequence[ListenerState]
     state_directory: Path
     log_level: int
+    plugins: Sequence[EntryPoint] = ()
 
     def __repr__(self) -> str:
         return "WorkerConfig()"

@@ -39,6 +39,7 @@ class ForkServer:
 
     def __init__(self) -> None:
         _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+        process.preload()
         settle_memory()  # a collection would write to the shared pages
         self._build = _build()
         self._orders, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -141,5 +142,6 @@ if __name__ == "__main__":
         sys.exit("Another version of Conclave was installed; restart this node to get its workers back.")
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # LMDB leaves its data file open across exec
     share_interpreter()
+    process.preload()
     settle_memory()
     _exit_after(lambda: _serve(socket.socket(fileno=0)))

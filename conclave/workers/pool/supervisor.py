@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from conclave import plugins
 from conclave.api.listener import DRAIN_SECONDS_MAX, Listeners
 from conclave.api.listener_context import render_metrics
 from conclave.cluster.timing import boot_ns
@@ -102,7 +103,9 @@ class Pool:
     def sync_config(self) -> None:
         """Send keys and settings to all workers, if they have changed."""
         rules, level = config_sync.rules_of(self._vault), logging.getLogger().level
-        current = config_sync.WorkerConfig(rules, self._listeners.states(), self._state.directory, level)
+        current = config_sync.WorkerConfig(
+            rules, self._listeners.states(), self._state.directory, level, plugins.added()
+        )
         if current != self._config:
             self._config = current
             self.feed.generation += 1

@@ -15,9 +15,11 @@ from typing import NamedTuple
 
 import msgspec
 
+from conclave import plugins
 from conclave.api.listener import Listeners
 from conclave.cluster.timing import boot_ns
 from conclave.core.request.pipeline import Pipeline
+from conclave.core.routing.engines import Engines
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.storage.state.store import LmdbState
@@ -44,6 +46,12 @@ class Descriptors(NamedTuple):
     memory: int
 
 
+def preload() -> None:
+    """Import the engines that every worker needs. Before a fork, that lets the workers share their memory."""
+    for registry in (ENGINES, METHODS):
+        Engines(registry)
+
+
 async def run(descriptors: Descriptors) -> None:
     """Be a worker."""
     await Worker(descriptors).run()
@@ -62,8 +70,8 @@ class Worker:
         )
         self._channel = Channel()
         runtime = WorkerRuntime(self._channel)
-        engines = {name: engine() for name, engine in ENGINES.items()}
-        pipeline = Pipeline(engines, {name: method() for name, method in METHODS.items()}, runtime)
+        plugins.add(first.plugins)  # a fork server that was started again has none
+        pipeline = Pipeline(ENGINES, METHODS, runtime)
         pipeline.install_system(PolicyOperations())
         self._local = LocalState(mirror, pipeline, boot_ns, self._await_config)
         serving = Serving(self._local, self._channel, runtime)

@@ -33,7 +33,7 @@ def held(vault):
 
 def index_of(vault, path):
     mount = vault.fake.view().router.locate(path).mount
-    return held(vault).index_of(ROOT_NAMESPACE, mount, vault.fake.pipeline.engine_of(mount))
+    return held(vault).index_of(ROOT_NAMESPACE, mount, vault.fake.view().engine_of(mount))
 
 
 def entries_of(index):

@@ -115,7 +115,7 @@ def test_logins_that_have_ended_are_forgotten_when_they_could_not_end_any_more(w
     mount = next(each for each in world.vault.fake.view().router.mounts if each.path == "auth/oidc/")
     storage = world.vault.fake.view().mount_storage(mount.uuid)
     (name,) = storage.list("ended")
-    engine = world.vault.fake.pipeline.engine_of(mount)
+    engine = world.vault.fake.view().engine_of(mount)
     assert engine is not None
 
     engine.sweep(storage, f"ended/{name}", (NOW + 599) * 10**9)
@@ -266,7 +266,7 @@ def test_a_posted_result_that_nobody_fetches_is_swept(world: World) -> None:
     world.configure(oidc_response_mode="form_post")
     world.post(**world.idp.visit(world.page()))
     mount = next(each for each in world.vault.fake.view().router.mounts if each.path == "auth/oidc/")
-    storage, engine = world.vault.fake.view().mount_storage(mount.uuid), world.vault.fake.pipeline.engine_of(mount)
+    storage, engine = world.vault.fake.view().mount_storage(mount.uuid), world.vault.fake.view().engine_of(mount)
     (name,) = storage.list("ended")
     assert engine is not None
 

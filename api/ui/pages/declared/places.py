@@ -30,7 +30,7 @@ class Place:
     def __init__(self, ctx: PageContext) -> None:
         engine = ctx.mount.engine
         if engine is None:
-            raise NotFound("this node does not have the mount's engine; open the page on an upgraded node")
+            raise NotFound("this node cannot load the mount's plugin or engine; its log has the reason")
         self.ctx = ctx
         self.mount = ctx.mount
         self.outline = outline_of(engine)

@@ -55,6 +55,7 @@ nav:
           - Accounts in databases: guides/secrets/databases.md
           - LDAP accounts: guides/secrets/ldap.md
           - RabbitMQ accounts: guides/secrets/rabbitmq.md
+          - AWS credentials: guides/secrets/aws.md
           - Azure service principals: guides/secrets/azure.md
           - Consul tokens: guides/secrets/consul.md
           - Nomad tokens: guides/secrets/nomad.md
@@ -106,6 +107,7 @@ nav:
           - reference/api/index.md
           - sys: reference/api/sys.md
           - Secrets engines:
+              - aws: reference/api/secrets/aws.md
               - azure: reference/api/secrets/azure.md
               - consul: reference/api/secrets/consul.md
               - cubbyhole: reference/api/secrets/cubbyhole.md

@@ -65,6 +65,7 @@ SECTIONS: Final = {
 NEEDED_PATHS: Final = [path for entries in SECTIONS.values() for entry in entries for path, _ in entry.needs]
 
 _ICONS: Final = {
+    "aws": "cloud",
     "azure": "cloud",
     "consul": "share",
     "cubbyhole": "box",

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 REGISTRY: Final = Registry[Engine](
     {
         "consul": "conclave.engines.consul:Consul",
+        "aws": "conclave.engines.aws:Aws",
         "azure": "conclave.engines.azure:Azure",
         "cubbyhole": "conclave.engines.cubbyhole:Cubbyhole",
         "database": "conclave.engines.database:Database",

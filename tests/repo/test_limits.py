@@ -28,6 +28,7 @@ from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens import roles as token_roles
 from conclave.crypto import primitives
 from conclave.engines import totp
+from conclave.engines.aws import roles as aws_roles
 from conclave.engines.azure.roles import GRANTS_MAX
 from conclave.engines.identity import entities, groups
 from conclave.engines.identity.oidc import authorize, claims
@@ -79,6 +80,9 @@ from conclave.migration.snapshot import KEPT_BYTES_MAX
 from conclave.sdk import body_check, jwt, registry, seals
 from conclave.sdk.auth import token_fields
 from conclave.sdk.connectors import http_client
+from conclave.sdk.connectors.aws import client as aws_client
+from conclave.sdk.connectors.aws import replies as aws_replies
+from conclave.sdk.connectors.aws.settings import FALLBACKS_MAX
 from conclave.sdk.connectors.azure import session as azure_session
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
@@ -163,6 +167,13 @@ FIGURES: dict[str, list[float]] = {
         ssh_keys.RSA_GENERATED_BITS_MAX,
         ssh_keys.RSA_IMPORTED_BITS_MAX,
     ],
+    "aws role": [
+        aws_roles.ROLE_ARNS_MAX,
+        aws_roles.ITEMS_MAX,
+        aws_roles.TEXT_CHARACTERS_MAX,
+        aws_roles.POLICY_CHARACTERS_MAX,
+    ],
+    "aws endpoints": [FALLBACKS_MAX, aws_replies.DOCUMENT_BYTES_MAX, aws_replies.TAGS_MAX, aws_client.PAGES_MAX],
     "azure role": [GRANTS_MAX, BOUND_VALUES_MAX],
     "calls to Azure": [azure_session.PAGES_MAX, azure_session.THROTTLED_SECONDS_MAX, AZURE_RETRIES_MAX],
     "totp request": [totp.BODY_BYTES_MAX],

@@ -146,6 +146,26 @@ ENGINE_RECORDS = {
         },
         rejected={"self_managed_password"},
     ),
+    "aws: config/root": setting(
+        "config/root",
+        {"access_key": "a", "secret_key": "b"},
+        companions={
+            "sts_fallback_endpoints": {"sts_fallback_regions": "a"},
+            "sts_fallback_regions": {"sts_fallback_endpoints": "$outside"},
+        },
+        rejected=ROOT_ROTATION | {"role_arn", "identity_token_audience", "identity_token_ttl"},
+        unread={"secret_key"},
+    ),
+    "aws: config/lease": setting("config/lease", {"lease": 60, "lease_max": 60}),
+    "aws: roles/{name}": Record(
+        "roles/a",
+        {"credential_type": "assumed_role"},
+        samples={"credential_type": "iam_user", "policy_document": "{}", "policy": "{}", "user_path": "/a/"}
+        | dict.fromkeys(("arn", "permissions_boundary_arn"), "arn:aws:iam::1:policy/a"),
+        companions={name: {"credential_type": "iam_user"} for name in ("user_path", "permissions_boundary_arn")}
+        | {name: {"credential_type": None} for name in ("policy", "arn")},
+        shown={"policy": {"policy_document": "{}"}, "arn": {"policy_arns": ["arn:aws:iam::1:policy/a"]}},
+    ),
     "kubernetes: config": Record("config", KUBERNETES),
     "kubernetes: roles/{name}": Record(
         "roles/a",
@@ -629,7 +649,12 @@ SYSTEM_RECORDS = {
 RECORDS = ENGINE_RECORDS | IDENTITY_RECORDS | METHOD_RECORDS | SYSTEM_RECORDS
 
 ACTIONS = {
+    "it creates a key in IAM; tests/engines/aws and the comparison with Vault read it back": {
+        "aws: static-roles/{name}"
+    },
     "an action, not a record": {
+        "aws: creds/{name}",
+        "aws: sts/{name}",
         "auth/jwt: oidc/callback",
         "auth/token: lookup",
         "auth/token: lookup-self",

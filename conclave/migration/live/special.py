@@ -28,6 +28,10 @@ _AFTER_SWITCH: Final = f"Create it after the source has stopped, {OR_SNAPSHOT}"
 _NO_TOKEN: Final = Leftover("config/access", "The API does not return its token.", f"Write it again, {OR_SNAPSHOT}")
 _NO_CEL: Final = ("Conclave has no CEL roles.", "Write an ordinary role with the same restrictions.")
 LEFTOVERS: Final = {
+    "aws": [
+        Leftover("config/root", "The API does not return the secret key.", f"Write it again, {OR_SNAPSHOT}"),
+        Leftover("static-roles/", "Creating it would replace a key that the source still manages.", _AFTER_SWITCH),
+    ],
     "azure": [
         Leftover(
             "roles/",

@@ -39,6 +39,10 @@ _LISTINGS: Final = {
     "kv-v2": [_Listing("static_secrets", "kv", "metadata", Operation.SCAN)],
     "azure": [_Listing("dynamic_roles", "azure_dynamic", "roles")],
     "consul": [_Listing("dynamic_roles", "consul_dynamic", "roles")],
+    "aws": [
+        _Listing("dynamic_roles", "aws_dynamic", "roles"),
+        _Listing("auto_rotated_roles", "aws_static", "static-roles"),
+    ],
     "database": [
         _Listing("dynamic_roles", "database_dynamic", "roles"),
         _Listing("auto_rotated_roles", "database_static", "static-roles"),

@@ -16,6 +16,7 @@ from tests.e2e.processes.nodes import conclave, started
 from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
 from tests.support.providers import azure
+from tests.support.providers.moto import moto_server
 from tests.support.servers import postgres_server
 from tests.support.slapd import ADMIN, PEOPLE, Slapd
 
@@ -24,13 +25,18 @@ CASES = sorted(Path(__file__).with_name("cases").glob("*.tf"))
 
 @pytest.fixture(scope="module")
 def inputs() -> Iterator[dict[str, str]]:
-    """Yield the variables that all cases have: a database, a directory and a certificate."""
+    """Yield the variables that all cases have: a database, a directory, an account of AWS and a certificate."""
     directory, authority = Slapd(), issue("CN=Authority", None, CA)
     try:
         directory.fill()
-        with postgres_server() as postgres:
+        with postgres_server() as postgres, moto_server() as moto:
+            aws = moto.reset()
+            aws.user("reports")
             postgres.ask("CREATE ROLE reports LOGIN")
             yield {
+                "aws_url": aws.address,
+                "aws_access_key": aws.root.access_key,
+                "aws_secret_key": aws.root.secret_key,
                 "postgres_url": postgres.url(),
                 "postgres_password": postgres.ADMIN[1],
                 "ldap_url": directory.url,

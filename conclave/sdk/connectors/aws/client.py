@@ -65,12 +65,12 @@ class AwsClient:
         """
         return await self._call("iam", iam_endpoint(self._settings), action, fields or {}, retry_on)
 
-    async def iam_list(self, action: str, fields: Fields, path: str) -> list[Result]:
-        """Return the items at `path` from all pages of a list; errors as for `iam`."""
+    async def iam_list(self, action: str, fields: Fields, path: str, *, retry_on: Collection[str] = ()) -> list[Result]:
+        """Return the items at `path` from all pages of a list; `retry_on` and errors as for `iam`."""
         items: list[Result] = []
         marker = ""
         for _ in range(PAGES_MAX):
-            page = await self.iam(action, {**fields, "Marker": marker})
+            page = await self.iam(action, {**fields, "Marker": marker}, retry_on=retry_on)
             if not page.all(path.partition("/")[0]):
                 raise Unavailable(f"AWS responded to {action} without a list")
             items += page.all(path)

@@ -1,0 +1,259 @@
+"""Roles: which type of credentials a client gets, and with which rights."""
+
+import re
+from collections.abc import Iterator
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from conclave.sdk import (
+    HIDDEN,
+    MULTILINE,
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Page,
+    Response,
+    common,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.formats import Seconds, clean_value
+
+IAM_USER: Final = "iam_user"
+ASSUMED_ROLE: Final = "assumed_role"
+FEDERATION_TOKEN: Final = "federation_token"  # noqa: S105  # the name of a type
+SESSION_TOKEN: Final = "session_token"  # noqa: S105
+POLICY_CHARACTERS_MAX: Final = 65_536
+"""With white space. AWS accepts 2,048 characters without it."""
+ITEMS_MAX: Final = 50
+"""Limit of a role's policies, groups and tags; none of AWS's quotas for them is higher."""
+ROLE_ARNS_MAX: Final = 1_000
+TEXT_CHARACTERS_MAX: Final = 2_048
+"""AWS's limit for an ARN."""
+_STS_TYPES: Final = (ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN)
+_USER_PATH: Final = re.compile(r"/([!-\x7f]{0,510}/)?")
+_IAM_ARN: Final = re.compile(r"arn:[^:]+:iam:[^:]*:[^:]*:(policy|role)/.+")
+_USED_BY: Final = {
+    "iam_tags": (IAM_USER,),
+    "iam_groups": (IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN),
+    "mfa_serial_number": (SESSION_TOKEN,),
+}
+"""Vault accepts these fields for other types, too."""
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """A stored role, with the names of `WriteRole`. New fields go last, with defaults.
+
+    Attributes:
+        types: its credential type; two if it was written with the older field `policy`.
+        is_legacy: whether it was written with `policy` or `arn`. Users then come only from `creds/`, sessions from `sts/`.
+    """
+
+    types: list[str] = []
+    is_legacy: bool = False
+    role_arns: list[str] | None = None
+    policy_arns: list[str] | None = None
+    policy_document: str = ""
+    iam_groups: list[str] | None = None
+    iam_tags: dict[str, str] | None = None
+    session_tags: dict[str, str] | None = None
+    external_id: str = ""
+    default_sts_ttl: int = 0
+    max_sts_ttl: int = 0
+    user_path: str = ""
+    permissions_boundary_arn: str = ""
+    mfa_serial_number: str = ""
+
+
+_SETTINGS: Final = Role.__struct_fields__[2:]
+
+
+@common("credential_type", "role_arns", "policy_arns", "policy_document", "iam_groups")
+@keeps_omitted
+class WriteRole(Struct):
+    """The fields of a role; omitted ones stay unchanged."""
+
+    credential_type: Annotated[
+        str | None, Meta(description="One of `iam_user`, `assumed_role`, `federation_token` and `session_token`.")
+    ] = None
+    role_arns: Annotated[
+        list[str] | None, Meta(description="For `assumed_role`: the IAM roles that clients may assume.")
+    ] = None
+    policy_arns: Annotated[
+        list[str] | None, Meta(description="Managed policies. They are attached to a user, and restrict a session.")
+    ] = None
+    policy_document: Annotated[
+        str | None,
+        Meta(description="A policy as JSON, with the same effect."),
+        MULTILINE,
+    ] = None
+    iam_groups: Annotated[
+        list[str] | None, Meta(description="IAM groups. A user joins them, and a session gets their policies.")
+    ] = None
+    iam_tags: Annotated[dict[str, str] | None, Meta(description="For `iam_user`: the user's tags.")] = None
+    session_tags: Annotated[dict[str, str] | None, Meta(description="For `assumed_role`: the session's tags.")] = None
+    external_id: Annotated[
+        str | None, Meta(description="For `assumed_role`: the external id that the IAM role's trust policy requires.")
+    ] = None
+    default_sts_ttl: Annotated[Seconds | None, Meta(description="Lifetime of a session; 0: one hour.")] = None
+    max_sts_ttl: Annotated[
+        Seconds | None, Meta(description="The longest lifetime that a client can ask for; 0: the mount's maximum.")
+    ] = None
+    user_path: Annotated[str | None, Meta(description="For `iam_user`: the user's path in IAM; empty: `/`.")] = None
+    permissions_boundary_arn: Annotated[
+        str | None, Meta(description="For `iam_user`: a managed policy that limits the user's rights.")
+    ] = None
+    mfa_serial_number: Annotated[
+        str | None, Meta(description="For `session_token`: the MFA device whose code clients send as `mfa_code`.")
+    ] = None
+    policy: Annotated[str, Meta(description="Deprecated: use `policy_document`."), HIDDEN] = ""
+    arn: Annotated[str, Meta(description="Deprecated: use `role_arns` or `policy_arns`."), HIDDEN] = ""
+
+
+class RoleOperations(Engine):
+    """The operations below `roles/`."""
+
+    @operation("roles/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or change a role."""
+        sent: dict[str, Any] = {each: value for each in _SETTINGS if (value := getattr(body, each)) is not None}
+        if body.policy or body.arn:
+            _check_legacy_fields(body, sent)
+            role = legacy_role(body.policy or body.arn)
+            ctx.warn("Detected use of legacy role or policy parameter. Please upgrade to use the new parameters.")
+        else:
+            if body.credential_type is not None:
+                sent["types"] = [body.credential_type]
+            if body.policy_document is not None:
+                sent["policy_document"] = _compact(body.policy_document)
+            role = replace(ctx.storage.get(f"role/{name}", Role) or Role(), is_legacy=False, **sent)
+        if faults := list(_faults(role)):
+            raise InvalidRequest(f"error(s) validating supplied role data: {'; '.join(faults)}")
+        _check_size(role)
+        for field, types in _USED_BY.items():
+            if getattr(role, field) and role.types[0] not in types:
+                ctx.warn(f"{field} has no effect on the credential type {role.types[0]}")
+        ctx.storage.put(f"role/{name}", role)
+        return Response()
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise NotFound
+        return Response({"credential_type": ",".join(role.types)} | {each: getattr(role, each) for each in _SETTINGS})
+
+    @operation("roles/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role. Its users stay until their leases expire or are revoked."""
+        ctx.storage.delete(f"role/{name}")
+        return Response()
+
+    @operation("roles", list=Page)
+    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "role", body)
+
+
+def credential_type(role: Role, *, is_sts: bool) -> str:
+    """Return the type of a request's credentials; `is_sts` tells whether its path is `sts/`.
+
+    Raises:
+        InvalidRequest: a legacy role does not serve this path.
+    """
+    kind = role.types[-1 if is_sts else 0]
+    if role.is_legacy and is_sts == (kind == IAM_USER):
+        raise InvalidRequest(
+            f"attempted to retrieve {kind} credentials through the {'sts' if is_sts else 'creds'} path; "
+            "this is not allowed for legacy roles"
+        )
+    return kind
+
+
+def legacy_role(given: str) -> Role:
+    """Return the role for the value of `policy` or `arn`.
+
+    Raises:
+        InvalidRequest: it is neither JSON, nor the ARN of a role or policy.
+    """
+    text = clean_value(given)
+    if text and not text.startswith("arn:"):
+        return Role([IAM_USER, FEDERATION_TOKEN], is_legacy=True, policy_document=_compact(text))
+    if _kind_of(text) == "role":
+        return Role([ASSUMED_ROLE], is_legacy=True, role_arns=[text])
+    if _kind_of(text) == "policy":
+        return Role([IAM_USER], is_legacy=True, policy_arns=[text])
+    raise InvalidRequest("unable to parse supplied data: it is not the ARN of an IAM role or policy")
+
+
+def tag_list(tags: dict[str, str] | None) -> list[dict[str, str]]:
+    """Return tags in the form of AWS's calls."""
+    return [{"Key": key, "Value": value} for key, value in (tags or {}).items()]
+
+
+def _check_legacy_fields(body: WriteRole, sent: dict[str, Any]) -> None:
+    if body.policy and body.arn:
+        raise InvalidRequest("only one of policy or arn should be provided")
+    others = ["an explicit credential_type"] if body.credential_type else [name for name in sent if sent[name]]
+    if others:
+        raise InvalidRequest(f"cannot supply deprecated role or policy parameters with {others[0]}")
+
+
+def _compact(document: str) -> str:
+    if len(document) > POLICY_CHARACTERS_MAX:
+        raise InvalidRequest(f"the policy document has more than {POLICY_CHARACTERS_MAX} characters")
+    text = clean_value(document)
+    try:
+        return text and msgspec.json.format(text, indent=-1)
+    except (msgspec.DecodeError, RecursionError, UnicodeError) as error:
+        raise InvalidRequest(f"cannot parse policy document: {error}") from None
+
+
+def _kind_of(arn: str) -> str:
+    found = _IAM_ARN.fullmatch(arn) if len(arn) <= TEXT_CHARACTERS_MAX else None
+    return found[1] if found else ""
+
+
+def _faults(role: Role) -> Iterator[str]:
+    """Yield what is wrong with a role, in Vault's words."""
+    types = set(role.types)
+    if not types:
+        yield "did not supply credential_type"
+    for unknown in types.difference((IAM_USER, *_STS_TYPES)):
+        yield f"unrecognized credential type: {unknown[:64]}"
+    for name in ("default_sts_ttl", "max_sts_ttl"):
+        if getattr(role, name) and types.isdisjoint(_STS_TYPES):
+            yield f"{name} parameter only valid for assumed_role, federation_token, and session_token credential types"
+    if 0 < role.max_sts_ttl < role.default_sts_ttl:
+        yield '"default_sts_ttl" value must be less than or equal to "max_sts_ttl" value'
+    if role.user_path and IAM_USER not in types:
+        yield "user_path parameter only valid for iam_user credential type"
+    if role.user_path and not _USER_PATH.fullmatch(role.user_path):
+        yield "user_path must start and end with a slash, and have at most 512 ASCII characters without spaces"
+    if role.permissions_boundary_arn and _kind_of(role.permissions_boundary_arn) != "policy":
+        yield "invalid permissions_boundary_arn parameter: it is not the ARN of an IAM policy"
+    needed = dict.fromkeys(("role_arns", "session_tags", "external_id"), ASSUMED_ROLE)
+    for name, kind in (needed | {"permissions_boundary_arn": IAM_USER}).items():
+        if getattr(role, name) and kind not in types:
+            yield f"cannot supply {name} when credential_type isn't {kind}"
+    if SESSION_TOKEN in types and (role.policy_arns or role.policy_document):
+        yield "cannot supply a policy or role when using credential_type session_token"
+
+
+def _check_size(role: Role) -> None:
+    texts = {"external_id": [role.external_id], "mfa_serial_number": [role.mfa_serial_number]}
+    for name in ("role_arns", "policy_arns", "iam_groups", "iam_tags", "session_tags"):
+        items, limit = getattr(role, name) or [], ROLE_ARNS_MAX if name == "role_arns" else ITEMS_MAX
+        if len(items) > limit:
+            raise InvalidRequest(f"{name} has more than {limit} entries")
+        texts[name] = [*items, *items.values()] if isinstance(items, dict) else items
+    for name, values in texts.items():
+        if any(len(each) > TEXT_CHARACTERS_MAX for each in values):
+            raise InvalidRequest(f"{name} has a value of more than {TEXT_CHARACTERS_MAX} characters")

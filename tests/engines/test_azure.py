@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import sys
 import threading
 from datetime import datetime
 
@@ -249,6 +250,22 @@ def test_a_rejected_grant_returns_no_credentials(vault, azure):
 
     assert "adding a member to a group: 404" in rejection(vault.read("azure/creds/app"))
     pass_time_until(vault, lambda: not azure.created)
+
+
+def test_an_application_that_cannot_be_deleted_loses_its_rights(vault, azure):
+    issued = issue(vault, ROLE)
+    azure.fail("DELETE", "/applications", error(403, "Authorization_RequestDenied"), times=9)
+
+    assert "Authorization_RequestDenied" in rejection(revoke(vault, issued))
+    assert (azure.assignments, azure.members) == ({}, set())
+
+
+def test_a_missing_library_names_the_extra(vault, azure, monkeypatch):
+    monkeypatch.setenv("AZURE_POD_IDENTITY_AUTHORITY_HOST", azure.address)
+    monkeypatch.setitem(sys.modules, "azure.identity", None)
+    vault.write("azure/config", {"client_secret": ""})
+
+    assert "the extra 'azure'" in rejection(vault.write("azure/roles/app", EXISTING))
 
 
 def test_a_slow_azure_delays_no_other_request(vault, azure, monkeypatch):

@@ -6,6 +6,7 @@ from conclave.sdk.connectors.azure import session
 from conclave.sdk.connectors.azure.account import Account
 from tests.clients import auth_of, client, is_done, rejection
 from tests.methods.test_importing import method
+from tests.methods.test_token_import import Old
 from tests.support.identity_provider import NOW, OTHER_RSA
 from tests.support.providers.azure import (
     AUDIENCE,
@@ -279,3 +280,14 @@ def test_records_of_vault_are_imported():
         shown = vault.data("auth/azure/config")
         assert (shown["root_password_ttl"], shown["retry_delay"], shown["max_retries"]) == (3600, 2 * 10**9, 5)
         assert auth_of(login(vault, WEB, **PLACE, vm_name="web")).policies == ["default", "web"]
+
+
+def test_a_token_of_vault_is_renewed_by_its_role():
+    with client() as vault:
+        old = Old(vault, None)
+        old.records |= method("azure", {"role/web": {"bound_group_ids": [GROUP], "token_ttl": 7200 * 10**9}})
+        auth = {"renewable": True, "metadata": {"role": "web"}, "internal_data": {"role": "web"}}
+        holder = old.token("machine", path="auth/azure/login", meta={"role": "web"}, lease={"auth": auth})
+        old.run()
+
+        assert auth_of(vault.write("auth/token/renew-self", token=holder)).lease_duration == 7200

@@ -19,7 +19,7 @@ from msgspec import Meta, Struct, structs
 from conclave.engines.azure import grants
 from conclave.engines.azure.grants import Grant
 from conclave.engines.azure.roles import AUDIENCES, Role, role_path
-from conclave.sdk import InvalidRequest, MountContext, Response, Unavailable
+from conclave.sdk import InvalidRequest, MountContext, RequestError, Response, Unavailable
 from conclave.sdk.connectors.azure.passwords import NewPassword, Registration, password_fields
 from conclave.sdk.connectors.azure.resource_ids import Guid
 from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session, fault_of, is_missing, literal
@@ -160,9 +160,15 @@ class Work:
         """
         if not self.application.is_revoked:
             await self._save(is_revoked=True)
-        if not self.application.deleted_ns:
-            await self._delete()
-        is_gone = await self._take([each for each in self.application.grants if each.is_assignment])
+        assignments = [each for each in self.application.grants if each.is_assignment]
+        try:
+            if not self.application.deleted_ns:
+                await self._delete()
+        except RequestError:
+            with suppress(RequestError):  # The password still works, so it must at least lose its rights.
+                await self._take(assignments)
+            raise
+        is_gone = await self._take(assignments)
         for object_id in self.application.recycled:
             if await self._purge(object_id) or not self._is_recent(self.application.deleted_ns):
                 await self._save(recycled=[each for each in self.application.recycled if each != object_id])

@@ -19,6 +19,7 @@ the ASGI bridge (`asgi_bridge.py`) after their head was read. This module handle
 """
 
 import asyncio
+import logging
 import time
 from contextlib import suppress
 from enum import Enum
@@ -53,7 +54,9 @@ from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
 from conclave.sdk.body_check import ValueCount
 from conclave.sdk.engine import Request
-from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+
+log = logging.getLogger(__name__)
 
 BODY_BYTES_PER_SECOND_MIN: Final = 1024
 """The minimum average speed of a body, once the time limit for any message has passed."""
@@ -470,7 +473,14 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._state = State.IDLE
         self._seconds = 0
         if not self.transport.is_closing():
-            self._send(envelope.respond(request, outcome))
+            try:
+                response = envelope.respond(request, outcome)
+            except Exception:  # the edge of an engine's response: without one, the client would wait for ever
+                log.exception("a response cannot be encoded")
+                response = envelope.rejection(
+                    InternalError("the request was carried out, but its response cannot be encoded")
+                )
+            self._send(response)
             self._advance()
 
     def _drop_request(self, exc: Exception | None = None) -> None:

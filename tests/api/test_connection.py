@@ -239,6 +239,21 @@ def test_a_proxys_word_for_the_client_counts_where_it_is_looked_at(serve: Callab
     assert rejection.startswith(b"HTTP/1.1 400 ")
 
 
+def test_a_response_that_is_not_json_becomes_an_error_and_the_connection_goes_on(serve):
+    async def scenario(served):
+        data = iter([object(), "fine"])
+        served.vault.respond = lambda _: Response({"a": next(data)})
+        async with served.connect() as client:
+            client.send(READ + READ)
+            return await client.receive(), await client.receive()
+
+    first, second = serve(scenario)
+
+    assert first.startswith(b"HTTP/1.1 500 ")
+    assert b"its response cannot be encoded" in first
+    assert b'{"a":"fine"}' in second
+
+
 def test_headers_of_an_outcome_are_sent(serve: Callable[..., Any]) -> None:
     async def scenario(served: Any) -> list[bytes]:
         responses = []

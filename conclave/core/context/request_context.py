@@ -50,8 +50,9 @@ S = TypeVar("S", bound=Struct)
 R = TypeVar("R", bound=Resource)
 T = TypeVar("T")
 
+WRITE_IN_READ: Final = "internal error: an operation that writes must be declared with writes=True"
 WRITE_OUTSIDE_STEP: Final = (
-    "the engine has a bug: a coroutine wrote outside a step; it must write through the context of a step "
+    "internal error: a coroutine wrote outside a step; it must write through the context of a step "
     "that it returns, or passes to ctx.atomically"
 )
 

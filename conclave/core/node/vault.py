@@ -22,7 +22,7 @@ from conclave.core.audit.broker import AuditBroker, AuditTable
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.background.scheduler import Background
 from conclave.core.background.scrubber import Scrubber
-from conclave.core.context.request_context import WRITE_OUTSIDE_STEP
+from conclave.core.context.request_context import WRITE_IN_READ, WRITE_OUTSIDE_STEP
 from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
 from conclave.core.node.dispatch import Dispatcher
 from conclave.core.node.execution import Execution
@@ -55,7 +55,7 @@ from conclave.core.threads.pool import Threads
 from conclave.sdk.engine import Engine
 from conclave.sdk.errors import InternalError, RequestError, Sealed, Unavailable
 from conclave.sdk.registry import NotLoaded, Registry
-from conclave.storage.errors import StorageError, TransactionClosed, is_corruption
+from conclave.storage.errors import NotWritable, StorageError, TransactionClosed, is_corruption
 from conclave.storage.state.transaction import Transaction
 
 log = logging.getLogger(__name__)
@@ -339,9 +339,10 @@ class Vault(LocalNode):
         if is_corruption(error):  # Clients should try again, because other nodes have the same data.
             self.store.note_corruption(error)
             return Unavailable(CORRUPT)
-        if isinstance(error, TransactionClosed):
-            log.error("a request failed", exc_info=error, extra={"reason": WRITE_OUTSIDE_STEP})
-            return InternalError(WRITE_OUTSIDE_STEP)
+        if isinstance(error, NotWritable):
+            reason = WRITE_OUTSIDE_STEP if isinstance(error, TransactionClosed) else WRITE_IN_READ
+            log.error("a request failed", exc_info=error, extra={"reason": reason})
+            return InternalError(reason)
         log.error("a request failed", exc_info=error)
         return InternalError("internal error")
 

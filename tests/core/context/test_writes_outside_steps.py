@@ -3,7 +3,7 @@
 import pytest
 from msgspec import Struct
 
-from conclave.core.context.request_context import WRITE_OUTSIDE_STEP
+from conclave.core.context.request_context import WRITE_IN_READ, WRITE_OUTSIDE_STEP
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk import Engine, Login, Response, TokenParameters, operation
 from tests.clients import auth_of, client, is_done, rejection
@@ -33,7 +33,7 @@ def put_new(ctx):
 class Careless(Engine):
     type = "careless"
 
-    @operation("prepare", update=True)
+    @operation("prepare", read=True, update=True)
     def prepare(self, ctx):
         ctx.storage.put("old", b"1")
         return Response({}, lease=ctx.lease(Ticket(), ttl_seconds=60))
@@ -126,6 +126,12 @@ def test_a_request_that_writes_outside_a_step_fails_and_changes_nothing(vault, p
     assert rejection(vault.write(f"m/{path}")) == FAILURE
     assert vault.data("m/records") == {"names": ["old"]}
     assert __file__ in caplog.text
+
+
+def test_a_read_that_writes_names_the_declaration_that_it_lacks(vault):
+    prepared(vault)
+
+    assert rejection(vault.read("m/prepare")) == f"InternalError: {WRITE_IN_READ}"
 
 
 def test_an_ordinary_handler_may_write_before_it_returns_a_coroutine(vault):

@@ -139,7 +139,10 @@ def test_an_outsider_neither_reads_nor_changes_anything(relation: str) -> None:
             outcome = outsider.call(declared, path, fields, token)
             shown = repr(outcome) + (repr(data_of(outcome)) if isinstance(outcome, Response) else "")
             assert CANARY not in shown, (path, fields)
-            assert not (isinstance(outcome, InternalError) and outcome.messages == ("internal error",)), (path, fields)
+            assert not (isinstance(outcome, InternalError) and str(outcome).startswith("internal error")), (
+                path,
+                fields,
+            )
             if path == "sys/namespaces/api-lock/lock" and isinstance(outcome, Response):
                 data_of(outsider.write("sys/namespaces/api-lock/unlock", outcome.data))
         vault.turn(200)

@@ -99,6 +99,9 @@ nav:
       - Clients:
           - Agent and proxy: guides/clients/agent.md
           - Terraform and client libraries: guides/clients/terraform.md
+      - Plugins:
+          - Write a plugin: guides/plugins/writing.md
+          - Test a plugin: guides/plugins/testing.md
 
   - Reference:
       - Configuration: reference/configuration.md

@@ -22,8 +22,9 @@ from conclave.storage.barrier.seal import SHAMIR
 from conclave.system import seals
 
 GROUP_PREFIX: Final = "conclave."
+NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,63}")
+NAME_RULE: Final = "needs a name of at most 64 lower-case letters, digits, - and _"
 _PACKAGE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,199}")
-_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,63}")
 _REFERENCE: Final = re.compile(r"([\w.]+)\s*:\s*([\w.]+)\s*(?:\[.*\])?")
 _MOUNT_TYPES: Final = frozenset({*BUILT_IN_TYPES, *OLDER_TYPES, "kv-v1", "plugin"})
 
@@ -79,7 +80,7 @@ def add(points: Sequence[EntryPoint]) -> None:
     for point in points:
         group = GROUPS[point.group]
         if point.name not in group.registry:
-            group.registry.add_plugin(point, partial(_check, group.base))
+            group.registry.add_plugin(point, partial(check, group.base))
 
 
 def added() -> list[EntryPoint]:
@@ -124,14 +125,14 @@ def _entry_points(package: str) -> Iterator[EntryPoint]:
         place, reference = f'plugins: the entry point {each.name!r} of "{package}"', _REFERENCE.fullmatch(each.value)
         if each.group not in GROUPS:
             raise PluginError(f"{place} is in the unknown group {each.group}; there are {', '.join(GROUPS)}")
-        if not _NAME.fullmatch(each.name):
-            raise PluginError(f"{place} needs a name of at most 64 lower-case letters, digits, - and _")
+        if not NAME.fullmatch(each.name):
+            raise PluginError(f"{place} {NAME_RULE}")
         if reference is None:
             raise PluginError(f"{place} must have the form module:Class")
         yield EntryPoint(each.group, each.name, f"{reference[1]}:{reference[2]}", name, version)
 
 
-def _check(base: str, name: str, found: object) -> None:
+def check(base: str, name: str, found: object) -> None:
     """Check the object that an entry point names.
 
     Raises:

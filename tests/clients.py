@@ -6,17 +6,16 @@ with client() as vault:
 """
 
 import asyncio
-from collections.abc import Coroutine, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import AsyncExitStack, contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Auth, Engine, Operation, Request, Response
+from conclave.sdk.engine import Auth, Engine, Operation, Response
 from conclave.sdk.errors import RequestError
-from tests.support.fakes import FakeReplica, FakeVault, data_of, started_vault
-
-T = TypeVar("T")
+from conclave.testing.driver import Driver
+from tests.support.fakes import FakeReplica, data_of, started_vault
 
 INVALID_TOKEN = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"
 """Vault's message for a token that has ended or never existed."""
@@ -24,22 +23,11 @@ DEAD_TOKEN = f"PermissionDenied: {INVALID_TOKEN}"
 """The same as a result of `rejection`."""
 
 
-class Client:
-    """Requests to one vault, each answered before the next; with the root token unless another is given."""
-
-    def __init__(self, fake: FakeVault, loop: asyncio.AbstractEventLoop) -> None:
-        self.fake = fake
-        self._loop = loop
+class Client(Driver):
+    """Requests that return their outcomes, also rejections; with the root token unless another is given."""
 
     def ask(self, operation: Operation, path: str, fields: Any = None, **more: Any) -> Outcome:
-        return self._loop.run_until_complete(self.fake.ask(operation, path, fields, **more))
-
-    def send(self, request: Request) -> Outcome:
-        """Return the outcome of a request that is sent as it is."""
-        return self._loop.run_until_complete(self._answered(request))
-
-    async def _answered(self, request: Request) -> Outcome:
-        return await self.fake.start(request)
+        return self.run(self.fake.ask(operation, path, fields, **more))
 
     def read(self, path: str, **more: Any) -> Outcome:
         return self.ask(Operation.READ, path, **more)
@@ -66,23 +54,14 @@ class Client:
 
     def commit(self, view: StateView) -> None:
         """Commit what was done in `fake.view()`."""
-        self._loop.run_until_complete(self.fake.commit(view))
-
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine on the vault's event loop."""
-        return self._loop.run_until_complete(work)
-
-    def turn(self, count: int = 1) -> None:
-        """Let what goes on without a request have so many turns of the event loop."""
-        for _ in range(count):
-            self._loop.run_until_complete(asyncio.sleep(0))
+        self.run(self.fake.commit(view))
 
     def pass_time(self, seconds: float) -> None:
-        """Advance the clock, and let the leader do what is then due: end expired leases, and run scheduled tasks."""
+        """Advance the clock, and start what is then due. Unlike `catch_up`, this does not wait for external systems."""
         self.fake.clock.advance(seconds)
         # Both loops sleep by the event loop's clock, which has not moved.
         self.fake.vault.jobs._wake.set()
-        self.fake.vault.background._wake.set()
+        self.fake.vault.background.wake()
         self.turn(200)
 
     def add_member(self, protocol: int) -> None:

@@ -15,6 +15,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 * `search`: the declaration of secrets that `sys/search` finds
 * `importing`: the translation of an engine's records from a snapshot of Vault or OpenBao
 * `names`: the names that Vault's API fixes
+* `testing`: a server in memory and a pytest fixture, for tests only
 
 Start reading with `engine/`.
 """

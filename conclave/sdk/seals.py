@@ -28,7 +28,7 @@ from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value, decode_text, read_file
 from conclave.sdk.errors import Unavailable
 from conclave.sdk.registry import cause_of
-from conclave.storage.barrier.seal import StoredKey
+from conclave.storage.barrier.seal import StoredKey as StoredKey  # noqa: PLC0414  (part of the contract)
 
 log = logging.getLogger(__name__)
 

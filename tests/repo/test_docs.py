@@ -91,7 +91,7 @@ def test_every_metric_has_a_heading() -> None:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(DOCS)))
 def test_every_file_that_a_page_names_exists(page: Path) -> None:
     named = re.findall(
-        r"`((?:api|bench|cluster|conclave|docs|scripts|storage|tests)/[\w./-]*)`(?!:\n\n```python)",
+        r"`((?:api|bench|cluster|conclave|docs|examples|scripts|storage|tests)/[\w./-]*)`(?!:\n\n```python)",
         page.read_text(),
     )
 

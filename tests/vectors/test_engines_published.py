@@ -22,7 +22,6 @@ from conclave.crypto.key_wrapping import wrap_key
 from conclave.engines.transit import imports, primitives
 from conclave.formats.base64_text import encode
 from tests.clients import Client, client, is_done, rejection
-from tests.support import fakes
 from tests.support.fakes import data_of
 
 HASHES = {"SHA1": "sha1", **{f"SHA{bits}": f"sha2-{bits}" for bits in (224, 256, 384, 512)}}
@@ -102,7 +101,7 @@ def test_totp_of_rfc_6238(monkeypatch: pytest.MonkeyPatch) -> None:
             seconds * 10**9 >= 1 << 63
         ):  # the year 2603 is beyond the clock; a tenth of time and period gives the same step
             seconds, period = seconds // 10, 3
-        monkeypatch.setattr(fakes, "START_NS", seconds * 10**9)
+        monkeypatch.setattr("conclave.testing.vault.START_NS", seconds * 10**9)
         secret = base64.b32encode(vector["SECRET"].encode()).decode()
         with client() as vault:
             vault.write("sys/mounts/totp", {"type": "totp"})

@@ -270,6 +270,19 @@ class JobRunner:
                 async with asyncio.timeout(pause_seconds):
                     await self._wake.wait()
 
+    async def catch_up(self) -> None:
+        """Run all jobs that are due, and wait for them. The loop does not notice a clock that a test has advanced."""
+        await self._find_queues()
+        while True:
+            while self._has_pending:
+                await self._plan_pending()
+            pause_seconds = self._begin_due()
+            if self._running:
+                await asyncio.wait(self._running.values())
+            elif pause_seconds > 0:
+                return
+            await asyncio.sleep(0)
+
     async def _find_queues(self) -> None:
         after = b""
         while found := Jobs(self._view()).next_times(after, QUEUES_MAX):

@@ -1,0 +1,19 @@
+"""A server in memory for the tests of plugins. `docs/guides/plugins/testing.md` is the guide.
+
+    with Server(engines=[Greetings]) as vault:
+        vault.mount("greetings")
+        vault.write("greetings/people/ada", {"text": "good morning"})
+
+The line `pytest_plugins = ["conclave.sdk.testing"]` in `conftest.py` adds the fixture `vault`. Without that line, pytest
+loads nothing of Conclave.
+
+The server is built from the layers above the SDK, so its code is in `conclave/testing/`. PYTEST_DONT_REWRITE keeps pytest
+from warning if this module is imported before that line.
+"""
+
+from conclave.testing.client import Client
+from conclave.testing.server import Server
+
+__all__ = ["Client", "Server"]
+
+pytest_plugins = ["conclave.testing.fixtures"]

@@ -1,0 +1,49 @@
+"""Runs a node in memory from ordinary functions. Its event loop runs only during these calls."""
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Request
+from conclave.testing.vault import FakeVault
+
+T = TypeVar("T")
+
+
+class Driver:
+    """A node and its event loop."""
+
+    def __init__(self, fake: FakeVault, loop: asyncio.AbstractEventLoop) -> None:
+        self.fake = fake
+        self._loop = loop
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on the node's event loop."""
+        return self._loop.run_until_complete(work)
+
+    def send(self, request: Request) -> Outcome:
+        """Return the outcome of a request."""
+
+        async def outcome() -> Outcome:
+            return await self.fake.start(request)
+
+        return self.run(outcome())
+
+    def turn(self, count: int = 1) -> None:
+        """Run some iterations of the event loop."""
+        for _ in range(count):
+            self.run(asyncio.sleep(0))
+
+    def catch_up(self) -> None:
+        """Do all background work that is due by the node's clock, and wait for it, also in external systems."""
+        self.run(self._catch_up())
+
+    async def _catch_up(self) -> None:
+        vault, replica = self.fake.vault, self.fake.replica
+        index = None
+        while vault.is_active and index != replica.index:  # An expired lease becomes a job, which may cause more work.
+            index = replica.index
+            while await vault.background.step():
+                pass
+            await vault.jobs.catch_up()

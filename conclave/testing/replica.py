@@ -1,0 +1,269 @@
+"""Consensus in memory: a replica that orders entries itself, with switches for the faults of a real one.
+
+Each entry is committed at once; with `holds = True`, only when `commit` or `lose` is called.
+"""
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final
+
+from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, Unreachable
+from conclave.cluster.features import PROTOCOL
+from conclave.cluster.replica import (
+    AutopilotRules,
+    Discovery,
+    JoinRequest,
+    JoinTicket,
+    LogPosition,
+    NewMember,
+    NodeState,
+    Peer,
+    SnapshotStatus,
+    StateMachine,
+)
+
+JOINED_RAFT_ID: Final = 7
+_unsealings = itertools.count(1)
+
+
+class FakeReplica:
+    """`Replica`, `Peers` and `Membership` of one node. Other members are those in `network`."""
+
+    def __init__(self, node_id: str = "n1") -> None:
+        self.node_id = node_id
+        self.machine: StateMachine | None = None
+        self.node_state = NodeState.DETACHED
+        self.term = 0
+        self.holds = False
+        self.is_leased = True
+        self.is_overloaded = False
+        self.has_quorum = True
+        self.index = 0
+        self.waiting: list[tuple[int, int, bytes]] = []
+        self.network: dict[str, FakeReplica] = {node_id: self}
+        self.leader_id = ""
+        self.handler: Callable[[bytes, str], Awaitable[bytes]] | None = None
+        self.member_handler: Callable[[bytes, str], Awaitable[bytes]] | None = None
+        self.announced: dict[str, Any] = {}
+        self.snapshots = SnapshotStatus()
+        self.unsealing = 0
+        self.protocol: int | None = PROTOCOL
+        self.is_reachable = True  # for `call_member`
+        self.barriers = 0
+        self.admitted: list[str] = []
+        self.non_voters: set[str] = set()
+        self.fault = ""
+        self.store_fault = ""
+        self.rules = AutopilotRules()
+        self.authority_key: Callable[[], bytes | None] = lambda: None
+        self.authority = b"authority key"
+        self.loses_responses = False
+        self.broken = asyncio.Event()  # set: whoever waits for a response of this node learns that there will be none
+        self.asked: list[asyncio.Future[bytes]] = []
+
+    # -- what tests do --
+
+    def lead(self) -> None:
+        """Become leader of a new term."""
+        assert self.machine is not None
+        self.term += 1
+        self.node_state = NodeState.LEADER
+        for replica in self.network.values():
+            replica.leader_id = self.node_id
+        self._apply(self.index + 1, self.term, b"")
+        self.machine.node_state_changed(NodeState.LEADER, self.term)
+
+    def follow(self, term: int | None = None) -> None:
+        """Stop leading; what is held stays undecided."""
+        assert self.machine is not None
+        self.term = term if term is not None else self.term
+        self.node_state = NodeState.FOLLOWER
+        self.machine.node_state_changed(NodeState.FOLLOWER, self.term)
+
+    def commit(self, count: int | None = None) -> None:
+        """Commit held entries, on every node of the network."""
+        taken, self.waiting = self.waiting[:count], self.waiting[count:] if count is not None else []
+        for term, index, data in taken:
+            self._apply(index, term, data)
+
+    def lose(self) -> None:
+        """Let entries of a later term take the indexes of what is held."""
+        lost, self.waiting = self.waiting, []
+        self.index = lost[0][1] - 1 if lost else self.index
+        self.term += 1
+        for _, index, _ in lost:
+            self._apply(index, self.term, b"")
+
+    def lose_leadership(self) -> None:
+        """Stop leading, and let what is held be lost."""
+        self.follow()
+        self.lose()
+
+    def _apply(self, index: int, term: int, data: bytes) -> None:
+        for replica in self.network.values():
+            assert replica.machine is not None
+            if replica.machine.applied[0] == index - 1:
+                replica.machine.apply(index, term, data)
+                replica.index = max(replica.index, index)
+
+    # -- Replica --
+
+    @property
+    def leader(self) -> Peer | None:
+        return next((peer for peer in self.peers() if peer.is_leader), None)
+
+    def propose(self, data: bytes) -> LogPosition:
+        if self.node_state is not NodeState.LEADER:
+            raise NotLeader
+        if self.is_overloaded:
+            raise Overloaded
+        self.index += 1
+        ticket = LogPosition(self.term, self.index)
+        self.waiting.append((self.term, self.index, data))
+        if not self.holds:
+            asyncio.get_running_loop().call_soon(self.commit)
+        return ticket
+
+    def has_read_lease(self) -> bool:
+        return self.node_state is NodeState.LEADER and self.is_leased
+
+    async def read_barrier(self) -> int:
+        await asyncio.sleep(0)
+        if not self.has_quorum:
+            raise NoQuorum("no quorum")
+        self.barriers += 1
+        return self.index
+
+    # -- Peers --
+
+    async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
+        del timeout_seconds
+        leader = self.network.get(self.leader_id)
+        if leader is None or leader is self or leader.node_state is not NodeState.LEADER or leader.handler is None:
+            raise NotLeader
+        answering = asyncio.ensure_future(leader.handler(body, self.node_id))
+        leader.asked.append(answering)
+        breaking = asyncio.ensure_future(leader.broken.wait())
+        await asyncio.wait({answering, breaking}, return_when=asyncio.FIRST_COMPLETED)
+        breaking.cancel()
+        if leader.loses_responses or not answering.done():
+            raise Unreachable("the connection broke")
+        return answering.result()
+
+    def serve(self, handler: Callable[[bytes, str], Awaitable[bytes]]) -> None:
+        self.handler = handler
+
+    async def call_member(self, node_id: str, body: bytes, *, timeout_seconds: float) -> bytes:
+        del timeout_seconds
+        await asyncio.sleep(0)
+        asked = self.network.get(node_id)
+        if asked is None or asked is self or asked.member_handler is None or not asked.protocol:
+            raise NotLeader
+        if not (asked.is_reachable and self.is_reachable):
+            raise Unreachable
+        return await asked.member_handler(body, self.node_id)
+
+    def serve_members(self, handler: Callable[[bytes, str], Awaitable[bytes]]) -> None:
+        self.member_handler = handler
+
+    def announce(
+        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
+    ) -> None:
+        was_sealed = self.announced.get("is_sealed", True)
+        self.unsealing = next(_unsealings) if was_sealed and not is_sealed else self.unsealing
+        self.announced = {
+            "is_sealed": is_sealed,
+            "api_address": api_address,
+            "version": version,
+            "hostname": hostname,
+            "is_corrupt": is_corrupt,
+        }
+
+    def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
+        self.snapshots = snapshots
+
+    # -- Membership --
+
+    def cluster_version(self) -> int:
+        return min((peer.protocol or 0 for peer in self.peers() if not peer.is_leader), default=PROTOCOL)
+
+    def peers(self) -> Sequence[Peer]:
+        return [
+            Peer(
+                node_id=name,
+                raft_id=number + 1,
+                cluster_address=f"127.0.0.1:{8201 + number}",
+                api_address=f"http://127.0.0.1:{8200 + number}",
+                is_voter=name not in self.non_voters,
+                may_vote=name not in self.non_voters,
+                is_leader=self.network[name].node_state is NodeState.LEADER,
+                is_healthy=True,
+                last_contact_seconds=0.0,
+                is_sealed=self.network[name].announced.get("is_sealed"),
+                protocol=self.network[name].protocol,
+                unsealing=self.network[name].unsealing,
+            )
+            for number, name in enumerate(sorted(self.network))
+        ]
+
+    discovery: Discovery | None = None
+
+    @property
+    def committed_index(self) -> int:
+        return self.index
+
+    async def look_for_cluster(self) -> None:
+        if self.store_fault and self.node_state is NodeState.DETACHED:
+            raise NoQuorum(self.store_fault)
+
+    async def bootstrap(self, cluster_id: str) -> Mapping[str, bytes]:
+        assert cluster_id
+        self.lead()
+        return {"authority_key": self.authority}
+
+    async def finish_bootstrap(self) -> None:
+        pass
+
+    async def admit(self, new: NewMember, authority_key_pem: bytes) -> JoinTicket:
+        assert authority_key_pem == self.authority
+        self.admitted.append(new.node_id)
+        return JoinTicket("cluster", JOINED_RAFT_ID, b"certificate", b"authority", b"membership")
+
+    def join_request(self) -> JoinRequest:
+        return JoinRequest(self.node_id, "127.0.0.1:8201", b"request", b"private key", bytes(16))
+
+    async def join(self, ticket: JoinTicket, private_key_pem: bytes) -> None:
+        assert ticket.raft_id == JOINED_RAFT_ID, "the ticket comes from `admit`"
+        assert private_key_pem == b"private key", "the key comes from `join_request`"
+        assert self.machine is not None
+        self.node_state = NodeState.FOLLOWER
+        self.machine.node_state_changed(NodeState.FOLLOWER, self.term)
+
+    async def remove(self, node_id: str) -> bool:
+        return self.network.pop(node_id, None) is not None
+
+    async def promote(self, node_id: str) -> bool:
+        self.non_voters.discard(node_id)
+        return node_id in self.network
+
+    async def demote(self, node_id: str) -> bool:
+        if node_id in self.network:
+            self.non_voters.add(node_id)
+        return node_id in self.network
+
+    def set_autopilot_rules(self, rules: AutopilotRules) -> None:
+        self.rules = rules
+
+    def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
+        self.authority_key = key_pem
+
+    async def own_authority(self, key_pem: bytes) -> bytes:
+        if key_pem != self.authority:
+            if len(self.network) > 1:
+                raise NotAlone("there are other members")
+            self.authority = b"another " + self.authority
+        return self.authority
+
+    async def step_down(self) -> None:
+        self.follow()

@@ -1,0 +1,144 @@
+"""`Server`: one unsealed node in memory, with an author's plugins and a clock that the test advances."""
+
+import asyncio
+import time
+from collections.abc import Coroutine, Iterable, Mapping
+from contextlib import ExitStack
+from typing import Any, Self, TypeVar
+
+from typing_extensions import override
+
+from conclave.core.node.vault import Vault
+from conclave.sdk.databases import Plugin
+from conclave.sdk.engine import Engine, Request, Response
+from conclave.sdk.errors import RequestError
+from conclave.testing.additions import added
+from conclave.testing.client import Client
+from conclave.testing.driver import Driver
+from conclave.testing.vault import FakeVault
+
+T = TypeVar("T")
+
+
+class Server(Client):
+    """A new server, and its client with the root token. Use it in a `with` block, outside of any event loop.
+
+    It has the real request pipeline and all built-in engines. Its time stands still between calls of `advance`.
+
+    If an engine raises anything but a `RequestError`, a real server logs that. Here the call also raises an `InternalError`
+    with that exception as its cause, even if it happened in the background.
+
+    Args:
+        engines: classes of secrets engines, which are mounted by their `type`.
+        methods: classes of auth methods, likewise.
+        databases: classes of database plugins, by `plugin_name`.
+        plugins: names of installed packages, as in the configuration.
+        now_ns: its time at the start, in nanoseconds since 1970; by default the real time.
+
+    Raises:
+        ValueError: a server would reject one of the classes or packages.
+    """
+
+    def __init__(
+        self,
+        *,
+        engines: Iterable[type[Engine]] = (),
+        methods: Iterable[type[Engine]] = (),
+        databases: Mapping[str, type[Plugin]] | None = None,
+        plugins: Iterable[str] = (),
+        now_ns: int | None = None,
+    ) -> None:
+        _reject_running_loop()
+        self._failures: list[RequestError] = []
+        with ExitStack() as stack:
+            stack.enter_context(added(engines, methods, databases or {}, plugins))
+            runner = stack.enter_context(asyncio.Runner(loop_factory=asyncio.new_event_loop))
+            fake = runner.run(self._new_node(time.time_ns() if now_ns is None else now_ns))
+            stack.callback(lambda: runner.run(fake.stop()))
+            runner.run(fake.initialize())
+            runner.run(fake.unseal())
+            self._driver: Driver | None = Driver(fake, runner.get_loop())
+            self._stack = stack.pop_all()
+        super().__init__(self._respond, fake.root)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stop the server, and close the resources of its engines. Leases are not revoked."""
+        self._driver = None
+        self._stack.close()
+
+    @property
+    def now_ns(self) -> int:
+        """The server's time, in nanoseconds since 1970."""
+        return self._running.fake.store.now_ns()
+
+    def advance(self, seconds: float) -> None:
+        """Move the clock in one jump, and wait for the work that is then due: expired leases, tasks, retries and sweeps."""
+        if seconds < 0:
+            raise ValueError("the time of a server never goes back")
+        self._running.fake.clock.advance(seconds)
+        self._running.catch_up()
+        self._raise_failure()
+
+    def fail_over(self) -> None:
+        """Change the leader: open resources are closed, and work continues from the stored state."""
+        replica = self._running.fake.replica
+
+        async def change() -> None:
+            replica.lose_leadership()
+            replica.lead()
+
+        self.run(change())
+        self.advance(0)
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on the server's event loop, for example to start a mock of an external system."""
+        return self._running.run(work)
+
+    @property
+    def _running(self) -> Driver:
+        if self._driver is None:
+            raise RuntimeError("this server is closed")
+        return self._driver
+
+    async def _new_node(self, now_ns: int) -> FakeVault:
+        failures = self._failures
+
+        class Watched(Vault):
+            @override
+            def failure(self, error: Exception) -> RequestError:
+                failures.append(shown := super().failure(error))
+                shown.__cause__ = error
+                return shown
+
+        fake = FakeVault(core=Watched, is_lazy=True)
+        fake.clock.now_ns = now_ns
+        return fake
+
+    def _respond(self, request: Request) -> Response:
+        outcome = self._running.send(request)
+        self._raise_failure()
+        if isinstance(outcome, RequestError):
+            raise outcome
+        return outcome
+
+    def _raise_failure(self) -> None:
+        if self._failures:
+            first = self._failures[0]
+            self._failures.clear()
+            raise first
+
+
+def _reject_running_loop() -> None:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return
+    raise RuntimeError(
+        "a Server has its own event loop: create it in an ordinary function, and pass coroutines to its run()"
+    )

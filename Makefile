@@ -90,6 +90,7 @@ failover: tools ## lose the leader in each way, and check the time to recover (R
 	$(BIN)/python -m tests.e2e.processes --failover $(ROUNDS)
 
 orphans: tools ## look for orphaned accounts after faults (ROUNDS, ACCOUNTS)
+	PATH=$$(scripts/programs providers consul=1.7 mongodb=8 nomad=1.11):$$PATH \
 	$(BIN)/python -m tests.e2e.processes --orphans $(ROUNDS) --accounts $(ACCOUNTS)
 
 seals: tools ## migrate and interrupt each automatic seal (ROUNDS, SEALS)

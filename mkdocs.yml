@@ -54,6 +54,7 @@ nav:
           - Key/value secrets: guides/secrets/kv.md
           - Accounts in databases: guides/secrets/databases.md
           - LDAP accounts: guides/secrets/ldap.md
+          - MongoDB accounts: guides/secrets/mongodb.md
           - RabbitMQ accounts: guides/secrets/rabbitmq.md
           - AWS credentials: guides/secrets/aws.md
           - Azure service principals: guides/secrets/azure.md

@@ -41,6 +41,7 @@ DATABASES: Final["Registry[Plugin]"] = Registry(
         "mysql-aurora-database-plugin": "conclave.engines.database.mysql:OldMySql",
         "mysql-rds-database-plugin": "conclave.engines.database.mysql:OldMySql",
         "mysql-legacy-database-plugin": "conclave.engines.database.mysql:OldMySql",
+        "mongodb-database-plugin": "conclave.engines.database.mongodb:MongoDb",
         "redis-database-plugin": "conclave.engines.database.redis:Redis",
         "valkey-database-plugin": "conclave.engines.database.redis:Redis",
     }

@@ -26,7 +26,6 @@ from conclave.engines.database.fields import (
     has_password_in_address,
     is_allowed,
 )
-from conclave.engines.database.mysql_address import hosts_in
 from conclave.engines.database.plugins import check_name, load_plugin, open_plugin, plugin_class
 from conclave.engines.database.records import Account, Connection, PreexistingAccount, Role, StaticRole
 from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
@@ -60,7 +59,7 @@ PREEXISTING_SECONDS: Final = 30 * 86_400
 
 
 class Database(Engine):
-    """Accounts in PostgreSQL, MySQL, MariaDB, Redis and Valkey."""
+    """Accounts in PostgreSQL, MySQL, MariaDB, MongoDB, Redis and Valkey."""
 
     type = "database"
     importer = "conclave.engines.database.importing:DatabaseImporter"
@@ -202,7 +201,7 @@ class Database(Engine):
         if not statements:
             raise InternalError("empty creation statements")
         username = account_name(ctx, connection, name, await _display_name(ctx, connection, role))
-        hosts = await scanned(statements, lambda: hosts_in(statements)) if connection.plugin.startswith("mysql") else []
+        hosts = await scanned(statements, lambda: plugin.hosts_of(statements))
         account = Account(role.db_name, username, name, role.revocation_statements, hosts)
         password = ctx.password(role.credential_config.get("password_policy") or connection.password_policy)
         lease = await ctx.begin_lease(
@@ -224,9 +223,10 @@ class Database(Engine):
         role = ctx.storage.get(f"role/{account.role}", Role)
         if role is None or role.db_name != account.db_name:  # statements for another database do not count
             role = Role(account.db_name, revocation_statements=account.revocation_statements)
+        opened, creation = await self._open(ctx, account.db_name), role.creation_statements
         # The leases of older programs have no hosts.
-        hosts = account.hosts or await scanned(role.creation_statements, lambda: hosts_in(role.creation_statements))
-        await (await self._open(ctx, account.db_name)).delete(account.name, role.revocation_statements, hosts)
+        hosts = account.hosts or await scanned(creation, lambda: opened.hosts_of(creation))
+        await opened.delete(account.name, role.revocation_statements, hosts)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:

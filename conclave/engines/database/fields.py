@@ -114,7 +114,7 @@ class WriteConnection(RootRotation):
     ] = None
     tls_ca: Annotated[
         str | None,
-        Meta(description="PostgreSQL and MySQL: authorities of the server's certificate, as PEM."),
+        Meta(description="PostgreSQL, MySQL and MongoDB: authorities of the server's certificate, as PEM."),
         MULTILINE,
     ] = None
     tls_certificate: Annotated[
@@ -134,9 +134,27 @@ class WriteConnection(RootRotation):
         str | None, Meta(description="MySQL: the name in the server's certificate."), needs(Feature.VAULT_FIELDS)
     ] = None
     tls_certificate_key: Annotated[
-        str | None, Meta(description="MySQL: a client certificate with its key, as PEM."), confidential(), MULTILINE
+        str | None,
+        Meta(description="MySQL and MongoDB: a client certificate with its key, as PEM."),
+        confidential(),
+        MULTILINE,
     ] = None
     tls_skip_verify: Annotated[bool | None, Meta(description="MySQL: accept any certificate.")] = None
+    write_concern: Annotated[
+        str | None, Meta(description='MongoDB: the write concern, as JSON or Base64; {"wmode": "majority"} by default.')
+    ] = None
+    connect_timeout: Annotated[
+        str | int | None,
+        Meta(description="MongoDB: the longest wait for a new connection, in nanoseconds; at most 4 seconds."),
+    ] = None
+    server_selection_timeout: Annotated[
+        str | int | None,
+        Meta(description="MongoDB: the longest wait for a primary, in nanoseconds; at most 4 seconds."),
+    ] = None
+    socket_timeout: Annotated[
+        str | int | None,
+        Meta(description="MongoDB: the longest wait for a response, in nanoseconds; at most 4 seconds."),
+    ] = None
     host: Annotated[str | None, Meta(description="Redis: the server.")] = None
     port: Annotated[int | None, Meta(description="Redis: its port.")] = None
     tls: Annotated[bool | None, Meta(description="Redis: whether the server has TLS.")] = None

@@ -15,7 +15,6 @@ from conclave.engines.database.fields import (
     changed_connection,
     changed_static_role,
 )
-from conclave.engines.database.mysql_address import hosts_in
 from conclave.engines.database.plugins import check_driver, open_plugin, plugin_class
 from conclave.engines.database.records import Account, Connection, Role, StaticRole
 from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, connection_path, due_ns, settings_of, static_path
@@ -61,8 +60,8 @@ class DatabaseImporter(Importer):
         if not (username and db_name):
             raise Unsupported("it does not say which account in which database it has", remedy)
         connection = _connection(ctx, db_name, remedy)
-        is_mysql = connection is not None and connection.plugin.startswith("mysql")
-        hosts = hosts_in(_statements(role, "creation")) if is_mysql and role.text("db_name") == db_name else []
+        creation = _statements(role, "creation") if role.text("db_name") == db_name else []
+        hosts = plugin_class(connection.plugin).hosts_of(creation) if connection else []
         statements = statement_list(held.get("revocation_statements"), "revocation_statements")
         return ImportedLease(Account(db_name, username, role_name, statements, hosts), target=db_name)
 

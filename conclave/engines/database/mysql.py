@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Final
 
 from typing_extensions import override
 
-from conclave.engines.database.mysql_address import Address, address_of
+from conclave.engines.database.mysql_address import Address, address_of, hosts_in
 from conclave.sdk import Unavailable
 from conclave.sdk.connectors.http_client import cause_of
 from conclave.sdk.databases import (
@@ -111,6 +111,11 @@ class MySql(Plugin):
             opened.close()
             raise
         return opened
+
+    @override
+    @classmethod
+    def hosts_of(cls, statements: Sequence[str]) -> list[str]:
+        return hosts_in(statements)
 
     @override
     async def verify(self) -> str:

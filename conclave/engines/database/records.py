@@ -56,7 +56,7 @@ class Account(Struct, frozen=True, array_like=True):
 
     Attributes:
         revocation_statements: those of the role when the account was created; they apply if the role is gone.
-        hosts: from which the account may log in, in MySQL.
+        hosts: from which the account may log in, in MySQL; its database, in MongoDB.
     """
 
     db_name: str

@@ -100,6 +100,12 @@ class Plugin(ABC):
             InvalidRequest: a field is missing or cannot be used.
         """
 
+    @classmethod
+    def hosts_of(cls, statements: Sequence[str]) -> list[str]:
+        """Return the other part of the names of accounts that statements create: hosts in MySQL, a database in MongoDB."""
+        del statements
+        return []
+
     @abstractmethod
     async def verify(self) -> str:
         """Log in, and return the password that is valid."""
@@ -120,7 +126,7 @@ class Plugin(ABC):
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
         """Delete an account, if it is there. If that is rejected, take as much of its access away as possible.
 
-        `hosts` are those that its creation has named, in MySQL.
+        `hosts` are `hosts_of` the statements that have created it.
         """
 
     @abstractmethod

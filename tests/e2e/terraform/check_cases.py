@@ -15,8 +15,10 @@ from tests.agent.stand import dev_server
 from tests.e2e.processes.nodes import conclave, started
 from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
+from tests.support.database_servers import running
 from tests.support.providers import azure
 from tests.support.providers.moto import moto_server
+from tests.support.providers.services import MANAGEMENT_TOKEN, ConsulServer, MongoDbServer, NomadServer
 from tests.support.servers import postgres_server
 from tests.support.slapd import ADMIN, PEOPLE, Slapd
 
@@ -24,7 +26,20 @@ CASES = sorted(Path(__file__).with_name("cases").glob("*.tf"))
 
 
 @pytest.fixture(scope="module")
-def inputs() -> Iterator[dict[str, str]]:
+def services() -> Iterator[dict[str, str]]:
+    """Yield the variables for Consul, Nomad and MongoDB."""
+    with running(ConsulServer()) as consul, running(NomadServer()) as nomad, running(MongoDbServer()) as mongodb:
+        yield {
+            "consul_address": consul.address,
+            "nomad_address": nomad.address,
+            "management_token": MANAGEMENT_TOKEN,
+            "mongodb_url": mongodb.url(),
+            "mongodb_password": mongodb.ADMIN[1],
+        }
+
+
+@pytest.fixture(scope="module")
+def inputs(services: dict[str, str]) -> Iterator[dict[str, str]]:
     """Yield the variables that all cases have: a database, a directory, an account of AWS and a certificate."""
     directory, authority = Slapd(), issue("CN=Authority", None, CA)
     try:
@@ -33,7 +48,7 @@ def inputs() -> Iterator[dict[str, str]]:
             aws = moto.reset()
             aws.user("reports")
             postgres.ask("CREATE ROLE reports LOGIN")
-            yield {
+            yield services | {
                 "aws_url": aws.address,
                 "aws_access_key": aws.root.access_key,
                 "aws_secret_key": aws.root.secret_key,

@@ -6,9 +6,11 @@ from typing import Final
 
 from tests.e2e.processes.lenders.aws import aws
 from tests.e2e.processes.lenders.base import Lender
+from tests.e2e.processes.lenders.mongodb import mongodb
 from tests.e2e.processes.lenders.postgresql import postgresql
 
 LENDERS: Final[dict[str, Callable[[], AbstractContextManager[Lender]]]] = {
     "postgresql": postgresql,
     "aws": aws,
+    "mongodb": mongodb,
 }

@@ -1,0 +1,254 @@
+"""MongoDB, by the asynchronous client of pymongo. `mongodb_address.py` reads a connection's fields.
+
+A role's statement names the database of its accounts, and their roles:
+
+    {"db": "admin", "roles": [{"role": "read", "db": "shop"}]}
+
+Names and passwords are values of BSON commands, so they need no quoting.
+
+Source: Vault's page "MongoDB database plugin HTTP API"; MongoDB's "User Management Commands".
+"""
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+from typing_extensions import override
+
+from conclave.engines.database.mongodb_address import (
+    DATABASE_NAME,
+    DEFAULT_DATABASE,
+    SOCKET_SUFFIX,
+    Address,
+    Login,
+    address_of,
+    folded_json,
+)
+from conclave.sdk import InternalError, Unavailable
+from conclave.sdk.databases import NameTaken, NotReached, Plugin, Rejected, Settings, driver, hidden, reason
+from conclave.sdk.databases.pool import CLOSED
+from conclave.sdk.databases.statements import expanded
+from conclave.sdk.formats import pem
+
+REACH_SECONDS_MAX: Final = 5
+_AUTHENTICATION_FAILED: Final = 18
+_USER_NOT_FOUND: Final = "11"
+_USER_EXISTS: Final = frozenset({"11000", "51003"})
+_UNCERTAIN: Final = frozenset({6, 7, 50, 64, 89, 91, 189, 262, 9001, 11600, 11601, 11602})
+"""Codes of timeouts, interruptions and lost members. The command may have had its effect."""
+
+
+class _Grant(Struct):
+    role: str
+    db: str = ""
+
+
+class _Statement(Struct):
+    db: str = ""
+    roles: list[_Grant] = []
+
+
+class MongoDb(Plugin):
+    """A server, a replica set or a sharded cluster."""
+
+    name_template = (
+        '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 15) (.RoleName | truncate 15) (random 20) (unix_time)'
+        ' | replace "." "-" | truncate 100 }}'
+    )
+    tls_fields = ("tls_ca", "tls_certificate_key")
+    library = ("pymongo", "mongodb")
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings, self._address = settings, address_of(settings)
+        self._logins = list(self._address.logins)  # the last valid one comes first
+        self._clients: dict[Login, _Client] = {}
+        self._is_closed = False
+
+    @override
+    @classmethod
+    def hosts_of(cls, statements: Sequence[str]) -> list[str]:
+        try:
+            return [_statement(text).db or DEFAULT_DATABASE for text in expanded(statements)[:1]]
+        except Rejected:
+            return []
+
+    @override
+    async def verify(self) -> str:
+        """Use new connections, because open ones outlive their password."""
+        fresh: dict[Login, _Client] = {}
+        try:
+            return self._address.logins[await self._log_in(fresh)]
+        finally:
+            for client in fresh.values():
+                await client.aclose()
+
+    @override
+    async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """The database has no expiry time of its own. A rejection has Vault's status."""
+        del expires_ns
+        try:
+            statement = _statement(expanded(statements)[0])
+            if not statement.roles:
+                raise InternalError("1 error occurred:\n\t* roles array is required in creation statement\n\n")
+            database = statement.db or DEFAULT_DATABASE
+            roles = [{"role": each.role, "db": each.db or database} for each in statement.roles]
+            await self._run(database, {"createUser": name, "pwd": password, "roles": roles})
+        except Rejected as error:
+            if error.code in _USER_EXISTS:
+                raise NameTaken(str(error), error.code) from None
+            raise InternalError(f"1 error occurred:\n\t* {error}\n\n") from None
+
+    @override
+    async def renew(self, name: str, expires_ns: int, statements: Sequence[str]) -> None:
+        """Do nothing: MongoDB's accounts have no expiry time."""
+
+    @override
+    async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
+        """Drop the account where it was created, even if the statement is invalid or names another database."""
+        for database in hosts:
+            await self._drop(database, name)
+        texts = expanded(statements)
+        if len(texts) > 1:
+            raise Rejected(f"expected 0 or 1 revocation statements, got {len(texts)}")
+        named = _statement(texts[0]).db if texts else ""
+        if (named or not hosts) and named not in hosts:
+            await self._drop(named or DEFAULT_DATABASE, name)
+
+    @override
+    async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
+        del statements
+        is_own = name == self._settings.username and password in self._settings.passwords
+        database = self._address.login_database if is_own else self._address.database
+        await self._run(database, {"updateUser": name, "pwd": password})
+
+    @override
+    async def aclose(self) -> None:
+        self._is_closed = True
+        while self._clients:
+            await self._clients.popitem()[1].aclose()
+
+    async def _drop(self, database: str, name: str) -> None:
+        try:
+            await self._run(database, {"dropUser": name})
+        except Rejected as error:
+            if error.code != _USER_NOT_FOUND:
+                raise
+
+    async def _log_in(self, clients: dict[Login, "_Client"]) -> Login:
+        """Return the first login that the primary accepts; its client is then in `clients`."""
+        failure = ""
+        for login in list(self._logins):
+            if self._is_closed:
+                raise NotReached(CLOSED)
+            client = clients.setdefault(login, _Client(self._address, login, is_confined=self._settings.is_confined))
+            try:
+                async with asyncio.timeout(REACH_SECONDS_MAX):
+                    await (await client.opened()).admin.command("ping")
+            except TimeoutError:
+                raise NotReached(f"the database does not respond within {REACH_SECONDS_MAX} seconds") from None
+            except client.errors as error:
+                failure = self._message(error)
+                if getattr(error, "code", None) != _AUTHENTICATION_FAILED:
+                    break
+            else:
+                self._logins = list(dict.fromkeys((login, *self._logins)))
+                return login
+        raise NotReached(failure)
+
+    async def _run(self, database: str, command: dict[str, Any]) -> None:
+        """Run a command, and wait for its write concern. It is never sent after the request's time is over."""
+        started_at = time.monotonic()
+        client = self._clients.get(await self._log_in(self._clients))
+        if client is None or time.monotonic() - started_at > REACH_SECONDS_MAX:  # closed, or this process was frozen
+            raise NotReached(CLOSED)
+        pymongo, opened = driver("pymongo", "mongodb"), await client.opened()
+        try:
+            with pymongo.timeout(self._address.options["sockettimeoutms"] / 1000):
+                result = await opened[database].command(command | {"writeConcern": self._address.write_concern})
+        except client.errors as error:
+            message = self._message(error, command.get("pwd", ""))
+            is_refusal = isinstance(error, pymongo.errors.OperationFailure) and error.code not in _UNCERTAIN
+            if is_refusal and "writeConcernError" not in (details := getattr(error, "details", None) or {}):
+                raise Rejected(message, str(details.get("code", ""))) from None
+            raise Unavailable(f"the database did not confirm the command: {message}") from None
+        if "writeConcernError" in result:
+            raise Unavailable("the database did not confirm the command: its write concern is not satisfied")
+
+    def _message(self, error: Exception, new_password: str = "") -> str:
+        details = getattr(error, "details", None)
+        if isinstance(details, dict) and "errmsg" in details:
+            text = f"({details.get('codeName')}) {details['errmsg']}"
+        else:
+            text = reason(error).partition(" (configured timeouts")[0].partition(", Timeout: ")[0]
+        return hidden(text, [login.password or "" for login in self._logins], [new_password])
+
+
+class _Client:
+    """The driver's client for one login, with the files in memory that it reads.
+
+    Attributes:
+        errors: what the driver raises, also for a response that makes no sense; empty until it is imported.
+    """
+
+    def __init__(self, address: Address, login: Login, *, is_confined: bool) -> None:
+        self._address, self._login, self._is_confined = address, login, is_confined
+        self._files = contextlib.ExitStack()
+        self._opening = asyncio.Lock()
+        self._client: Any = None
+        self.errors: tuple[type[Exception], ...] = ()
+
+    async def opened(self) -> Any:
+        """Return the driver's client. Its import and its certificates take long, so it is created in a thread."""
+        async with self._opening:
+            if self._client is None:
+                self._client = await asyncio.to_thread(self._new)
+            return self._client
+
+    def _new(self) -> Any:
+        pymongo = driver("pymongo", "mongodb")
+        logging.getLogger("pymongo").setLevel(logging.WARNING)  # it would log every command and heartbeat
+        own = pymongo.errors.PyMongoError, driver("bson.errors", "mongodb").BSONError
+        self.errors = (*own, OSError, ValueError, TypeError, LookupError)
+        files = {name: self._files.enter_context(pem.as_file(text)) for name, text in self._address.pem_options.items()}
+        login = {name: value for name, value in msgspec.structs.asdict(self._login).items() if value is not None}
+        confinement = {"_pool_class": _pool_without_sockets()} if self._is_confined else {}
+        try:
+            return pymongo.AsyncMongoClient(self._address.url, **self._address.options | files | login | confinement)
+        except self.errors as error:
+            self._files.close()
+            raise Rejected(f"the connection cannot be used: {hidden(reason(error), [*login.values()])}") from None
+
+    async def aclose(self) -> None:
+        async with self._opening:
+            with self._files, contextlib.suppress(*self.errors):
+                if self._client is not None:
+                    await self._client.close()
+
+
+def _pool_without_sockets() -> type:
+    """Return a pool that opens no Unix socket. Checking the address is not enough: a replica set names its members."""
+    pool = driver("pymongo.asynchronous.pool", "mongodb").Pool
+
+    async def connect(self: Any, *more: Any, **named: Any) -> Any:
+        if self.address[0].endswith(SOCKET_SUFFIX):
+            raise ConnectionRefusedError("in a namespace, a member cannot be a Unix socket")
+        return await pool.connect(self, *more, **named)
+
+    return type("ConfinedPool", (pool,), {"connect": connect})
+
+
+def _statement(text: str) -> _Statement:
+    try:
+        statement = msgspec.convert(folded_json(text), _Statement)
+    except ValueError as error:
+        raise Rejected(
+            f'a statement must be JSON like {{"db": "admin", "roles": [{{"role": "read"}}]}}: {error}'
+        ) from None
+    if statement.db and not DATABASE_NAME.fullmatch(statement.db):
+        raise Rejected("db of a statement is not a valid name of a database")
+    return statement

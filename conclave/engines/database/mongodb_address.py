@@ -1,0 +1,260 @@
+"""The `connection_url` and the other fields of a MongoDB connection, as arguments of pymongo. Pure.
+
+    mongodb://{{username}}:{{password}}@db1:27017,db2:27017/admin?replicaSet=shop&tls=true
+
+The driver gets only hosts, a database and the options in `_OPTIONS`. So an address cannot make it use the node's cloud
+identity or Kerberos tickets, nor in a namespace its files and sockets. No message quotes the address: it may have a password.
+
+Source: MongoDB's "Connection String Options"; Vault's page "MongoDB database plugin HTTP API".
+"""
+
+import re
+from typing import Any, Final
+from urllib.parse import unquote
+
+import msgspec
+from msgspec import Struct
+
+from conclave.sdk import InvalidRequest
+from conclave.sdk.databases import Settings
+from conclave.sdk.databases.pool import limits
+from conclave.sdk.databases.statements import expanded
+from conclave.sdk.databases.tls import certificates_of, key_of
+from conclave.sdk.formats import clean_value
+
+DEFAULT_DATABASE: Final = "admin"
+TIMEOUT_MILLISECONDS_MAX: Final = 4_000
+"""For each of reaching the server and a command, so that a request ends in time to name the cause."""
+SOCKET_SUFFIX: Final = ".sock"
+"""The driver takes a host with this end for a Unix socket."""
+DATABASE_NAME: Final = re.compile(r'\$external|[^/\\. "$\0]{1,63}')
+
+_URL: Final = re.compile(
+    r"(?P<scheme>mongodb(?:\+srv)?)://(?:(?P<login>[^/?]*)@)?(?P<hosts>[^/?@]++)(?:/(?P<database>[^?]*+))?(?:\?(?P<query>.*))?"
+)
+_HOST: Final = re.compile(r"(?:[\w.-]++|\[[0-9a-fA-F:.]++\])(?::[0-9]{1,5})?|[^,]*\.sock")
+_SOCKET: Final = re.compile(r"\.sock(?:[:,]|\Z)", re.IGNORECASE)
+_PLACEHOLDER: Final = re.compile(r"\{\{(username|password)\}\}")
+_X509: Final = "MONGODB-X509"
+_MECHANISMS: Final = ("SCRAM-SHA-256", "SCRAM-SHA-1", "PLAIN", _X509)
+_FILES: Final = frozenset({"tlscafile", "tlscertificatekeyfile", "tlscrlfile"})
+_INSECURE: Final = frozenset({"tlsinsecure", "tlsallowinvalidcertificates", "tlsallowinvalidhostnames"})
+_OPTIONS: Final = frozenset(
+    {"appname", "authmechanism", "authsource", "directconnection", "loadbalanced", "replicaset", "srvmaxhosts"}
+    | {"srvservicename", "tls", *_FILES, *_INSECURE}
+)
+_ALIASES: Final = {
+    "ssl": "tls",
+    "sslinsecure": "tlsinsecure",
+    "sslcertificateauthorityfile": "tlscafile",
+    "sslclientcertificatekeyfile": "tlscertificatekeyfile",
+}
+_TIMEOUTS: Final = {
+    "connect_timeout": "connecttimeoutms",
+    "server_selection_timeout": "serverselectiontimeoutms",
+    "socket_timeout": "sockettimeoutms",
+}
+
+
+class Login(Struct, frozen=True):
+    """A name and a password for the driver; None for none."""
+
+    username: str | None = None
+    password: str | None = None
+
+    def __repr__(self) -> str:
+        return "Login()"
+
+
+class Address(Struct, frozen=True):
+    """How a deployment is reached.
+
+    Attributes:
+        url: without a login and options.
+        database: has the accounts of static roles.
+        options: of the driver, in lower case.
+        pem_options: those that name files, with the content that the files need.
+        logins: to try in order, each with the stored password that it comes from.
+    """
+
+    url: str
+    database: str
+    options: dict[str, Any]
+    pem_options: dict[str, str]
+    logins: dict[Login, str]
+    write_concern: dict[str, Any]
+
+    def __repr__(self) -> str:
+        return "Address()"
+
+    @property
+    def login_database(self) -> str:
+        """The database that has the engine's own account."""
+        return str(self.options.get("authsource") or self.database)
+
+
+class _WriteConcern(Struct):
+    w: int = 0
+    wmode: str = ""
+    wtimeout: int = 0
+    fsync: bool = False
+    j: bool = False
+
+
+def address_of(settings: Settings) -> Address:
+    """Return what the settings of a connection mean.
+
+    Raises:
+        InvalidRequest: one of them is missing or cannot be used.
+    """
+    details = settings.details
+    url = _parsed(clean_value(str(details.get("connection_url") or "")), is_confined=settings.is_confined)
+    given = _parameters(url["query"] or "")
+    pem_options = _pem_options(details)
+    options = _driver_options(given, is_confined=settings.is_confined) | _timeouts(details, given)
+    options["maxpoolsize"] = limits(details).max_open
+    if pem_options:  # as in Vault, the fields override the address
+        options = {name: value for name, value in options.items() if name not in _INSECURE} | {"tls": "true"}
+    if "tlscertificatekeyfile" in pem_options:
+        options |= {"authmechanism": _X509, "authsource": "$external"}
+    logins = _logins(url["login"] or "", settings)
+    if options.get("authmechanism") == _X509:
+        logins = {Login(settings.username or next(iter(logins)).username): settings.passwords[0]}
+    database = url["database"] or ""
+    return Address(
+        f"{url['scheme']}://{url['hosts']}/{database}",
+        unquote(database) or DEFAULT_DATABASE,
+        options,
+        pem_options,
+        logins,
+        _write_concern(str(details.get("write_concern") or ""), given),
+    )
+
+
+def folded_json(text: str) -> Any:
+    """Return JSON with its keys in lower case and without nulls, because Vault reads keys in any case.
+
+    Raises:
+        ValueError: it is not JSON.
+    """
+
+    def folded(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {name.lower(): folded(each) for name, each in value.items() if each is not None}
+        return [folded(each) for each in value] if isinstance(value, list) else value
+
+    try:
+        return folded(msgspec.json.decode(text))
+    except RecursionError:
+        raise ValueError("JSON is nested too deeply") from None
+
+
+def _parsed(text: str, *, is_confined: bool) -> re.Match[str]:
+    if not text:
+        raise InvalidRequest("connection_url cannot be empty")
+    if not text.startswith(("mongodb://", "mongodb+srv://")):
+        raise InvalidRequest('connection_url is invalid: scheme must be "mongodb" or "mongodb+srv"')
+    url = _URL.fullmatch(text)
+    if url is None or not all(map(_HOST.fullmatch, url["hosts"].split(","))):
+        raise InvalidRequest(
+            "connection_url has an invalid host or port; percent-encode special characters in a password"
+        )
+    if url["database"] and not DATABASE_NAME.fullmatch(unquote(url["database"])):
+        raise InvalidRequest("connection_url has an invalid name of a database")
+    if is_confined and _SOCKET.search(url["hosts"]):
+        raise InvalidRequest("in a namespace, connection_url cannot name a Unix socket")
+    return url
+
+
+def _parameters(query: str) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for pair in filter(None, re.split("[&;]", query)):
+        name, equals, value = map(unquote, pair.partition("="))
+        name = _ALIASES.get(name.lower(), name.lower())
+        if not equals:
+            raise InvalidRequest("the options in connection_url must be name=value pairs")
+        if name in _OPTIONS and found.get(name, value) != value:
+            raise InvalidRequest(f"connection_url has several values of {name}")
+        found[name] = value
+    return found
+
+
+def _driver_options(given: dict[str, str], *, is_confined: bool) -> dict[str, Any]:
+    """Return the options that the driver gets. Others tune Vault's driver, unless they concern TLS or the login."""
+    if is_confined and given.keys() & _FILES:
+        raise InvalidRequest("in a namespace, connection_url cannot name files; use tls_ca and tls_certificate_key")
+    if given.get("authmechanism", _X509).upper() not in _MECHANISMS:
+        raise InvalidRequest(f"authMechanism must be one of {', '.join(_MECHANISMS)}")
+    for name in given.keys() - _OPTIONS - {"tlsdisableocspendpointcheck"}:
+        if name.startswith(("tls", "ssl", "auth")):
+            raise InvalidRequest(f"connection_url cannot have the option {name[:64]}")
+    options = {name: value for name, value in given.items() if name in _OPTIONS}
+    return options | ({"authmechanism": given["authmechanism"].upper()} if "authmechanism" in given else {})
+
+
+def _timeouts(details: dict[str, Any], given: dict[str, str]) -> dict[str, int]:
+    found = {}
+    for field, option in _TIMEOUTS.items():
+        nanoseconds = _count(details.get(field), f"{field} must be >= 0, and a number of nanoseconds")
+        milliseconds = -(-nanoseconds // 10**6) or _count(given.get(option), f"{option} must be a number")
+        found[option] = min(milliseconds or TIMEOUT_MILLISECONDS_MAX, TIMEOUT_MILLISECONDS_MAX)
+    return found
+
+
+def _count(value: object, complaint: str) -> int:
+    if not re.fullmatch("[0-9]{1,19}", text := str(value or 0)):
+        raise InvalidRequest(complaint)
+    return int(text)
+
+
+def _pem_options(details: dict[str, Any]) -> dict[str, str]:
+    own = certificates_of(details, "tls_certificate_key")
+    found = {
+        "tlscafile": certificates_of(details, "tls_ca"),
+        "tlscertificatekeyfile": own and f"{own}{key_of(details, 'tls_certificate_key')}",
+    }
+    return {name: text for name, text in found.items() if text}
+
+
+def _logins(login: str, settings: Settings) -> dict[Login, str]:
+    """Return the logins that the address may mean.
+
+    Vault puts the fields into the address unescaped, so its operators percent-encode them. Both readings are tried.
+    """
+    found: dict[Login, str] = {}
+    for read in (unquote,) if settings.details.get("disable_escaping") else (str, unquote):
+        for password in settings.passwords:
+            values = {"username": read(settings.username), "password": read(password)}
+            name, _, secret = login.partition(":")
+            found.setdefault(Login(_filled(name, values) or None, _filled(secret, values) or None), password)
+    return found
+
+
+def _filled(text: str, values: dict[str, str]) -> str:
+    parts = _PLACEHOLDER.split(text)
+    return "".join(values[part] if place % 2 else unquote(part) for place, part in enumerate(parts))
+
+
+def _write_concern(field: str, given: dict[str, str]) -> dict[str, Any]:
+    """Return the write concern of the field, or else of the address.
+
+    The default is a majority, because a deleted account must not come back after a crash or an election.
+    """
+    if texts := expanded([field]):
+        try:
+            concern = msgspec.convert(folded_json(texts[0]), _WriteConcern)
+        except ValueError as error:
+            raise InvalidRequest(f"error unmarshalling write_concern: {error}") from None
+    else:
+        nodes = given.get("w", "")
+        is_count = re.fullmatch("[0-9]{1,9}", nodes) is not None
+        concern = _WriteConcern(
+            w=int(nodes) if is_count else 0,
+            wmode="" if is_count else nodes,
+            wtimeout=_count(given.get("wtimeoutms"), "wtimeoutMS must be a number"),
+            j=given.get("journal") == "true",
+        )
+    if not (0 <= concern.w < 2**31 and 0 <= concern.wtimeout < 2**31):
+        raise InvalidRequest("w and wtimeout of the write concern must be between 0 and 2147483647")
+    journal = {"j": True} if concern.j or concern.fsync else {}
+    return {"w": concern.w or concern.wmode or "majority", "wtimeout": concern.wtimeout, **journal}

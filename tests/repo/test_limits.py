@@ -27,9 +27,10 @@ from conclave.core.search.searching import PAGE_BYTES_MAX
 from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens import roles as token_roles
 from conclave.crypto import primitives
-from conclave.engines import totp
+from conclave.engines import nomad, totp
 from conclave.engines.aws import roles as aws_roles
 from conclave.engines.azure.roles import GRANTS_MAX
+from conclave.engines.consul import roles as consul_roles
 from conclave.engines.identity import entities, groups
 from conclave.engines.identity.oidc import authorize, claims
 from conclave.engines.identity.oidc import keys as oidc_keys
@@ -176,6 +177,8 @@ FIGURES: dict[str, list[float]] = {
     "aws endpoints": [FALLBACKS_MAX, aws_replies.DOCUMENT_BYTES_MAX, aws_replies.TAGS_MAX, aws_client.PAGES_MAX],
     "azure role": [GRANTS_MAX, BOUND_VALUES_MAX],
     "calls to Azure": [azure_session.PAGES_MAX, azure_session.THROTTLED_SECONDS_MAX, AZURE_RETRIES_MAX],
+    "consul role": [consul_roles.LINKS_MAX, consul_roles.POLICY_CHARACTERS_MAX],
+    "nomad role": [nomad.POLICIES_MAX],
     "totp request": [totp.BODY_BYTES_MAX],
     "kubernetes-signer claims": [CLAIMS_CHARACTERS_MAX, AUDIENCES_MAX],
     "kubernetes-signer rules": [PATTERNS_MAX, NAME_CHARACTERS_MAX],

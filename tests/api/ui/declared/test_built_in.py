@@ -28,6 +28,7 @@ PLANTED = (
     "service_account_jwt",
     "token_reviewer_jwt",
     "role_id",
+    "token",
 )
 
 
@@ -122,7 +123,10 @@ def test_an_edit_leaves_the_untouched_fields_as_they_are(name, outside):  # noqa
         retyped = [field for field in retyped if field not in RECORDS[name].shown]
 
         for touched in ([], retyped[:1], retyped[-1:]):  # with another fingerprint, the same text is parsed and sent
-            more = {f"was.{field}": "other" for field in touched} | {"waive.provider_config": "on"}
+            more = {f"was.{field}": "other" for field in touched} | {
+                "waive.provider_config": "on",
+                "waive.client_key": "on",
+            }
             saved = submit(person, page, again, **more)
 
             assert saved.status_code == 200, (touched, text_of(saved))

@@ -74,6 +74,7 @@ nav:
           - Log in with GitHub: guides/auth/github.md
           - Log in with Okta: guides/auth/okta.md
           - Let pods log in: guides/auth/pods.md
+          - Log in from AWS: guides/auth/aws.md
           - Log in from Azure: guides/auth/azure.md
           - Log in with a certificate: guides/auth/certificate-logins.md
           - Identity: guides/auth/identity.md
@@ -130,6 +131,7 @@ nav:
               - transit: reference/api/secrets/transit.md
           - Auth methods:
               - approle: reference/api/auth/approle.md
+              - aws: reference/api/auth/aws.md
               - azure: reference/api/auth/azure.md
               - cert: reference/api/auth/cert.md
               - github: reference/api/auth/github.md

@@ -11,6 +11,7 @@ from conclave.sdk.registry import Registry
 REGISTRY: Final = Registry[Engine](
     {
         "approle": "conclave.methods.approle:AppRole",
+        "aws": "conclave.methods.aws:Aws",
         "azure": "conclave.methods.azure:Azure",
         "cert": "conclave.methods.cert:Cert",
         "github": "conclave.methods.github:GitHub",

@@ -54,6 +54,7 @@ OPEN: Final = {
         )
     ),
     "auth/approle/login",
+    "auth/aws/login",
     "auth/azure/login",
     "auth/cert/login",
     "auth/github/login",

@@ -11,6 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
 from conclave.core.state.cluster_settings import CORS_HEADERS
+from conclave.methods.aws.roles import EC2_FIELDS
 from conclave.system.routes.mounts import NewSettings
 from tests.engines.ldap.world import CONFIG
 from tests.round_trip.trials import PASSWORD_POLICY, Record
@@ -449,6 +450,34 @@ METHOD_RECORDS = {
         only={"bind_secret_id", "period", "policies"}
         | {f"secret_id_{name}" for name in ("bound_cidrs", "num_uses", "ttl")}
         | {f"token_{name}" for name in ("bound_cidrs", "max_ttl", "num_uses", "ttl")},
+    ),
+    "auth/aws: config/client": Record(
+        "config/client",
+        {"access_key": "a", "secret_key": "b"},
+        samples={
+            "allowed_sts_header_values": ["X-Amz-Team"],
+            "iam_endpoint": "$outside",
+            "sts_endpoint": "$outside",
+            "sts_region": "eu-west-1",
+        },
+        rejected={*ROOT_ROTATION, "identity_token_audience", "identity_token_ttl", "role_arn"},
+        unread={"secret_key"},
+    ),
+    "auth/aws: config/identity": setting(
+        "config/identity",
+        samples={
+            "iam_alias": "full_arn",
+            "iam_metadata": ["client_arn"],
+            "ec2_alias": "image_id",
+            "ec2_metadata": ["region"],
+        },
+    ),
+    "auth/aws: config/sts/{account_id}": Record("config/sts/123456789012", {"sts_role": "a"}),
+    "auth/aws: role/{name}": Record(
+        "role/a",
+        {"bound_iam_principal_arn": "arn:aws:iam::123456789012:*", "resolve_aws_unique_ids": False},
+        samples={"bound_iam_principal_arn": ["arn:aws:iam::123456789012:role/*"]},
+        rejected={"auth_type", *EC2_FIELDS},
     ),
     "auth/azure: config": Record(
         "config",

@@ -46,7 +46,7 @@ class AutoAuth(Worker):
         self._is_urgent = is_urgent
         self._upstream = upstream
         self._metrics = metrics
-        self._login = Login(settings.method, upstream)
+        self._login = Login(settings.method, upstream, polls_cloud=settings.enable_reauth_on_new_credentials)
         self._needs_login = True
         self._is_doubted = False
         self._failures = 0

@@ -75,12 +75,16 @@ class Credential:
 class Login:
     """The configured way to get a token.
 
+    Args:
+        polls_cloud: whether to look for new credentials of a cloud between logins.
+
     Attributes:
         credential: the secret part, unless it comes from a cloud.
         period_seconds: how often to look for a new credential.
     """
 
-    def __init__(self, method: config.Method, upstream: Upstream) -> None:
+    def __init__(self, method: config.Method, upstream: Upstream, *, polls_cloud: bool = False) -> None:
+        self._credential_id = ""
         self._method = method
         self._upstream = upstream
         self.period_seconds = NEVER
@@ -107,10 +111,17 @@ class Login:
             case config.Cert():
                 self.credential = Credential(upstream.settings.client_cert)
                 self.period_seconds = given.period_seconds if given.reload else NEVER
+            case CloudLogin() if polls_cloud:
+                self.period_seconds = given.poll_seconds()
 
     def has_new_credential(self) -> bool:
         """Look for the credential, and tell whether it has changed."""
-        return self.credential.has_changed()
+        if not isinstance(self._method.config, CloudLogin):
+            return self.credential.has_changed()
+        before = self._credential_id
+        with suppress(CommandError, ImportError):  # the next login reports it
+            self._credential_id = self._method.config.credential_id(os.environ)
+        return self._credential_id != before
 
     def perform(self) -> Document:
         """Log in, and return the server's response.

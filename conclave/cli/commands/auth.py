@@ -68,6 +68,8 @@ def list_methods(call: Call) -> int:
 
 _HELP: Final = {
     "approle": "role_id=... secret_id=...: login of machines.",
+    "aws": "[role=...] [header_value=...] [region=us-east-1] [aws_access_key_id=... aws_secret_access_key=... "
+    "[aws_security_token=...]]: login with AWS credentials; by default those of this machine.",
     "azure": "role=... [resource=...] [client_id=...] [jwt=...]: login with a managed identity of Azure.",
     "cert": "[name=ROLE]: login with the client certificate of -client-cert and -client-key.",
     "github": "[token=...]: login with a personal access token; else VAULT_AUTH_GITHUB_TOKEN, or a prompt.",

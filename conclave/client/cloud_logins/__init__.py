@@ -4,6 +4,7 @@ A cloud is one module with a `CloudLogin`, and one line in `CLOUDS`. The module 
 imports the cloud's library only in `body`, so that other commands start without either.
 """
 
+import math
 from abc import abstractmethod
 from collections.abc import Collection, Mapping
 from importlib import import_module
@@ -14,6 +15,7 @@ from msgspec import Struct
 from conclave.client.errors import ServerError, UsageError
 
 CLOUDS: Final[dict[str, str]] = {
+    "aws": "conclave.client.cloud_logins.aws:AwsLogin",
     "azure": "conclave.client.cloud_logins.azure:AzureLogin",
 }
 """The `CloudLogin` of each method, as "module:class"."""
@@ -53,6 +55,15 @@ class CloudLogin(Struct, frozen=True):
 
     def fault(self) -> str:
         """Describe a contradiction between the settings; "" if there is none."""
+        return ""
+
+    def poll_seconds(self) -> float:
+        """Return how often an agent with `enable_reauth_on_new_credentials` calls `credential_id`; by default never."""
+        return math.inf
+
+    def credential_id(self, environment: Mapping[str, str]) -> str:
+        """Return a value that changes with the machine's credentials; errors as for `body`."""
+        del environment
         return ""
 
 

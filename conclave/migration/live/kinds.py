@@ -31,6 +31,7 @@ class Kind(Struct, frozen=True):
         prepare: may change the source's object, and report on it.
         options: returns further fields for a write, given the target's object.
         described: the names in a read that describe the object, and do not configure it.
+        derived: the names in a read that a server computes during a write, and that must come out the same.
     """
 
     path: str
@@ -41,6 +42,7 @@ class Kind(Struct, frozen=True):
     prepare: Callable[[Fields, Outcome], None] | None = None
     options: Callable[[Fields | None], Fields] | None = None
     described: frozenset[str] = frozenset()
+    derived: tuple[str, ...] = ()
 
 
 def declared_kinds(engine: type[Engine]) -> dict[str, Kind]:

@@ -163,7 +163,7 @@ class Copier:
             outcome.skip("No request can name this path.", BY_HAND)
         else:
             try:
-                self._put(kind, settings_of(kind, fields), outcome, is_ours=is_ours)
+                self._put(kind, fields, outcome, is_ours=is_ours)
             except Refused as error:
                 outcome.is_rejected = not error.is_denied
                 report = outcome.fail if error.is_denied else outcome.skip
@@ -173,8 +173,9 @@ class Copier:
             outcome.skipped += remarks.skipped
             outcome.notes += remarks.notes
 
-    def _put(self, kind: Kind, wanted: Fields, outcome: Copied, *, is_ours: bool) -> None:
-        path = outcome.path
+    def _put(self, kind: Kind, fields: Fields, outcome: Copied, *, is_ours: bool) -> None:
+        path, settings = outcome.path, settings_of(kind, fields)
+        wanted = settings | {name: fields.get(name) for name in kind.derived}
         found = outcome.stored = kind.read(self.target, path)
         if found is not None:
             if not (different := differences(kind, wanted, found)):
@@ -184,7 +185,7 @@ class Copier:
                 outcome.fail(f"The target has it with other values for {different}.", CONFLICT_REMEDY)
                 return
         if not self.is_dry_run:
-            self.target.write(path, wanted | (kind.options(found) if kind.options else {}))
+            self.target.write(path, settings | (kind.options(found) if kind.options else {}))
             outcome.stored = kind.read(self.target, path)
             if different := differences(kind, wanted, outcome.stored or dict.fromkeys(wanted)):
                 is_removed = kind.is_collection and found is None
@@ -209,18 +210,19 @@ def settings_of(kind: Kind, fields: Fields) -> Fields:
 
 def differences(kind: Kind, wanted: Fields, found: Fields) -> str:
     """Return the names of the settings for which a read has other values. Older names only repeat other settings."""
-    return ", ".join(
+    written = [
         field.name
         for field in kind.fields
         if field.name in wanted
         and not (field.is_hidden and wanted.get(f"token_{field.name}"))
         and not is_same(wanted[field.name], found.get(field.read_name or field.name))
-    )
+    ]
+    return ", ".join(written + [name for name in kind.derived if not is_same(wanted[name], found.get(name))])
 
 
 def unknown_settings(kind: Kind, fields: Fields) -> str:
     """Return the names in a read that have a value, but no field in Conclave's write."""
-    known = {name for field in kind.fields for name in (field.name, field.read_name, field.set_if)}
+    known = {name for field in kind.fields for name in (field.name, field.read_name, field.set_if)}.union(kind.derived)
     return ", ".join(
         sorted(name for name in fields.keys() - known - kind.described - _DESCRIBING if not is_empty(fields[name]))
     )

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec import structs
 
 from conclave import plugins
+from conclave.engines import REGISTRY as ENGINES
 from conclave.engines.identity import Identity
 from conclave.engines.kv.v1 import KvV1
 from conclave.engines.kv.v2 import Kv
@@ -22,7 +23,7 @@ from conclave.migration.live.kinds import Fields, Kind, declared_kinds
 from conclave.migration.live.mounts import CopiedMount, copy_mounts, finish
 from conclave.migration.live.objects import CONFLICT_REMEDY, Copied, Copier
 from conclave.migration.live.policies import copy_policies
-from conclave.migration.live.special import LEFTOVERS, OR_SNAPSHOT, Leftover, kinds_of
+from conclave.migration.live.special import LEFTOVERS, OR_SNAPSHOT, RESTRICTED_BY_SETTINGS, Leftover, kinds_of
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Refused, Remote
 from conclave.sdk.names import DEFAULT
@@ -123,15 +124,20 @@ def _copy_content(copier: Copier, mount: CopiedMount, login_obstacle: Callable[[
     if mount.engine in (Kv, KvV1):
         _copy_secrets(copier, mount)
     kinds = kinds_of(mount.engine)
-    left = _report_leftovers(copier, mount.path, LEFTOVERS.get(mount.engine.type, ()))
+    is_namesake = mount.is_auth and mount.engine.type in ENGINES  # The leftovers of that type are the engine's.
+    left = _report_leftovers(copier, mount.path, () if is_namesake else LEFTOVERS.get(mount.engine.type, ()))
 
     def obstacle(role: Fields) -> str:
         if mount.engine.type == "cert" and left and "certificate" in role:
             return "Without the mount's CRLs, it would accept revoked certificates."
-        return login_obstacle(role)
+        return login_obstacle(role) if has_settings else "The mount's settings, which restrict logins, are not copied."
 
+    has_settings, is_ours = True, mount.description is not None
+    if mount.is_auth and mount.engine.type in RESTRICTED_BY_SETTINGS:
+        settings = [kinds.pop(path) for path in list(kinds) if path.startswith("config/")]
+        has_settings = _copy_kinds(copier, mount.path, settings, is_ours=is_ours)
     copied = [kind for path, kind in kinds.items() if mount.engine is not Kv or path == "config"]
-    _copy_kinds(copier, mount.path, copied, obstacle if mount.is_auth else None, is_ours=mount.description is not None)
+    _copy_kinds(copier, mount.path, copied, obstacle if mount.is_auth else None, is_ours=is_ours)
     finish(copier, mount)
 
 
@@ -157,8 +163,11 @@ def _copy_kinds(
     obstacle: Callable[[Fields], str] | None = None,
     *,
     is_ours: bool = False,
-) -> None:
-    """Copy settings and collections. Objects may refer to later ones, so rejected ones get another round."""
+) -> bool:
+    """Copy settings and collections, and return whether none is left out.
+
+    Objects may refer to later ones, so rejected ones get another round.
+    """
 
     def copy(item: tuple[str, Kind]) -> Copied:
         return copier.copy(*item, obstacle, is_ours=is_ours and not item[1].is_collection)
@@ -168,18 +177,21 @@ def _copy_kinds(
         for kind in kinds
         for name in (["/" + each for each in copier.names(f"{mount}{kind.path}/")] if kind.is_collection else [""])
     ]
+    is_complete = True
     while pending:
         rejected = []
         for item, outcome in zip(pending, copier.each(mount, copy, pending), strict=True):
             if outcome.is_rejected:
                 rejected.append((item, outcome))
             else:
+                is_complete &= bool(outcome.result) or not outcome.skipped
                 copier.record(outcome, item[1].name)
         if len(rejected) == len(pending):
             for item, outcome in rejected:
                 copier.record(outcome, item[1].name)
-            return
+            return False
         pending = [item for item, _ in rejected]
+    return is_complete
 
 
 def _report_leftovers(copier: Copier, mount: str, leftovers: Iterable[Leftover]) -> bool:

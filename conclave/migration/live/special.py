@@ -11,6 +11,7 @@ from conclave.migration.live.kinds import Fields, Kind, declared_kinds
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Remote
 from conclave.sdk.engine import Engine
+from conclave.sdk.fields.root_rotation import SCHEDULE_FIELDS
 
 
 class Leftover(NamedTuple):
@@ -79,6 +80,10 @@ _NOT_COPIED: Final = {
 """These name objects that stay behind, or have no effect."""
 
 
+RESTRICTED_BY_SETTINGS: Final = frozenset({"aws"})
+"""Auth methods whose roles work without the mount's settings, but then admit more. The settings are copied first."""
+
+
 def kinds_of(engine: type[Engine]) -> dict[str, Kind]:
     """Return what is copied of a mount."""
     left = {*_NOT_COPIED.get(engine.type, ()), *(each.path.rstrip("/") for each in LEFTOVERS.get(engine.type, ()))}
@@ -97,6 +102,21 @@ def _read_approle(remote: Remote, path: str) -> Fields | None:
 def _prepare_approle(role: Fields, outcome: Outcome) -> None:
     if role.get("bind_secret_id"):
         outcome.skip("The API does not return its secret ids.", f"Give its clients new ones, {OR_SNAPSHOT}")
+
+
+def _prepare_aws_client(config: Fields, outcome: Outcome) -> None:
+    """Leave out what cannot be written, so that the server's id is copied in any case."""
+    if config.pop("access_key", ""):
+        remedy = "Write access_key and secret_key to the target, and run the command again."
+        outcome.skip("It is copied without its access key, whose secret the API does not return.", remedy)
+    unsupported = ("role_arn", "identity_token_audience", "identity_token_ttl", *SCHEDULE_FIELDS)
+    if dropped := [name for name in unsupported if config.pop(name, "")]:
+        outcome.note(f"Conclave does not have these settings: {', '.join(dropped)}.")
+
+
+def _prepare_aws_role(_role: Fields, outcome: Outcome) -> None:
+    remedy = f"If iam_alias is role_id, give the entity's alias that name, {OR_SNAPSHOT}"
+    outcome.note("It gets a new role_id.", remedy)
 
 
 def _read_azure_config(remote: Remote, path: str) -> Fields | None:
@@ -158,6 +178,13 @@ _JWT: Final[dict[str, dict[str, Any]]] = {
 }
 _ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("approle", "role"): {"read": _read_approle, "prepare": _prepare_approle},
+    ("aws", "config/client"): {"prepare": _prepare_aws_client},
+    # With other ids, the names would admit other users and roles than on the source.
+    ("aws", "role"): {
+        "prepare": _prepare_aws_role,
+        "described": frozenset({"role_id"}),
+        "derived": ("bound_iam_principal_id",),
+    },
     ("azure", "config"): {"read": _read_azure_config, "described": frozenset({"root_password_expiration_date"})},
     # Without its password, the connection cannot work yet.
     ("database", "config"): {"read": _read_connection, "options": lambda _: {"verify_connection": False}},

@@ -1,0 +1,113 @@
+"""`config/identity`: the name and the metadata of the alias that a login gets."""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.methods.aws.principals import Caller
+from conclave.methods.aws.roles import IAM, Role
+from conclave.sdk import HIDDEN, Context, Engine, InvalidRequest, Response, Storage, hints, keeps_omitted, operation
+from conclave.sdk.auth.checks import overwritten
+
+IDENTITY: Final = "config/identity"
+_USUAL: Final = ("account_id", "auth_type")
+_INFERRED: Final = ("inferred_aws_region", "inferred_entity_id", "inferred_entity_type", "inferred_hostname")
+_ALIASES: Final = {
+    "iam_alias": ("role_id", "unique_id", "full_arn", "canonical_arn"),
+    "ec2_alias": ("role_id", "instance_id", "image_id"),
+}
+_METADATA: Final = {
+    "iam_metadata": (*_USUAL, "canonical_arn", "client_arn", "client_user_id", *_INFERRED),
+    "ec2_metadata": (*_USUAL, "ami_id", "instance_id", "region"),
+}
+_FOR_EC2 = Meta(description="Stored and returned only: it concerns the auth type ec2.")
+
+
+class Identity(Struct, frozen=True, array_like=True):
+    """The stored settings. New fields come last, with defaults."""
+
+    iam_alias: str = "role_id"
+    iam_metadata: tuple[str, ...] = _USUAL
+    ec2_alias: str = "role_id"
+    ec2_metadata: tuple[str, ...] = _USUAL
+
+    def alias_name(self, caller: Caller, role: Role) -> str:
+        names = {"unique_id": caller.unique_id, "full_arn": caller.arn, "canonical_arn": caller.principal.canonical_arn}
+        return names.get(self.iam_alias, role.id)
+
+    def metadata(self, caller: Caller) -> dict[str, str]:
+        known = {
+            "account_id": caller.principal.account,
+            "auth_type": IAM,
+            "canonical_arn": caller.principal.canonical_arn,
+            "client_arn": caller.arn,
+            "client_user_id": caller.unique_id,
+        }
+        return {name: value for name, value in known.items() if name in self.iam_metadata}
+
+
+@keeps_omitted
+class WriteIdentity(Struct):
+    """The fields of `config/identity`. Fields that are left out keep their values."""
+
+    iam_alias: Annotated[
+        str | None, Meta(description="Name of the alias: `role_id`, `unique_id`, `canonical_arn` or `full_arn`.")
+    ] = None
+    iam_metadata: Annotated[
+        list[str] | None,
+        Meta(
+            description="Metadata of aliases and tokens: `account_id`, `auth_type`, `canonical_arn`, `client_arn`, "
+            "`client_user_id`. `default` stands for the first two."
+        ),
+    ] = None
+    ec2_alias: Annotated[str | None, _FOR_EC2, HIDDEN] = None
+    ec2_metadata: Annotated[list[str] | None, _FOR_EC2, HIDDEN] = None
+
+
+class AliasOperations(Engine):
+    """The path `config/identity`."""
+
+    @operation(IDENTITY, update=WriteIdentity)
+    def write_identity(self, ctx: Context, body: WriteIdentity) -> Response:
+        """Choose the names and the metadata of aliases."""
+        # As in Vault, null empties a list. Terraform sends that for one that is not set.
+        given = ctx.request.parameters()
+        sent = structs.replace(body, **{name: [] for name in _METADATA if given.get(name, "") is None})
+        ctx.storage.put(IDENTITY, changed_identity(stored_identity(ctx.storage), sent))
+        return Response()
+
+    @operation(IDENTITY, read=True)
+    @hints(title="Aliases")
+    def read_identity(self, ctx: Context) -> Response:
+        """Return the settings of aliases."""
+        return Response(dict(sorted(structs.asdict(stored_identity(ctx.storage)).items())))
+
+
+def stored_identity(storage: Storage) -> Identity:
+    return storage.recall(IDENTITY, Identity) or Identity()
+
+
+def changed_identity(before: Identity, sent: WriteIdentity) -> Identity:
+    """Return the settings with the written fields.
+
+    Raises:
+        InvalidRequest: a field is invalid.
+    """
+    after = overwritten(before, sent)
+    for name, allowed in _ALIASES.items():
+        if (value := getattr(after, name)) not in allowed:
+            raise InvalidRequest(f'{name} of "{value[:64]}" not in set of allowed values: [{" ".join(allowed)}]')
+    return structs.replace(after, **{name: _chosen(getattr(after, name), known) for name, known in _METADATA.items()})
+
+
+def _chosen(names: list[str], known: tuple[str, ...]) -> tuple[str, ...]:
+    chosen = {name.strip().lower() for name in names} - {""}
+    if chosen == {"default"}:
+        return _USUAL
+    if "default" in chosen:
+        raise InvalidRequest("default can't be used in combination with other fields")
+    if unknown := chosen.difference(known):
+        raise InvalidRequest(
+            f'"{min(unknown)[:64]}" contains an unavailable field, please select from "{", ".join(known)}"'
+        )
+    return tuple(sorted(chosen))

@@ -1,0 +1,79 @@
+"""Asks STS who has signed a request.
+
+Only the configuration selects the address; with `use_sts_region_from_client`, the client selects one of AWS's own. The
+response counts only if it is exactly one identity, whose parts agree.
+"""
+
+import re
+from collections.abc import Awaitable
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.methods.aws.principals import Caller, principal_of
+from conclave.methods.aws.settings import Config
+from conclave.methods.aws.signed_requests import SignedRequest
+from conclave.sdk import InvalidRequest, MountContext, Unavailable
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.aws import GLOBAL_STS, AwsError, is_retryable, parse_reply, sts_endpoint
+from conclave.sdk.connectors.http_client import HttpClients, Reply
+from conclave.sdk.connectors.retries import ATTEMPTS_MAX, with_retries
+
+_PUBLIC_REGION: Final = re.compile(
+    r"(af|ap|ca|cn|eu|eusc-de|il|me|mx|sa|us|us-gov)-(central|east|west|(north|south)(east|west)?)-[1-9][0-9]?"
+)
+"""Other words can name hosts of AWS's customers: `sts.s3-us-west-2.amazonaws.com` is a bucket."""
+_USER_ID: Final = re.compile(r"\w{1,128}(:[!-~]{1,128})?", re.ASCII)
+
+
+class _Sts(Struct, frozen=True):
+    address: str
+
+
+def sts_address(config: Config, region: str) -> str:
+    """Return the address that gets a request which is signed for a region.
+
+    Raises:
+        InvalidRequest: the region matters, and AWS has none like it.
+    """
+    if config.sts_endpoint or not config.use_sts_region_from_client:
+        return config.sts_endpoint or GLOBAL_STS.address
+    if not _PUBLIC_REGION.fullmatch(region):
+        raise InvalidRequest(f"unable to get regional STS endpoint for region: {region[:64]}")
+    return sts_endpoint(region).address
+
+
+async def caller_of(ctx: MountContext, config: Config, request: SignedRequest) -> Caller:
+    """Send a signed request to STS, and return its signer.
+
+    Raises:
+        InvalidRequest: STS rejects it or fails, or the signer is neither a user nor a role. Vault has one status for all.
+    """
+    address = sts_address(config, request.region)
+    clients = ctx.resource("sts", _Sts(config.sts_endpoint), lambda _: HttpClients())
+
+    def send() -> Awaitable[Reply]:
+        return clients.call(request.method, address + request.target, value=request.body, headers=request.headers)
+
+    attempts_max = ATTEMPTS_MAX if config.max_retries < 0 else config.max_retries + 1
+    try:
+        with health_of(ctx, "aws").watching("sts"):
+            outcome = _outcome(await with_retries(send, when=is_retryable, attempts_max=attempts_max), request)
+    except Unavailable as error:
+        outcome = str(error)
+    if isinstance(outcome, str):
+        raise InvalidRequest(f"error making upstream request: {outcome}")
+    return outcome
+
+
+def _outcome(reply: Reply, request: SignedRequest) -> Caller | str:
+    """Return the signer, or the reason for which a healthy STS rejects the request."""
+    try:
+        result = parse_reply(reply, "GetCallerIdentity", request.secrets)
+    except AwsError as rejection:
+        return str(rejection)
+    arn, account, user_id = result.text("Arn"), result.text("Account"), result.text("UserId", _USER_ID)
+    principal = principal_of(arn)
+    if principal.account != account:
+        raise Unavailable("AWS responded to GetCallerIdentity with an ARN of another account")
+    return Caller(arn, user_id.partition(":")[0], principal)

@@ -1,0 +1,129 @@
+"""Looks up users and roles in IAM: their unique ids for a role's ARNs, and their paths for its wildcards.
+
+IAM finds a name in the account of the credentials, so a result counts only if its ARN has the account that was asked for.
+The cache has the account in its keys too (CVE-2025-11621).
+"""
+
+import asyncio
+import re
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from conclave.methods.aws.principals import Caller, Principal, matches, may_match, principal_of
+from conclave.methods.aws.roles import Role
+from conclave.methods.aws.settings import ACCOUNTS, AccountRole, stored_config
+from conclave.sdk import InvalidRequest, MountContext, RequestError, Unavailable
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.aws import AwsClient, AwsError, AwsSettings
+from conclave.sdk.formats import NANOSECONDS
+
+CACHED_SECONDS: Final = 300
+"""How long the path of a user or role is remembered; IAM throttles at a few calls per second."""
+CACHED_MAX: Final = 4096
+LOOKUPS_MAX: Final = 8
+"""Simultaneous look-ups for one write of a role."""
+_ELEMENTS: Final = {"user": "User", "role": "Role", "instance-profile": "InstanceProfile"}
+_REGIONS: Final = {
+    "aws": "us-east-1",
+    "aws-cn": "cn-north-1",
+    "aws-eusc": "eusc-de-east-1",
+    "aws-us-gov": "us-gov-west-1",
+}
+"""A region of each public partition, which selects its IAM."""
+_UNIQUE_ID: Final = re.compile(r"\w{1,128}", re.ASCII)
+
+
+class _Entry(NamedTuple):
+    arn: str
+    unique_id: str
+
+
+class _Iam(AwsClient):
+    """A client with its recent results, each with the time of its expiry."""
+
+    def __init__(self, settings: AwsSettings) -> None:
+        super().__init__(settings)
+        self.recent: dict[tuple[str, str, AccountRole | None], tuple[_Entry, int]] = {}
+
+
+async def unique_ids(ctx: MountContext, arns: Sequence[str]) -> list[str]:
+    """Return the current unique id for each ARN.
+
+    Raises:
+        InvalidRequest: one is invalid, or IAM does not return it.
+    """
+
+    async def resolved(arn: str) -> str | InvalidRequest:
+        try:
+            return (await _look_up(ctx, principal_of(arn))).unique_id
+        except RequestError as error:
+            return InvalidRequest(f'unable to resolve ARN "{arn}" to internal ID: {error}')
+
+    found = []
+    for start in range(0, len(arns), LOOKUPS_MAX):
+        for each in await asyncio.gather(*map(resolved, arns[start : start + LOOKUPS_MAX])):
+            if isinstance(each, InvalidRequest):
+                raise each
+            found.append(each)
+    return found
+
+
+async def is_bound(ctx: MountContext, role: Role, caller: Caller) -> bool:
+    """Tell whether a role accepts a caller. As in Vault, a wildcard matches only in accounts that the method can look into.
+
+    Raises:
+        InvalidRequest: that depends on the caller's path, and IAM does not return it.
+    """
+    if role.names(caller):
+        return True
+    wildcards = [each for each in role.wildcards if may_match(each, caller.principal)]
+    if not wildcards:
+        return False
+    try:
+        entry = await _recent_entry(ctx, caller)
+    except RequestError as error:
+        raise InvalidRequest(f'error looking up full ARN of "{caller.arn}": {error}') from None
+    # With another id, the name now belongs to another user or role.
+    return entry.unique_id == caller.unique_id and any(matches(each, entry.arn) for each in wildcards)
+
+
+async def _recent_entry(ctx: MountContext, caller: Caller) -> _Entry:
+    recent = _client(ctx, caller.principal).recent
+    key = (caller.principal.canonical_arn, caller.unique_id, _account_role(ctx, caller.principal))
+    if key in recent and ctx.now_ns < recent[key][1]:
+        return recent[key][0]
+    entry = await _look_up(ctx, caller.principal)
+    if entry.unique_id == caller.unique_id:  # Otherwise IAM may only be behind STS.
+        recent[key] = entry, ctx.now_ns + CACHED_SECONDS * NANOSECONDS
+        if len(recent) > CACHED_MAX:
+            del recent[next(iter(recent))]
+    return entry
+
+
+async def _look_up(ctx: MountContext, principal: Principal) -> _Entry:
+    client: AwsClient = _client(ctx, principal)
+    if role := _account_role(ctx, principal):
+        client = client.assuming(role.sts_role, role.external_id)
+    element = _ELEMENTS[principal.kind]
+    elsewhere = f"if the account {principal.account} is not that of the method's credentials, check its config/sts"
+    with health_of(ctx, "aws").watching("iam"):
+        try:
+            result = await client.iam(f"Get{element}", {f"{element}Name": principal.name})
+        except AwsError as error:
+            raise InvalidRequest(f"{error}; {elsewhere}" if error.code == "NoSuchEntity" else str(error)) from None
+        entry = _Entry(result.text(f"{element}/Arn"), result.text(f"{element}/{element}Id", _UNIQUE_ID))
+    found = principal_of(entry.arn)
+    if found.account_prefix != principal.account_prefix:
+        raise InvalidRequest(f"IAM has looked in another account; {elsewhere}")
+    if found.canonical_arn.lower() != principal.canonical_arn.lower():  # IAM ignores the case of names.
+        raise Unavailable(f"AWS responded to Get{element} with another name")
+    return entry
+
+
+def _client(ctx: MountContext, principal: Principal) -> _Iam:
+    region = _REGIONS.get(principal.partition, "")
+    return ctx.resource(f"iam/{region}", stored_config(ctx.storage).connection(ctx, region), _Iam)
+
+
+def _account_role(ctx: MountContext, principal: Principal) -> AccountRole | None:
+    return ctx.storage.recall(f"{ACCOUNTS}/{principal.account}", AccountRole)

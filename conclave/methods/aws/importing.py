@@ -1,0 +1,133 @@
+"""The configuration, roles and tokens of an aws auth mount of Vault or OpenBao.
+
+A role that relies on a check of EC2 instances is left out. So are all roles if the configuration is, because logins would no
+longer need the server's id.
+"""
+
+from typing import Final
+
+from typing_extensions import override
+
+from conclave.methods.aws import Evidence
+from conclave.methods.aws.aliases import IDENTITY, Identity, WriteIdentity, changed_identity
+from conclave.methods.aws.roles import EC2_FIELDS, IAM, Role
+from conclave.methods.aws.settings import (
+    ACCOUNTS,
+    CLIENT,
+    FIXED_STS,
+    WEB_IDENTITY_FIELDS,
+    AccountRole,
+    Config,
+    checked_config,
+)
+from conclave.sdk.auth.named_roles import role_path
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.importing import (
+    ImportContext,
+    ImportedLogin,
+    Importer,
+    Record,
+    SourceLogin,
+    Unsupported,
+    token_parameters,
+)
+from conclave.sdk.importing.external import note_root_schedule, noting_rejection
+
+_OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period")}
+_OF_EC2: Final = ("config/certificate/", "config/tidy/", "whitelist/", "blacklist/", "accesslist/", "denylist/")
+
+
+class AwsImporter(Importer):
+    known_paths = (CLIENT, IDENTITY, f"{ACCOUNTS}/", "config/version", "role/", *_OF_EC2)
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        is_complete = True
+        for path, convert in ((CLIENT, _config), (IDENTITY, _identity)):
+            if record := ctx.source.record(path):
+                with ctx.item(path, "", record):
+                    ctx.storage.put(path, convert(ctx, record))
+                is_complete &= ctx.storage.exists(path)
+        for account, record in ctx.source.records(f"{ACCOUNTS}/"):
+            with ctx.item(f"{ACCOUNTS}/{account}", "aws_auth_accounts", record):
+                ctx.storage.put(
+                    f"{ACCOUNTS}/{account}", AccountRole(record.text("sts_role"), record.text("external_id"))
+                )
+        for name, record in ctx.source.records("role/"):
+            with ctx.item(f"role/{name}", "aws_auth_roles", record):
+                if not is_complete:
+                    raise Unsupported("the mount's configuration is left out", "write the configuration, then the role")
+                ctx.storage.put(role_path(name), _role(ctx, record))
+
+    @override
+    def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
+        """Keep the signer for renewals. A token of the type ec2 has none, and is not renewed."""
+        del ctx
+        known = {**login.metadata, **login.internal_data}
+        parts = [str(known.get(name) or "") for name in ("role_name", "canonical_arn", "client_user_id")]
+        is_plain = all(parts) and not known.get("inferred_entity_id")
+        return ImportedLogin(login.metadata, Evidence(*parts).text() if is_plain else "")
+
+
+def _config(ctx: ImportContext, record: Record) -> Config:
+    config = Config(
+        access_key=record.text("access_key"),
+        secret_key=record.text("secret_key"),
+        endpoint=record.text("endpoint"),
+        iam_endpoint=record.text("iam_endpoint"),
+        sts_endpoint=record.text("sts_endpoint"),
+        sts_region=record.text("sts_region"),
+        use_sts_region_from_client=record.flag("use_sts_region_from_client"),
+        iam_server_id_header_value=record.text("iam_server_id_header_value"),
+        allowed_sts_header_values=record.texts("allowed_sts_header_values"),
+        max_retries=max(record.integer("max_retries"), -1),
+        disable_automated_rotation=record.flag("disable_automated_rotation"),
+    )
+    note_root_schedule(ctx, CLIENT, record)
+    record.ignore(*WEB_IDENTITY_FIELDS)
+    if record.text("identity_token_audience"):
+        ctx.note(
+            CLIENT, "Conclave has no workload identity federation", "set access_key, or give the nodes an AWS role"
+        )
+    elif ctx.request.namespace and not config.access_key:
+        ctx.note(CLIENT, "in a namespace, the node's AWS credentials cannot be used", "set access_key and secret_key")
+    if config.use_sts_region_from_client and config.sts_endpoint:
+        ctx.note(CLIENT, FIXED_STS, "remove sts_endpoint if clients sign for several regions")
+    with noting_rejection(ctx, CLIENT):
+        config = checked_config(ctx, config)
+    return config  # noqa: RET504  # After a rejection, it is the unchecked one.
+
+
+def _identity(_ctx: ImportContext, record: Record) -> Identity:
+    sent = WriteIdentity(
+        iam_alias=record.text("iam_alias") or None,
+        iam_metadata=_metadata_names(record.child("iam_auth_metadata_handler")),
+        ec2_alias=record.text("ec2_alias") or None,
+        ec2_metadata=_metadata_names(record.child("ec2_auth_metadata_handler")),
+    )
+    return changed_identity(Identity(), sent)
+
+
+def _metadata_names(handler: Record) -> list[str] | None:
+    return None if handler.get("auth_metadata") is None else handler.texts("auth_metadata")
+
+
+def _role(ctx: ImportContext, record: Record) -> Role:
+    remedy = "write a role of the type iam for the instances' IAM role"
+    if record.text("auth_type") != IAM:
+        raise Unsupported("Conclave has no auth type ec2", remedy)
+    if checks := [name for name in EC2_FIELDS if record.get(name) or record.get(f"{name}_list")]:
+        raise Unsupported(f"Conclave does not look at EC2 instances, as {', '.join(checks)} would need", remedy)
+    record.ignore("hmac_key", "version")  # The key signs role tags.
+    return Role(
+        id=record.text("role_id") or new_uuid(ctx.random),
+        arns=_listed(record, "bound_iam_principal_arn"),
+        unique_ids=_listed(record, "bound_iam_principal_id"),
+        resolves_ids=record.flag("resolve_aws_unique_ids"),
+        parameters=token_parameters(record, **_OLDER_FIELDS),
+    )
+
+
+def _listed(record: Record, name: str) -> list[str]:
+    """Return a list that early versions stored as one value."""
+    return [one] if (one := record.text(name)) else record.texts(f"{name}_list")

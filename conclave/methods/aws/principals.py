@@ -1,0 +1,79 @@
+"""The ARNs of IAM users and roles, and Vault's wildcards for them. Pure. Source: AWS's page "IAM identifiers"."""
+
+import re
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.sdk import InvalidRequest
+
+_NAME: Final = r"[\w+=,.@-]{1,128}"
+_ARN: Final = re.compile(
+    rf"arn:(?P<partition>aws[a-z-]{{0,16}}):(?:iam::(?P<account>\d{{12}}):(?P<kind>user|role|instance-profile)/"
+    rf"(?:[!-~]{{1,510}}/)?(?P<name>{_NAME})|sts::(?P<assumed_in>\d{{12}}):assumed-role/(?P<role>{_NAME})/"
+    rf"(?P<session>{_NAME}))",
+    re.ASCII,
+)
+
+
+class Principal(Struct, frozen=True):
+    """A user or a role. It has no path, because the ARN of a role's session has none."""
+
+    partition: str
+    account: str
+    kind: str  # "user", "role" or "instance-profile"
+    name: str
+    session: str = ""
+
+    @property
+    def account_prefix(self) -> str:
+        """The start of the ARNs in its account."""
+        return f"arn:{self.partition}:iam::{self.account}:"
+
+    @property
+    def canonical_arn(self) -> str:
+        """Its ARN without path and session."""
+        return f"{self.account_prefix}{self.kind}/{self.name}"
+
+
+class Caller(Struct, frozen=True):
+    """The signer of a login, according to STS.
+
+    Attributes:
+        unique_id: that of the user or role; one that is deleted and created again gets another.
+    """
+
+    arn: str
+    unique_id: str
+    principal: Principal
+
+
+def principal_of(arn: str) -> Principal:
+    """Parse an ARN.
+
+    Raises:
+        InvalidRequest: it is something else, such as an account's root user or a federated user.
+    """
+    found = _ARN.fullmatch(arn)
+    if found is None:
+        raise InvalidRequest(f'error parsing arn "{arn[:200]}": it names no IAM user, role or session of a role')
+    if found["role"]:
+        return Principal(found["partition"], found["assumed_in"], "role", found["role"], found["session"])
+    return Principal(found["partition"], found["account"], found["kind"], found["name"])
+
+
+def is_wildcard(bound: str) -> bool:
+    return bound.endswith("*")
+
+
+def matches(wildcard: str, arn: str) -> bool:
+    """Compare as Vault does: a `*` counts only at the end and at the start, and alone it matches nothing."""
+    if wildcard == "*":
+        return False
+    return wildcard[1:-1] in arn if wildcard.startswith("*") else arn.startswith(wildcard[:-1])
+
+
+def may_match(wildcard: str, principal: Principal) -> bool:
+    """Tell whether a wildcard matches a principal with some path."""
+    start = f"{principal.account_prefix}{principal.kind}/"
+    return wildcard != "*" and (wildcard.startswith(("*", start)) or matches(wildcard, start))

@@ -1,0 +1,154 @@
+"""Roles of the aws method, and their validation. Pure."""
+
+from collections.abc import Iterator
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.methods.aws.principals import Caller, is_wildcard
+from conclave.methods.aws.signed_requests import NO_EC2
+from conclave.sdk import HIDDEN, InvalidRequest, TokenParameters, common, keeps_omitted
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.formats import clean_value
+
+IAM: Final = "iam"
+ARNS_MAX: Final = 256
+ARN_CHARACTERS_MAX: Final = 2048
+EC2_FIELDS: Final[dict[str, object]] = {
+    "allow_instance_migration": False,
+    "bound_account_id": [],
+    "bound_ami_id": [],
+    "bound_ec2_instance_id": None,
+    "bound_iam_instance_profile_arn": [],
+    "bound_iam_role_arn": [],
+    "bound_region": [],
+    "bound_subnet_id": [],
+    "bound_vpc_id": [],
+    "disallow_reauthentication": False,
+    "inferred_aws_region": "",
+    "inferred_entity_type": "",
+    "role_tag": "",
+}
+"""The fields that need a look at an EC2 instance, with the values that Vault shows for a role without them."""
+_ONLY_EMPTY = Meta(description="Must be empty: Conclave does not look at EC2 instances.")
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """A role as it is stored. New fields come last, with defaults.
+
+    Attributes:
+        unique_ids: with `resolves_ids`, those of the ARNs without a wildcard, from the time when they were written.
+    """
+
+    id: str
+    arns: list[str] = []
+    unique_ids: list[str] = []
+    resolves_ids: bool = True
+    parameters: TokenParameters = TokenParameters()
+
+    @property
+    def wildcards(self) -> list[str]:
+        return [arn for arn in self.arns if is_wildcard(arn)]
+
+    @property
+    def unresolved_arns(self) -> list[str]:
+        """The ARNs whose ids must be looked up before the role is stored."""
+        return [arn for arn in self.arns if not is_wildcard(arn)] if self.resolves_ids and not self.unique_ids else []
+
+    def names(self, caller: Caller) -> bool:
+        """Tell whether the role accepts a caller without its wildcards."""
+        if not self.resolves_ids:
+            return caller.principal.canonical_arn in self.arns
+        accounts = (arn.replace(":sts::", ":iam::", 1) for arn in self.arns)
+        return caller.unique_id in self.unique_ids and any(
+            arn.startswith(caller.principal.account_prefix) for arn in accounts
+        )
+
+
+@common("bound_iam_principal_arn", "resolve_aws_unique_ids", "token_policies", "token_ttl")
+@keeps_omitted
+class WriteRole(TokenFields):
+    """The fields of a role. Fields that are left out keep their values."""
+
+    bound_iam_principal_arn: Annotated[
+        list[str] | None,
+        Meta(description="ARNs of the accepted IAM users and roles; each may end in the wildcard `*`."),
+    ] = None
+    resolve_aws_unique_ids: Annotated[
+        bool | None,
+        Meta(description="Whether to reject a later user or role with the same name; true by default, and then final."),
+    ] = None
+    auth_type: Annotated[str | None, Meta(description="Must be `iam`."), HIDDEN] = None
+    allow_instance_migration: Annotated[bool | None, _ONLY_EMPTY, HIDDEN] = None
+    bound_account_id: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
+    bound_ami_id: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
+    bound_ec2_instance_id: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
+    bound_iam_instance_profile_arn: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
+    bound_iam_role_arn: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
+    bound_region: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
+    bound_subnet_id: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
+    bound_vpc_id: Annotated[list[str] | None, _ONLY_EMPTY, HIDDEN] = None
+    disallow_reauthentication: Annotated[bool | None, _ONLY_EMPTY, HIDDEN] = None
+    inferred_aws_region: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
+    inferred_entity_type: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
+    role_tag: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
+
+
+def changed(role: Role | None, sent: WriteRole, new_id: str) -> Role:
+    """Return a role with the written fields; `role` is None for a new one. Written ARNs have no unique ids yet.
+
+    Raises:
+        InvalidRequest: a field is invalid.
+    """
+    _check_type(sent, is_new=role is None)
+    if role and role.resolves_ids and sent.resolve_aws_unique_ids is False:
+        raise InvalidRequest("changing resolve_aws_unique_ids from true to false is not allowed")
+    after = role or Role(new_id)
+    if sent.resolve_aws_unique_ids is not None:
+        after = structs.replace(after, resolves_ids=sent.resolve_aws_unique_ids)
+    if sent.bound_iam_principal_arn is not None:
+        after = structs.replace(after, arns=_cleaned(sent.bound_iam_principal_arn), unique_ids=[])
+    if not after.arns:
+        raise InvalidRequest("at least one bound parameter should be specified on the role: bound_iam_principal_arn")
+    return structs.replace(after, parameters=token_fields.merged(after.parameters, sent))
+
+
+def _check_type(sent: WriteRole, *, is_new: bool) -> None:
+    if sent.auth_type and sent.auth_type != IAM:
+        if not is_new:
+            raise InvalidRequest("changing auth_type on a role is not allowed")
+        raise InvalidRequest(NO_EC2 if sent.auth_type == "ec2" else f"unrecognized auth_type: {sent.auth_type[:64]}")
+    for name in EC2_FIELDS:
+        if getattr(sent, name):
+            raise InvalidRequest(
+                f"specified {name}, but Conclave has no auth type ec2 and does not infer instances; "
+                "use bound_iam_principal_arn"
+            )
+
+
+def _cleaned(arns: list[str]) -> list[str]:
+    if len(arns) > ARNS_MAX or any(len(arn) > ARN_CHARACTERS_MAX for arn in arns):
+        raise InvalidRequest(f"a role has at most {ARNS_MAX} ARNs of {ARN_CHARACTERS_MAX} characters")
+    return list(filter(None, map(clean_value, arns)))
+
+
+def warnings(role: Role) -> Iterator[str]:
+    """Yield a sentence for each ARN that Vault accepts too, but that matches nobody."""
+    for arn in role.arns:
+        if arn == "*" or "*" in (arn[1:-1] if is_wildcard(arn) else arn):
+            yield f'"{arn}" matches nobody: `*` is a wildcard only at the end of an ARN'
+        elif not (role.resolves_ids or is_wildcard(arn)) and arn.count("/") > 1:
+            yield f'"{arn}" matches nobody: without resolve_aws_unique_ids, write the ARN without its path'
+
+
+def described(role: Role) -> dict[str, Any]:
+    """Return the fields of a role for a response."""
+    shown = {
+        "auth_type": IAM,
+        "bound_iam_principal_arn": role.arns,
+        "bound_iam_principal_id": role.unique_ids,
+        "resolve_aws_unique_ids": role.resolves_ids,
+        "role_id": role.id,
+    }
+    return dict(sorted((EC2_FIELDS | shown | token_fields.describe(role.parameters)).items()))

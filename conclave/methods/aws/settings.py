@@ -1,0 +1,246 @@
+"""How the method reaches AWS: `config/client`, the rotation of its key, and the roles in other accounts."""
+
+import re
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import Meta, Struct, structs
+
+from conclave.sdk import (
+    HIDDEN,
+    NOT_SECRET,
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Storage,
+    common,
+    confidential,
+    hints,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.auth.checks import overwritten
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.aws import AwsSettings, Key, RootKey, check_settings
+from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.formats import Seconds, clean_value
+
+CLIENT: Final = "config/client"
+ACCOUNTS: Final = "config/sts"
+ALLOWED_HEADERS_MAX: Final = 64
+WEB_IDENTITY_FIELDS: Final[dict[str, object]] = {"identity_token_audience": "", "identity_token_ttl": 0, "role_arn": ""}
+"""Those of Vault Enterprise's workload identity federation, with their empty values."""
+FIXED_STS: Final = "use_sts_region_from_client has no effect while sts_endpoint is set: all logins go to that address"
+_ACCOUNT_ID: Final = re.compile(r"[0-9]{12}")
+_Text: TypeAlias = Annotated[str, Meta(max_length=2048)]
+_ONLY_EMPTY = Meta(description="Must be empty: Conclave issues no identity tokens for its own mounts.")
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration. New fields come last, with defaults."""
+
+    access_key: str = ""
+    secret_key: str = ""
+    endpoint: str = ""
+    iam_endpoint: str = ""
+    sts_endpoint: str = ""
+    sts_region: str = ""
+    use_sts_region_from_client: bool = False
+    iam_server_id_header_value: str = ""
+    allowed_sts_header_values: list[str] = []
+    max_retries: int = -1
+    disable_automated_rotation: bool = False
+
+    def __repr__(self) -> str:
+        return f"Config({self.access_key!r})"
+
+    def for_logins(self) -> "Config":
+        """Return it without the key, whose rotation must not fail a login."""
+        return structs.replace(self, access_key="", secret_key="")
+
+    def connection(self, ctx: Context, region: str = "") -> AwsSettings:
+        """Return the settings of the method's own calls; `region` applies unless `sts_region` is set."""
+        return AwsSettings(
+            self.access_key,
+            self.secret_key,
+            region=self.sts_region or region,
+            iam_endpoint=self.iam_endpoint,
+            sts_endpoint=self.sts_endpoint,
+            sts_region=self.sts_region,
+            max_retries=self.max_retries,
+            is_confined=bool(ctx.request.namespace),
+        )
+
+
+class AccountRole(Struct, frozen=True, array_like=True):
+    """The role that the method assumes to look up the users and roles of another account."""
+
+    sts_role: str = ""
+    external_id: str = ""
+
+
+@common("iam_server_id_header_value", "access_key", "secret_key", "sts_endpoint", "sts_region")
+@keeps_omitted
+class WriteConfig(RootRotation):
+    """The fields of `config/client`. Fields that are left out keep their values."""
+
+    access_key: Annotated[
+        str | None, Meta(description="The key for look-ups in IAM; by default, the node's credentials."), NOT_SECRET
+    ] = None
+    secret_key: Annotated[str | None, Meta(description="Its secret."), confidential(set_if="access_key")] = None
+    iam_server_id_header_value: Annotated[
+        _Text | None,
+        Meta(description="What clients must sign as the header `X-Vault-AWS-IAM-Server-ID`."),
+    ] = None
+    iam_endpoint: Annotated[str | None, Meta(description="The address of IAM; by default AWS's.")] = None
+    sts_endpoint: Annotated[
+        str | None, Meta(description="The address of STS, which gets the logins; by default AWS's global one.")
+    ] = None
+    sts_region: Annotated[str | None, Meta(description="The region of that address, for the method's own calls.")] = (
+        None
+    )
+    use_sts_region_from_client: Annotated[
+        bool | None, Meta(description="Without `sts_endpoint`: send each login to AWS's STS in its signature's region.")
+    ] = None
+    allowed_sts_header_values: Annotated[
+        list[str] | None, Meta(description="The names of further headers that a signed request may have.")
+    ] = None
+    max_retries: Annotated[int | None, Meta(description="Retries of a throttled or failed call; -1: three.")] = None
+    endpoint: Annotated[_Text | None, Meta(description="Stored and returned only: EC2 is never called."), HIDDEN] = None
+    identity_token_audience: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
+    identity_token_ttl: Annotated[Seconds | None, _ONLY_EMPTY, HIDDEN] = None
+    role_arn: Annotated[str | None, _ONLY_EMPTY, HIDDEN] = None
+
+
+@keeps_omitted
+class WriteAccountRole(Struct):
+    """The fields of an account. Fields that are left out keep their values."""
+
+    sts_role: Annotated[_Text | None, Meta(description="The ARN of the role to assume in this account.")] = None
+    external_id: Annotated[_Text | None, Meta(description="The external id that its trust policy requires.")] = None
+
+
+def stored_config(storage: Storage) -> Config:
+    return storage.recall(CLIENT, Config) or Config()
+
+
+def _store_key(step: MountContext, key: Key) -> None:
+    config = stored_config(step.storage)
+    step.storage.put(CLIENT, structs.replace(config, access_key=key.access_key, secret_key=key.secret_key))
+
+
+_ROOT_KEY: Final = RootKey(lambda ctx: stored_config(ctx.storage).connection(ctx), _store_key)
+
+
+class SettingsOperations(Engine):
+    """The paths `config/client`, `config/rotate-root` and `config/sts`."""
+
+    @operation(CLIENT, update=WriteConfig)
+    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+        """Configure the access to AWS, and the server's id."""
+        reject_schedule(body)
+        for name in WEB_IDENTITY_FIELDS:
+            if getattr(body, name):
+                raise InvalidRequest(f"{name} is not supported: use access_key, or give the nodes an AWS role")
+        config = checked_config(ctx, overwritten(stored_config(ctx.storage), body))
+        if config.use_sts_region_from_client and config.sts_endpoint:
+            ctx.warn(FIXED_STS)
+        ctx.storage.put(CLIENT, config)
+        health_of(ctx, self.type).forget("sts", "iam")
+        return Response()
+
+    @operation(CLIENT, read=True)
+    @hints(title="Access to AWS")
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without the secret key."""
+        config = ctx.storage.get(CLIENT, Config)
+        if config is None:
+            raise NotFound
+        shown = structs.asdict(config) | {"allowed_sts_header_values": config.allowed_sts_header_values or None}
+        del shown["secret_key"]
+        shown |= WEB_IDENTITY_FIELDS | described_rotation(is_disabled=config.disable_automated_rotation)
+        return Response(dict(sorted(shown.items())))
+
+    @operation(CLIENT, delete=True)
+    @hints(destroys="The access key is lost, and logins no longer need the server's id.")
+    def delete_config(self, ctx: Context) -> Response:
+        """Delete the configuration."""
+        ctx.storage.delete(CLIENT)
+        return Response()
+
+    @operation("config/rotate-root", update=True)
+    @hints(
+        title="Rotate the access key",
+        destroys="The current key is deleted. Only this mount knows the new one, and nobody can read it.",
+    )
+    async def rotate_root(self, ctx: MountContext) -> Response:
+        """Replace the configured access key; nobody else knows the new one."""
+        return await _ROOT_KEY.rotate(ctx)
+
+    async def run_task(self, ctx: MountContext, task: str) -> None:
+        """Finish an interrupted rotation."""
+        del task
+        await _ROOT_KEY.resume(ctx)
+
+    @operation("config/sts/{account_id}", update=WriteAccountRole)
+    def write_account(self, ctx: Context, account_id: str, body: WriteAccountRole) -> Response:
+        """Name the role with which the method looks up the users and roles of another account."""
+        if not _ACCOUNT_ID.fullmatch(account_id):
+            raise InvalidRequest("the id of an AWS account has 12 digits")
+        path = f"{ACCOUNTS}/{account_id}"
+        role = overwritten(ctx.storage.get(path, AccountRole) or AccountRole(), body)
+        if not clean_value(role.sts_role):
+            raise InvalidRequest("missing sts role")
+        ctx.storage.put(path, AccountRole(clean_value(role.sts_role), clean_value(role.external_id)))
+        return Response()
+
+    @operation("config/sts/{account_id}", read=True)
+    def read_account(self, ctx: Context, account_id: str) -> Response:
+        """Return the role for another account."""
+        role = ctx.storage.get(f"{ACCOUNTS}/{account_id}", AccountRole)
+        if role is None:
+            raise NotFound
+        return Response({name: value for name, value in structs.asdict(role).items() if value})
+
+    @operation("config/sts/{account_id}", delete=True)
+    def delete_account(self, ctx: Context, account_id: str) -> Response:
+        """Delete the role for another account. Wildcards no longer match in that account."""
+        ctx.storage.delete(f"{ACCOUNTS}/{account_id}")
+        return Response()
+
+    @operation("config/sts", list=Page)
+    @operation("config/sts/", list=Page)
+    @hints(title="Other accounts")
+    def list_accounts(self, ctx: Context, body: Page) -> Response | Later:
+        """List the other accounts."""
+        return list_names(ctx.storage, ACCOUNTS, body)
+
+
+def checked_config(ctx: Context, config: Config) -> Config:
+    """Return a configuration without surrounding white space.
+
+    Raises:
+        InvalidRequest: a field is invalid.
+    """
+    checked = check_settings(config.connection(ctx))
+    server_id = clean_value(config.iam_server_id_header_value)
+    if config.iam_server_id_header_value and not (server_id and server_id.isascii() and server_id.isprintable()):
+        raise InvalidRequest("iam_server_id_header_value must be printable ASCII, and not only spaces")
+    headers = config.allowed_sts_header_values
+    if len(headers) > ALLOWED_HEADERS_MAX or any(len(name) > 128 for name in headers):
+        raise InvalidRequest(f"allowed_sts_header_values has at most {ALLOWED_HEADERS_MAX} names of 128 characters")
+    return structs.replace(
+        config,
+        access_key=checked.access_key,
+        secret_key=checked.secret_key,
+        iam_endpoint=checked.iam_endpoint,
+        sts_endpoint=checked.sts_endpoint,
+        sts_region=checked.sts_region,
+        iam_server_id_header_value=server_id,
+        allowed_sts_header_values=["-".join(map(str.capitalize, clean_value(name).split("-"))) for name in headers],
+    )

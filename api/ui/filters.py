@@ -13,8 +13,8 @@ from conclave.api.ui.client import encode_json
 from conclave.sdk.errors import RequestError
 
 _UNITS: Final = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
-_ABBREVIATIONS: Final = """ACL ACME API AWS CA CAS CIDR CIDRs CN CORS CRL CRLs CSR DER DN DNS EAB HMAC ID IDs IP JSON JWKS
-JWT LDAP MFA OCSP OIDC OTP OU PEM PGP QR SAN SANs SSH TLS TOTP TTL UI URI URIs URL URLs UUID"""
+_ABBREVIATIONS: Final = """ACL ACME API ARN ARNs AWS CA CAS CIDR CIDRs CN CORS CRL CRLs CSR DER DN DNS EAB HMAC IAM ID
+IDs IP JSON JWKS JWT LDAP MFA OCSP OIDC OTP OU PEM PGP QR SAN SANs SSH STS TLS TOTP TTL UI URI URIs URL URLs UUID"""
 _CAPITALS: Final = {word.lower(): word for word in _ABBREVIATIONS.split()}
 _ERROR_LIST: Final = re.compile(r"\A\d+ errors? occurred:\s*\* ")
 

@@ -1,6 +1,7 @@
 """A vault in memory with an aws mount, and an account in moto."""
 
 import asyncio
+import threading
 import time
 
 from conclave.sdk import Response
@@ -31,6 +32,19 @@ class World:
 
     def revoke(self, issued):
         return self.vault.write("sys/leases/revoke", {"lease_id": issued.lease.lease_id, "sync": True})
+
+    def lose_leadership_after(self, action):
+        """Let AWS execute the next such call; a new term begins before the node gets the response."""
+        replica = self.vault.fake.replica
+
+        def respond(forward):
+            response, changed = forward(), threading.Event()
+            for call in (replica.lose_leadership, replica.lead, changed.set):
+                self.vault._loop.call_soon_threadsafe(call)
+            changed.wait(WAIT_SECONDS_MAX)
+            return response
+
+        self.front.on(action, respond, times=1)
 
     def until(self, condition, step_seconds=0):
         """Let the leader's jobs run until a condition holds; the clock advances by a step whenever none runs."""

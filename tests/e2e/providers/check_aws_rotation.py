@@ -3,9 +3,11 @@
 import pytest
 
 from tests.clients import is_done, rejection
+from tests.engines.aws import conftest
 from tests.engines.aws.world import key_of
 
 ROTATE = "aws/config/rotate-root"
+moto, world = conftest.moto, conftest.world
 
 
 def root_id(world):
@@ -26,14 +28,15 @@ def test_a_rotation_replaces_the_key_of_the_mount(world):
     assert world.issue()
 
 
-def test_a_new_key_whose_response_is_lost_is_deleted(world):
-    world.front.fail("CreateAccessKey", is_applied=True)
-    rejection(world.vault.write(ROTATE))
-    assert len(world.aws.key_ids("vault")) == 2
+@pytest.mark.parametrize("action", ["CreateAccessKey", "DeleteAccessKey"])
+def test_the_next_leader_finishes_a_rotation_or_deletes_its_key(world, action):
+    world.lose_leadership_after(action)
+    world.vault.write(ROTATE)
 
     world.pass_time(31)
 
-    assert world.aws.key_ids("vault") == [root_id(world)] == [world.aws.root.access_key]
+    assert world.aws.key_ids("vault") == [root_id(world)]
+    assert (root_id(world) == world.aws.root.access_key) == (action == "CreateAccessKey")
 
 
 @pytest.mark.parametrize("is_accepted", [True, False])
@@ -95,7 +98,7 @@ def test_a_static_role_survives_a_lost_key(world):
     assert world.aws.key_ids("web") == [own.access_key]
     world.write("aws/static-roles/web", username="web", rotation_period=60)
     first = static_key(world)
-    world.front.fail("CreateAccessKey", times=1, is_applied=True)
+    world.lose_leadership_after("CreateAccessKey")
 
     world.until(lambda: static_key(world) != first, step_seconds=10)
 

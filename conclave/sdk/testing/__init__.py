@@ -4,7 +4,7 @@
         vault.mount("greetings")
         vault.write("greetings/people/ada", {"text": "good morning"})
 
-The line `pytest_plugins = ["conclave.sdk.testing"]` in `conftest.py` adds the fixture `vault`. Without that line, pytest
+The line `pytest_plugins = ["conclave.sdk.testing"]` in a conftest.py adds the fixture `vault`. Without that line, pytest
 loads nothing of Conclave.
 
 The server is built from the layers above the SDK, so its code is in `conclave/testing/`. PYTEST_DONT_REWRITE keeps pytest

@@ -60,6 +60,7 @@ nav:
           - Azure service principals: guides/secrets/azure.md
           - Consul tokens: guides/secrets/consul.md
           - Nomad tokens: guides/secrets/nomad.md
+          - Google Cloud tokens and keys: guides/secrets/gcp.md
           - Kubernetes service account tokens: guides/secrets/kubernetes.md
           - SSH without permanent keys: guides/secrets/ssh.md
           - Automatic certificates with ACME: guides/secrets/acme.md
@@ -71,6 +72,7 @@ nav:
           - Policies: guides/auth/policies.md
           - AppRole: guides/auth/approle.md
           - Single sign-on: guides/auth/single-sign-on.md
+          - Log in from Google Cloud: guides/auth/gcp.md
           - Log in with GitHub: guides/auth/github.md
           - Log in with Okta: guides/auth/okta.md
           - Let pods log in: guides/auth/pods.md
@@ -117,6 +119,7 @@ nav:
               - consul: reference/api/secrets/consul.md
               - cubbyhole: reference/api/secrets/cubbyhole.md
               - database: reference/api/secrets/database.md
+              - gcp: reference/api/secrets/gcp.md
               - identity: reference/api/secrets/identity.md
               - kubernetes: reference/api/secrets/kubernetes.md
               - kubernetes-signer: reference/api/secrets/kubernetes-signer.md
@@ -134,6 +137,7 @@ nav:
               - aws: reference/api/auth/aws.md
               - azure: reference/api/auth/azure.md
               - cert: reference/api/auth/cert.md
+              - gcp: reference/api/auth/gcp.md
               - github: reference/api/auth/github.md
               - jwt: reference/api/auth/jwt.md
               - kubernetes: reference/api/auth/kubernetes.md

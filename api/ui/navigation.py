@@ -70,6 +70,7 @@ _ICONS: Final = {
     "consul": "share",
     "cubbyhole": "box",
     "database": "database",
+    "gcp": "cloud",
     "kv": "key",
     "kv-v2": "key",
     "nomad": "cluster",

@@ -20,6 +20,7 @@ REGISTRY: Final = Registry[Engine](
         "azure": "conclave.engines.azure:Azure",
         "cubbyhole": "conclave.engines.cubbyhole:Cubbyhole",
         "database": "conclave.engines.database:Database",
+        "gcp": "conclave.engines.gcp:Gcp",
         "identity": "conclave.engines.identity:Identity",
         "kubernetes": "conclave.engines.kubernetes:Kubernetes",
         "kubernetes-signer": "conclave.engines.kubernetes_signer:KubernetesSigner",

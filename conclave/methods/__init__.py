@@ -14,6 +14,7 @@ REGISTRY: Final = Registry[Engine](
         "aws": "conclave.methods.aws:Aws",
         "azure": "conclave.methods.azure:Azure",
         "cert": "conclave.methods.cert:Cert",
+        "gcp": "conclave.methods.gcp:Gcp",
         "github": "conclave.methods.github:GitHub",
         "jwt": "conclave.methods.jwt:Jwt",
         "kubernetes": "conclave.methods.kubernetes:Kubernetes",

@@ -1,6 +1,6 @@
-"""The parts of `conclave.formats` for engines: times, Base64, PEM, TLS, addresses, patterns, templates and pasted text."""
+"""The parts of `conclave.formats` for engines: times, Base64, PEM, HCL, TLS, addresses, patterns, templates and text."""
 
-from conclave.formats import base64_text, client_tls, libpq, pem
+from conclave.formats import base64_text, client_tls, hcl, libpq, pem
 from conclave.formats.base64_text import DATA_KIND, Data
 from conclave.formats.client_tls import Tls
 from conclave.formats.duration_fields import SECONDS_KIND, Seconds, SignedSeconds
@@ -28,6 +28,7 @@ __all__ = [
     "client_tls",
     "decode_text",
     "format_duration",
+    "hcl",
     "libpq",
     "matches_glob",
     "one_word",

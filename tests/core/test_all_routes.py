@@ -57,6 +57,7 @@ OPEN: Final = {
     "auth/aws/login",
     "auth/azure/login",
     "auth/cert/login",
+    "auth/gcp/login",
     "auth/github/login",
     "auth/jwt/login",
     "auth/jwt/oidc/auth_url",

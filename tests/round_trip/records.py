@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from conclave.core.state.cluster_settings import CORS_HEADERS
 from conclave.methods.aws.roles import EC2_FIELDS
+from conclave.methods.gcp.roles import OLDER_NAMES as GCP_OLDER_NAMES
 from conclave.system.routes.mounts import NewSettings
 from tests.engines.ldap.world import CONFIG
 from tests.round_trip.trials import PASSWORD_POLICY, Record
@@ -46,6 +47,12 @@ def setting(path: str, fields: dict[str, Any] | None = None, **more: Any) -> Rec
 
 
 ROOT_ROTATION = {"rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"}
+GCP_CONFIG = setting(
+    "config",
+    samples={"custom_endpoint": {"iam": "$outside"}},
+    rejected=ROOT_ROTATION | {"identity_token_audience", "identity_token_ttl", "service_account_email"},
+    unread={"credentials"},
+)
 KUBERNETES = {"kubernetes_host": "$outside", "disable_local_ca_jwt": True, "kubernetes_ca_cert": AUTHORITY.pem}
 SELECTOR = '{"matchLabels": {"team": "blue"}}'
 TEMPLATE = '{"team": {{identity.entity.name}}}'
@@ -167,6 +174,7 @@ ENGINE_RECORDS = {
         | {name: {"credential_type": None} for name in ("policy", "arn")},
         shown={"policy": {"policy_document": "{}"}, "arn": {"policy_arns": ["arn:aws:iam::1:policy/a"]}},
     ),
+    "gcp: config": GCP_CONFIG,
     "kubernetes: config": Record("config", KUBERNETES),
     "kubernetes: roles/{name}": Record(
         "roles/a",
@@ -507,6 +515,28 @@ METHOD_RECORDS = {
         samples={"role_type": "oidc", "bound_claims_type": "glob"},
         companions={"role_type": {"allowed_redirect_uris": ["$outside"]}},
     ),
+    "auth/gcp: config": replace(
+        GCP_CONFIG,
+        samples=GCP_CONFIG.samples
+        | {"iam_alias": "unique_id", "gce_alias": "instance_id", "iam_metadata": ["role"], "gce_metadata": ["zone"]},
+        unread={"credentials", "google_certs_endpoint"},
+    ),
+    "auth/gcp: role/{name}": Record(
+        "role/a",
+        {"type": "gce", "bound_zones": ["a"]},
+        samples={"type": "gce", "bound_labels": ["a:b"], "max_jwt_exp": 600},
+        companions={
+            "bound_zone": {"bound_zones": None},
+            **{
+                name: {"type": "iam", "bound_service_accounts": "*", "bound_zones": None}
+                for name in ("max_jwt_exp", "allow_gce_inference")
+            },
+        },
+        shown={
+            "bound_labels": {"bound_labels": {"a": "b"}},
+            **{older: {name: ["sample"]} for older, name in GCP_OLDER_NAMES.items()},
+        },
+    ),
     "auth/github: config": setting(
         "config",
         {"organization": "a", "organization_id": 1, "base_url": "$outside/"},
@@ -687,6 +717,9 @@ ACTIONS = {
         "auth/jwt: oidc/callback",
         "auth/token: lookup",
         "auth/token: lookup-self",
+        "gcp: key/{name}",
+        "gcp: roleset/{name}/key",
+        "gcp: static-account/{name}/key",
         "identity: oidc/provider/{name}/authorize",
         "sys: generate-root",
         "sys: generate-root-token/attempt",
@@ -701,6 +734,11 @@ ACTIONS = {
             for ceremony in ("rekey", "rekey-recovery-key", "rotate/root", "rotate/recovery")
             for step in ("init", "verify")
         ),
+    },
+    "it needs Google; tests/engines/gcp reads each field back": {
+        "gcp: impersonated-account/{name}",
+        "gcp: roleset/{name}",
+        "gcp: static-account/{name}",
     },
     "the same handler as a record that is tried": {
         "auth/oidc: config",

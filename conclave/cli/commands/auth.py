@@ -72,6 +72,7 @@ _HELP: Final = {
     "[aws_security_token=...]]: login with AWS credentials; by default those of this machine.",
     "azure": "role=... [resource=...] [client_id=...] [jwt=...]: login with a managed identity of Azure.",
     "cert": "[name=ROLE]: login with the client certificate of -client-cert and -client-key.",
+    "gcp": "role=... [credentials=@FILE] [service_account=...] [jwt_exp=15m]: login with an identity of Google Cloud.",
     "github": "[token=...]: login with a personal access token; else VAULT_AUTH_GITHUB_TOKEN, or a prompt.",
     "jwt": "role=... jwt=...: login with a signed token of an external system.",
     "kubernetes": "role=... jwt=@/var/run/secrets/kubernetes.io/serviceaccount/token: login of pods.",

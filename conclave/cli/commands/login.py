@@ -55,6 +55,7 @@ def login(call: Call) -> int:
         $ conclave login -method=approle role_id=... secret_id=...
         $ conclave login -method=aws role=web header_value=vault.example.com
         $ conclave login -method=azure role=web
+        $ conclave login -method=gcp role=web
 
     The method "oidc" opens a browser, in which you log in at your identity provider:
 

@@ -17,6 +17,7 @@ from conclave.client.errors import ServerError, UsageError
 CLOUDS: Final[dict[str, str]] = {
     "aws": "conclave.client.cloud_logins.aws:AwsLogin",
     "azure": "conclave.client.cloud_logins.azure:AzureLogin",
+    "gcp": "conclave.client.cloud_logins.gcp:GcpLogin",
 }
 """The `CloudLogin` of each method, as "module:class"."""
 

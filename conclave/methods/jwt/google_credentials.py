@@ -11,8 +11,6 @@ Source: RFC 7523; Google's pages "Using OAuth 2.0 for server to server applicati
 """
 
 import asyncio
-import importlib
-import logging
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar
@@ -26,6 +24,7 @@ from msgspec import Meta, Struct
 
 from conclave.methods.jwt.provider_config import CONFIG_BYTES_MAX, ProviderConfig
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
+from conclave.sdk.connectors.google.credentials import CLOUD_SCOPE, default_token, library
 from conclave.sdk.connectors.http_client import HttpClients, Reply, check_address, rejected
 from conclave.sdk.formats import NANOSECONDS, TextError, clean_value, decode_text, read_file
 
@@ -39,8 +38,6 @@ SCOPES: Final = (
 )
 KEPT_SECONDS: Final = 120
 """How long a token is used. A shared token of the node's platform may have only a few minutes left."""
-LIBRARY_SECONDS_MAX: Final = 5
-_CLOUD_SCOPE: Final = "https://www.googleapis.com/auth/cloud-platform"
 _ASSERTION_SECONDS: Final = 600
 _Bearer = Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
 
@@ -123,7 +120,7 @@ class AccessTokens:
             return await self._exchanged(*await ctx.call(partial(_signed_assertion, config, now_seconds)))
         if not config.impersonate_principal:
             return await ctx.call(partial(_default_token, *SCOPES))
-        headers = {"Authorization": f"Bearer {await ctx.call(partial(_default_token, _CLOUD_SCOPE))}"}
+        headers = {"Authorization": f"Bearer {await ctx.call(partial(_default_token, CLOUD_SCOPE))}"}
         account = f"{SIGNING_ADDRESS}/{quote(config.impersonate_principal, safe='@')}"
         if not config.gsuite_admin_impersonate:
             reply = await self._clients.call(
@@ -189,24 +186,8 @@ def _account(given: str) -> _Account:
 
 
 def _default_token(*scopes: str) -> str:
-    google = _library()
-    request = partial(google.transport.requests.Request(), timeout=LIBRARY_SECONDS_MAX)
-    try:
-        credentials, _ = google.default(scopes=scopes, request=request)
-        credentials.refresh(request)
-    except google.exceptions.GoogleAuthError as error:  # Its text may quote a response with a token.
-        raise Unavailable(f"the node's default credentials for Google do not work: {type(error).__name__}") from None
-    return str(credentials.token)
+    return default_token(_library(), scopes)
 
 
 def _library() -> Any:
-    for name in ("google", "urllib3"):
-        logging.getLogger(name).setLevel(logging.WARNING)  # Their debug lines have requests and responses.
-    try:
-        importlib.import_module("google.auth.transport.requests")
-    except ImportError:
-        raise InvalidRequest(
-            "without gsuite_service_account, the library 'google-auth' is needed: "
-            "install Conclave with the extra 'gsuite'"
-        ) from None
-    return importlib.import_module("google.auth")
+    return library("gsuite_service_account", "gsuite")

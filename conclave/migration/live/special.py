@@ -43,6 +43,10 @@ LEFTOVERS: Final = {
     "cert": [Leftover("crls/", "The API does not return a CRL itself.", "Write it, and run the command again.")],
     "consul": [_NO_TOKEN],
     "database": [Leftover("static-roles/", _ROTATES, _AFTER_SWITCH)],
+    "gcp": [
+        Leftover(folder, "Writing it needs the credentials, and may change Google's accounts.", _AFTER_SWITCH)
+        for folder in ("roleset/", "static-account/", "impersonated-account/")
+    ],
     "jwt": [Leftover("cel/role/", *_NO_CEL)],
     "oidc": [Leftover("cel/role/", *_NO_CEL)],
     "kubernetes-signer": [
@@ -145,6 +149,17 @@ def _read_github_map(remote: Remote, path: str) -> Fields | None:
     return remote.fields(path) or None  # A missing one has the status 200.
 
 
+def _read_gcp_role(remote: Remote, path: str) -> Fields | None:
+    role = remote.fields(path)
+    if role and role.get("bound_labels"):
+        role["bound_labels"] = sorted(f"{key}:{value}" for key, value in role["bound_labels"].items())
+    return role
+
+
+def _prepare_gcp_role(_role: Fields, outcome: Outcome) -> None:
+    outcome.note("It gets a new role_id.", "Rename the entity alias that has the old one, if there is any.")
+
+
 def _read_provider(remote: Remote, path: str) -> Fields | None:
     provider = remote.fields(path)
     return provider and provider | {"issuer": None}  # A read does not show whether it is the default.
@@ -192,6 +207,8 @@ _ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
         ("github", path): {"read": _read_github_map, "described": frozenset({"key"})}
         for path in ("map/teams", "map/users")
     },
+    ("gcp", "config"): {"described": frozenset({"client_email", "client_id", "private_key_id", "project_id"})},
+    ("gcp", "role"): {"read": _read_gcp_role, "prepare": _prepare_gcp_role, "described": frozenset({"role_id"})},
     ("identity", "oidc/client"): {"prepare": _prepare_client, "described": frozenset({"client_id", "client_secret"})},
     ("identity", "oidc/provider"): {"read": _read_provider, "prepare": _prepare_provider},
     **{(method, path): changes for method in ("jwt", "oidc") for path, changes in _JWT.items()},

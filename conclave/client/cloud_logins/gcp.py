@@ -1,0 +1,182 @@
+"""The login with the identity of a service account or an instance of Google Cloud.
+
+    gce   the metadata server gives a token that Google has signed
+    iam   a service account's own key signs the token; for another account, or without a key, Google's API signs it
+
+`GCE_METADATA_HOST` and `CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS` replace the addresses, as in Google's own tools.
+
+Source: Google's pages "Verify VM identity" and "Service Account Credentials API"; Vault's page "Auto-auth method: GCP".
+"""
+
+import json
+import logging
+import time
+from collections.abc import Mapping
+from functools import partial
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import Any, ClassVar, Final, Self, cast
+from urllib.parse import quote, urlencode
+
+from typing_extensions import override
+
+from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
+from conclave.client.errors import UsageError
+from conclave.formats.durations import parse_seconds
+from conclave.formats.text import TextError, clean_value, decode_text, read_file
+
+METADATA_HOST: Final = "metadata.google.internal"
+SIGNING_ADDRESS: Final = "https://iamcredentials.googleapis.com"
+TIMEOUT_SECONDS: Final = 10
+JWT_SECONDS: Final = 900
+TEXT_BYTES_MAX: Final = 64 * 1024
+"""Limit of a key file and of a token."""
+_SCOPES: Final = ("https://www.googleapis.com/auth/cloud-platform",)
+_NO_KEY: Final = "credentials must be the JSON key of a service account; other types can name files, programs and URLs"
+
+
+class GcpLogin(CloudLogin, frozen=True):
+    """`config` of the method gcp. `jwt_exp` is in minutes; as in Vault, `project` has no effect."""
+
+    extra: ClassVar[str] = "gcp"
+
+    type: str
+    role: str
+    credentials: str = ""
+    service_account: str = ""
+    project: str = ""
+    jwt_exp: int = 0
+
+    @classmethod
+    @override
+    def from_pairs(cls, pairs: Mapping[str, str]) -> Self:
+        check_keys(pairs, ("role", "credentials", "service_account", "jwt", "jwt_exp"))
+        try:
+            seconds = parse_seconds(pairs.get("jwt_exp", "0"))
+        except ValueError:
+            raise UsageError("jwt_exp must be a duration, such as 10m") from None
+        role, credentials, account = (pairs.get(name, "") for name in ("role", "credentials", "service_account"))
+        return cast(
+            "Self", _CommandLogin("", role, credentials, account, jwt=pairs.get("jwt", ""), lifetime_seconds=seconds)
+        )
+
+    @override
+    def fault(self) -> str:
+        if self.type not in ("gce", "iam"):
+            return "type must be gce or iam"
+        return "" if self.role else "role is required"
+
+    @override
+    def body(self, environment: Mapping[str, str]) -> dict[str, Any]:
+        return {"role": self.role, "jwt": self._token(environment, self.jwt_exp * 60 or JWT_SECONDS)}
+
+    def _token(self, environment: Mapping[str, str], lifetime_seconds: int) -> str:
+        audience = f"http://vault/{self.role}"
+        key = None if self.type == "gce" else _key_file(self.credentials, environment)
+        if self.type == "gce" or not (self.type or key or self.service_account):
+            return _identity(environment, self.service_account or "default", audience)
+        account = self.service_account or (key["client_email"] if key else "")
+        if not account:
+            raise NoIdentity("without the key of a service account, service_account must name the one to log in as")
+        claims = {"aud": audience, "sub": account, "exp": int(time.time()) + lifetime_seconds}
+        if key and account == key["client_email"]:
+            return _signed_with(key, claims)
+        return _signed_by_google(environment, key, claims)
+
+
+class _CommandLogin(GcpLogin, frozen=True):
+    """The login of the command. It has no type: without a key and a service account, the instance logs in."""
+
+    jwt: str = ""
+    lifetime_seconds: int = 0
+
+    @override
+    def fault(self) -> str:
+        return "" if self.role else "role is required"
+
+    @override
+    def body(self, environment: Mapping[str, str]) -> dict[str, Any]:
+        return {"role": self.role, "jwt": self.jwt or self._token(environment, self.lifetime_seconds or JWT_SECONDS)}
+
+
+def _key_file(given: str, environment: Mapping[str, str]) -> dict[str, Any] | None:
+    """Return the key that is given or in the environment; None if only other default credentials are left."""
+    text = given or environment.get("GOOGLE_CREDENTIALS") or environment.get("GOOGLE_CLOUD_KEYFILE_JSON")
+    name = "" if text else environment.get("GOOGLE_APPLICATION_CREDENTIALS")
+    try:
+        if name:
+            text = decode_text(read_file(Path(name), TEXT_BYTES_MAX), name)
+        file: Any = json.loads(clean_value(text)) if text else None
+    except (OSError, TextError):
+        raise NoIdentity("the file in GOOGLE_APPLICATION_CREDENTIALS cannot be read") from None
+    except (ValueError, RecursionError):
+        raise NoIdentity(_NO_KEY) from None
+    is_key = isinstance(file, dict) and file.get("type") == "service_account"
+    if is_key and all(isinstance(file.get(each), str) for each in ("client_email", "private_key", "private_key_id")):
+        return dict(file)
+    if text and (is_key or not name):
+        raise NoIdentity(_NO_KEY)
+    return None
+
+
+def _identity(environment: Mapping[str, str], account: str, audience: str) -> str:
+    """Ask the metadata server directly: a proxy would be another instance."""
+    host = environment.get("GCE_METADATA_HOST") or METADATA_HOST
+    query = urlencode({"audience": audience, "format": "full"})
+    path = f"/computeMetadata/v1/instance/service-accounts/{quote(account, safe='@')}/identity?{query}"
+    try:
+        connection = HTTPConnection(host, timeout=TIMEOUT_SECONDS)
+        try:
+            connection.request("GET", path, headers={"Metadata-Flavor": "Google"})
+            reply = connection.getresponse()
+            token = reply.read(TEXT_BYTES_MAX).decode("ascii", "replace").strip()
+        finally:
+            connection.close()
+    except (OSError, HTTPException, UnicodeError):
+        raise NoIdentity(
+            f"the metadata server {host} does not respond; outside Google Cloud, set credentials"
+        ) from None
+    if reply.status != 200 or token.count(".") != 2:
+        raise NoIdentity(f"the metadata server responds with {reply.status} and no token for the account {account}")
+    return token
+
+
+def _signed_with(key: Mapping[str, Any], claims: dict[str, Any]) -> str:
+    import jwt
+
+    try:
+        return jwt.encode(claims, key["private_key"], "RS256", {"kid": key["private_key_id"]})
+    except (jwt.PyJWTError, AttributeError, TypeError, ValueError):
+        raise NoIdentity("the private_key of the credentials is not an RSA key") from None
+
+
+def _signed_by_google(environment: Mapping[str, str], key: Mapping[str, Any] | None, claims: dict[str, Any]) -> str:
+    for name in ("google", "urllib3"):
+        logging.getLogger(name).setLevel(logging.WARNING)  # Their debug lines have requests and responses.
+    import google.auth.transport.requests
+    import google.oauth2.service_account
+
+    library: Any = google
+    send = partial(library.auth.transport.requests.Request(), timeout=TIMEOUT_SECONDS)
+    address = (environment.get("CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS") or SIGNING_ADDRESS).rstrip("/")
+    try:
+        if key:
+            credentials = library.oauth2.service_account.Credentials.from_service_account_info(key, scopes=_SCOPES)
+        else:
+            credentials, _ = library.auth.default(scopes=_SCOPES, request=send)
+        credentials.refresh(send)
+        headers = {"Content-Type": "application/json"}
+        credentials.apply(headers)
+        url = f"{address}/v1/projects/-/serviceAccounts/{quote(claims['sub'], safe='@')}:signJwt"
+        reply = send(url, "POST", json.dumps({"payload": json.dumps(claims)}), headers)
+        token = json.loads(reply.data)["signedJwt"] if reply.status == 200 else None
+    except (library.auth.exceptions.GoogleAuthError, KeyError, TypeError, ValueError) as error:
+        raise NoIdentity(
+            f"Google's credentials or API do not work: {type(error).__name__}"
+        ) from None  # may quote a token
+    if not isinstance(token, str):
+        raise NoIdentity(
+            f"Google responds with {reply.status} and no token for {claims['sub']}; "
+            "signing needs the role Service Account Token Creator on that account"
+        )
+    return token

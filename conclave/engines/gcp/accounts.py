@@ -1,0 +1,168 @@
+"""The fields and steps that the operations on rolesets, static accounts and impersonated accounts share."""
+
+import re
+from http import HTTPStatus
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.engines.gcp import cleanups, records
+from conclave.engines.gcp.bindings import read_bindings
+from conclave.engines.gcp.records import KEYS, ROLESET, TOKENS, Account, TokenKey
+from conclave.sdk import CALL_SECONDS_MAX, MULTILINE, NOT_SECRET, Context, InvalidRequest, MountContext, Response
+from conclave.sdk.connectors.google.api import SETTLE_SECONDS, Google, ServiceAccount, is_temporary_or_missing, result
+from conclave.sdk.connectors.google.credentials import ACCOUNT_ID, account_name
+from conclave.sdk.connectors.google.keys import adopt, create_key, retire
+from conclave.sdk.connectors.google.mounts import GoogleMount, google_of
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.formats import NANOSECONDS, clean_value
+
+SCOPES_MAX: Final = 64
+_SCOPE: Final = re.compile(r"[!-~]{1,256}")
+_NAME: Final = re.compile(r"\w([\w.-]{0,126}\w)?", re.ASCII)
+
+
+class AccountFields(Struct):
+    """The fields that rolesets and static accounts share."""
+
+    secret_type: Annotated[
+        str | None, Meta(description="`access_token` (default) or `service_account_key`; it cannot change."), NOT_SECRET
+    ] = None
+    bindings: Annotated[
+        str | None,
+        Meta(description='Roles on resources, as HCL or JSON: `resource "NAME" { roles = […] }`.'),
+        MULTILINE,
+    ] = None
+    token_scopes: Annotated[list[str] | None, Meta(description="The OAuth scopes of access tokens."), NOT_SECRET] = None
+
+
+def check_name(name: str) -> None:
+    """Check the name of a new record, or raise `InvalidRequest`."""
+    if not _NAME.fullmatch(name):
+        raise InvalidRequest("a name has up to 128 letters, digits and underscores, with dots and dashes between them")
+
+
+def read_scopes(sent: list[str]) -> list[str]:
+    """Return the scopes of access tokens, or raise `InvalidRequest`."""
+    scopes = [scope for each in sent if (scope := clean_value(each))]
+    if not scopes:
+        raise InvalidRequest("token_scopes must be provided for generating access tokens")
+    if len(scopes) > SCOPES_MAX or not all(map(_SCOPE.fullmatch, scopes)):
+        raise InvalidRequest(f"token_scopes has at most {SCOPES_MAX} scopes, each without spaces")
+    return scopes
+
+
+async def changed(ctx: MountContext, before: Account | None, sent: AccountFields) -> Account:
+    """Return a record with the shared fields of a write, or raise `InvalidRequest`."""
+    account = before or Account(sent.secret_type or TOKENS)
+    if account.secret_type not in (TOKENS, KEYS):
+        raise InvalidRequest(f'invalid "secret_type" value: "{account.secret_type[:64]}"')
+    if sent.secret_type and sent.secret_type != account.secret_type:
+        raise InvalidRequest("cannot change secret_type after creation")
+    if account.secret_type == TOKENS:
+        scopes = read_scopes(account.scopes if sent.token_scopes is None else sent.token_scopes)
+        account = structs.replace(account, scopes=scopes)
+    elif sent.token_scopes:
+        ctx.warn("ignoring token_scopes, only valid for the secret type 'access_token'")
+    if (text := sent.bindings) is not None:
+        account = structs.replace(account, bindings=await ctx.in_thread(lambda: read_bindings(text)))
+    return account
+
+
+async def latest(ctx: MountContext, path: str) -> Account | None:
+    """Return a record as it is now; for a request that has waited for its lock."""
+    account: Account | None = (await ctx.atomically(lambda step: Response(step.storage.get(path, Account)))).data
+    return account
+
+
+def missing(path: str) -> InvalidRequest:
+    """Return the error for a record that does not exist."""
+    kind, _, name = path.partition("/")
+    return InvalidRequest(f'{kind.replace("-", " ")} "{name}" does not exist')
+
+
+async def existing_account(google: Google, email: str | None) -> ServiceAccount:
+    """Return a service account that somebody else has created, perhaps just now.
+
+    Raises:
+        InvalidRequest: Google does not show it.
+    """
+    email = clean_value(email or "")
+    if not ACCOUNT_ID.fullmatch(email):
+        raise InvalidRequest("service_account_email is required, and must be the email address of a service account")
+    reply = await google.call("GET", "iam", f"v1/{account_name('', email)}", repeats=is_temporary_or_missing)
+    if reply.status in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+        raise InvalidRequest(
+            f'service account "{email}" should exist, and the mount needs iam.serviceAccounts.get on it'
+        )
+    return result(reply, ServiceAccount)
+
+
+def check_same_email(stored: str, sent: str | None) -> None:
+    """Reject a write that names another service account."""
+    if sent and clean_value(sent).lower() != stored.lower():
+        raise InvalidRequest("cannot update email")
+
+
+async def with_token_key(ctx: MountContext, google: Google, account: Account) -> Account:
+    """Return a record with a new key for its access tokens, if it gives any. Pass it to `replace` as the new one."""
+    if account.secret_type != TOKENS:
+        return account
+    new = await create_key(ctx, google, account.service_account)
+    return structs.replace(account, token_key=TokenKey(new.key, new.credentials))
+
+
+def replace(step: MountContext, path: str, old: Account | None, new: Account | None) -> Response:
+    """Store or delete a record, and schedule the removal of what only the old one has. The response has those tasks."""
+    tasks, due_ns = [], step.now_ns + CALL_SECONDS_MAX * NANOSECONDS  # The request tries first.
+    old_key, new_key = old and old.token_key, new and new.token_key
+    if new_key and new_key != old_key:
+        adopt(step, new_key.key)
+    if new:
+        records.save(step.storage, path, new)
+    elif old:
+        records.forget(step.storage, path, old)
+    if old is None:
+        return Response([])
+    is_deleted = path.startswith(ROLESET) and (new is None or new.email != old.email)
+    if old_key and old_key != new_key and not is_deleted:
+        retire(step, old_key.key, due_ns)
+        tasks.append(old_key.key.task)
+    if is_deleted or old.bindings != (new.bindings if new else {}):
+        repeat_ns = step.now_ns + SETTLE_SECONDS * NANOSECONDS if is_deleted else 0
+        tasks.append(cleanups.new_task(step))
+        cleanup = cleanups.Cleanup(old.email, old.bindings, old.project if is_deleted else "", due_ns, repeat_ns)
+        cleanups.plan(step, tasks[-1], cleanup)
+    return Response(tasks)
+
+
+def described(ctx: Context, path: str, project_field: str) -> dict[str, object] | None:
+    """Return the fields of a record for a read."""
+    account = ctx.storage.get(path, Account)
+    if account is None:
+        return None
+    optional = {"bindings": account.bindings, "token_scopes": account.scopes}
+    shown = {"secret_type": account.secret_type, "service_account_email": account.email, project_field: account.project}
+    return {**shown, **{name: value for name, value in optional.items() if value}}
+
+
+class AccountOperations(GoogleMount):
+    """The operations that are the same for rolesets and static accounts."""
+
+    async def delete_account(self, ctx: MountContext, path: str) -> Response:
+        """Delete a record, and remove what it has at Google."""
+        async with locked(ctx, [path], cleanups.SUBJECT):
+            done = await ctx.atomically(lambda step: replace(step, path, step.storage.get(path, Account), None))
+        return Response(warnings=await self.finish_now(ctx, done.data))
+
+    async def rotate_key(self, ctx: MountContext, path: str) -> Response:
+        """Replace the key with which a record gets its access tokens."""
+        async with locked(ctx, [path], cleanups.SUBJECT):
+            old = await latest(ctx, path)
+            if old is None:
+                raise missing(path)
+            if old.secret_type != TOKENS:
+                raise InvalidRequest("cannot rotate key: only the secret type access_token has one")
+            new = await with_token_key(ctx, google_of(ctx), old)
+            done = await ctx.atomically(lambda step: replace(step, path, old, new))
+        return Response(warnings=await self.finish_now(ctx, done.data))

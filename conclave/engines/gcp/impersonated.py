@@ -1,0 +1,129 @@
+"""Impersonated accounts: the mount's own account requests their access tokens, so they need no key.
+
+Source: IAM Credentials v1, `generateAccessToken`.
+"""
+
+import datetime as dt
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.engines.gcp import accounts
+from conclave.engines.gcp.issuing import token_response
+from conclave.engines.gcp.settings import config_of
+from conclave.sdk import (
+    NOT_SECRET,
+    Context,
+    Engine,
+    InvalidRequest,
+    Later,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    hints,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.connectors.google.api import Bearer, result
+from conclave.sdk.connectors.google.credentials import account_name
+from conclave.sdk.connectors.google.mounts import google_of
+from conclave.sdk.formats import Seconds
+
+IMPERSONATED: Final = "impersonated-account"
+TOKEN_SECONDS: Final = 3600
+TOKEN_SECONDS_MAX: Final = 12 * 3600
+"""Google's limit; more than an hour needs an organization policy."""
+
+
+class Impersonated(Struct, frozen=True, array_like=True):
+    """An impersonated account, with the names of a read. New fields go last, with defaults."""
+
+    service_account_email: str
+    service_account_project: str
+    token_scopes: list[str] = []
+    ttl: int = 0
+
+
+@keeps_omitted
+class WriteImpersonated(Struct):
+    """The fields of an impersonated account. Fields that are left out keep their values."""
+
+    service_account_email: Annotated[str | None, Meta(description="An existing account; it cannot change.")] = None
+    token_scopes: Annotated[list[str] | None, Meta(description="The OAuth scopes of access tokens."), NOT_SECRET] = None
+    ttl: Annotated[Seconds | None, Meta(description="Their lifetime; 0: the `ttl` of config, or an hour.")] = None
+
+
+class _Generated(Struct, rename="camel"):
+    access_token: Bearer
+    expire_time: Annotated[dt.datetime, Meta(tz=True)]
+
+
+class ImpersonatedOperations(Engine):
+    """The paths below `impersonated-account`."""
+
+    @operation("impersonated-account/{name}", update=WriteImpersonated)
+    async def write_impersonated(self, ctx: MountContext, name: str, body: WriteImpersonated) -> Step:
+        """Create or change an impersonated account."""
+        path = f"{IMPERSONATED}/{name}"
+        accounts.check_name(name)
+        if (body.ttl or 0) > TOKEN_SECONDS_MAX:
+            raise InvalidRequest("ttl cannot be more than 12 hours")
+        known = ctx.storage.get(path, Impersonated)
+        if known is None:
+            accounts.read_scopes(body.token_scopes or [])
+            found = await accounts.existing_account(google_of(ctx), body.service_account_email)
+            known = Impersonated(found.email, found.project_id)
+
+        def store(step: MountContext) -> Response:
+            account = step.storage.get(path, Impersonated)
+            if account:
+                accounts.check_same_email(account.service_account_email, body.service_account_email)
+            account = account or known
+            scopes = accounts.read_scopes(account.token_scopes if body.token_scopes is None else body.token_scopes)
+            ttl = account.ttl if body.ttl is None else body.ttl
+            step.storage.put(path, structs.replace(account, token_scopes=scopes, ttl=ttl))
+            return Response()
+
+        return store
+
+    @operation("impersonated-account/{name}", read=True)
+    def read_impersonated(self, ctx: Context, name: str) -> Response:
+        """Return an impersonated account."""
+        account = ctx.storage.get(f"{IMPERSONATED}/{name}", Impersonated)
+        if account is None:
+            raise NotFound
+        return Response(structs.asdict(account))
+
+    @operation("impersonated-account/{name}", delete=True)
+    def delete_impersonated(self, ctx: Context, name: str) -> Response:
+        """Delete an impersonated account. The service account stays, and its tokens stay valid."""
+        ctx.storage.delete(f"{IMPERSONATED}/{name}")
+        return Response()
+
+    @operation("impersonated-accounts", list=Page)
+    @operation("impersonated-account", list=Page)
+    @hints(title="Impersonated accounts")
+    def list_impersonated(self, ctx: Context, body: Page) -> Response | Later:
+        """List the impersonated accounts."""
+        return list_names(ctx.storage, IMPERSONATED, body)
+
+    @operation("impersonated-account/{name}/token", read=True, update=True, writes=True)
+    @hints(title="Generate an access token")
+    async def impersonated_token(self, ctx: MountContext, name: str) -> Response:
+        """Generate an access token. It has no lease, because Google cannot revoke it."""
+        account, config = ctx.storage.get(f"{IMPERSONATED}/{name}", Impersonated), config_of(ctx)
+        if account is None:
+            raise accounts.missing(f"{IMPERSONATED}/{name}")
+        seconds = min(account.ttl or config.ttl or TOKEN_SECONDS, TOKEN_SECONDS_MAX)
+        if 0 < config.max_ttl < seconds:
+            seconds = config.max_ttl
+            ctx.warn(f"the token's lifetime is limited to the max_ttl of config, {seconds} seconds")
+        path, value = f"v1/{account_name('', account.service_account_email)}", {"scope": account.token_scopes}
+        reply = await google_of(ctx).call(
+            "POST", "iamcredentials", path, value | {"lifetime": f"{seconds}s"}, verb="generateAccessToken"
+        )
+        token = result(reply, _Generated)
+        return token_response(ctx, token.access_token, int(token.expire_time.timestamp()))

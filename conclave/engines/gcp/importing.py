@@ -1,0 +1,105 @@
+"""The configuration, accounts, leases and unfinished removals of a gcp mount of Vault or OpenBao."""
+
+import base64
+import hashlib
+from typing import Final
+
+from typing_extensions import override
+
+from conclave.engines.gcp import cleanups, records
+from conclave.engines.gcp.bindings import by_resource
+from conclave.engines.gcp.impersonated import IMPERSONATED, Impersonated
+from conclave.engines.gcp.issuing import KeyLease
+from conclave.engines.gcp.records import ROLESET, STATIC, Account, TokenKey
+from conclave.engines.gcp.settings import Config
+from conclave.sdk import InvalidRequest
+from conclave.sdk.connectors.google.api import TARGET
+from conclave.sdk.connectors.google.credentials import read_credentials
+from conclave.sdk.connectors.google.keys import Key, retire
+from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
+from conclave.sdk.importing.google import import_access
+
+_LEASE_FIELDS: Final = {ROLESET: "role_set", STATIC: "static_account"}
+
+
+class GcpImporter(Importer):
+    known_paths = ("config", f"{ROLESET}/", f"{STATIC}/", f"{IMPERSONATED}/", "wal/")
+
+    @override
+    def import_records(self, ctx: ImportContext) -> None:
+        if record := ctx.source.record("config"):
+            with ctx.item("config", "", record):
+                import_access(ctx, record, record.text("CredentialsRaw"), {})
+                is_disabled = record.flag("disable_automated_rotation")
+                ctx.storage.put("config", Config(record.seconds("TTL"), record.seconds("MaxTTL"), is_disabled))
+        for kind, counted in ((ROLESET, "gcp_rolesets"), (STATIC, "gcp_static_accounts")):
+            for name, record in ctx.source.records(f"{kind}/"):
+                with ctx.item(f"{kind}/{name}", counted, record):
+                    records.save(ctx.storage, f"{kind}/{name}", _account(record, kind))
+        for name, record in ctx.source.records(f"{IMPERSONATED}/"):
+            with ctx.item(f"{IMPERSONATED}/{name}", "gcp_impersonated_accounts", record):
+                record.ignore("Name")
+                email, project = record.text("EmailOrId"), record.text("Project")
+                account = Impersonated(email, project, record.texts("TokenScopes"), record.integer("Ttl"))
+                ctx.storage.put(f"{IMPERSONATED}/{name}", account)
+        for name, record in ctx.source.records("wal/"):
+            with ctx.item(f"wal/{name}"):
+                _import_removal(ctx, record.text("type"), record.child("data"))
+
+    @override
+    def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:
+        data = Record(lease.internal_data)
+        if not data.text("key_name"):
+            raise Unsupported("the lease is that of an access token, which Google cannot revoke", "let it expire")
+        kind = ROLESET if data.text("role_set") else STATIC
+        owner, key = f"{kind}/{data.text(_LEASE_FIELDS[kind])}", _key(data.text("key_name"))
+        source, account = ctx.source.record(owner), ctx.storage.get(owner, Account)
+        digest = hashlib.sha256(source.text("RawBindings").encode()).digest() if source else b""
+        is_current = base64.b64encode(digest).decode() == data.text(f"{_LEASE_FIELDS[kind]}_bindings")
+        return ImportedLease(KeyLease(key, owner, account.version if account and is_current else ""), target=TARGET)
+
+
+def _key(name: str) -> Key:
+    account, _, key_id = name.rpartition("/keys/")
+    return Key(account, key_id)
+
+
+def _account(record: Record, kind: str) -> Account:
+    record.ignore("Name", "RawBindings")
+    identity, generator = record.child("AccountId") if kind == ROLESET else record, record.child("TokenGen")
+    bindings = {name: sorted(roles or ()) for name, roles in (record.get("Bindings") or {}).items()}
+    try:
+        by_resource(bindings)
+    except InvalidRequest as error:
+        raise Unsupported(str(error), "delete it in the source, and write it again in Conclave") from None
+    token_key = None
+    if name := generator.text("KeyName"):
+        token_key = TokenKey(_key(name), read_credentials(generator.data("B64KeyJSON").decode()))
+    email, project = identity.text("EmailOrId"), identity.text("Project")
+    return Account(record.text("SecretType"), project, email, "", bindings, generator.texts("Scopes"), token_key)
+
+
+def _import_removal(ctx: ImportContext, kind: str, entry: Record) -> None:
+    """Continue a removal that the source has logged, unless its owner uses the object."""
+    owners = [f"{ROLESET}/{entry.text('RoleSet')}", f"{STATIC}/{entry.text('StaticAccount')}"]
+    owners.append(f"{STATIC}/{entry.text('RoleSet')}")  # The rotation of a static account's key logs that field.
+    used = [record for path in owners if not path.endswith("/") and (record := ctx.source.record(path))]
+    if kind == "account_key":
+        name = entry.text("KeyName")
+        if not name:
+            account = entry.text("ServiceAccountName")
+            raise Unsupported(f"the source was creating a key of {account}", "delete that key if nobody uses it")
+        if all(each.child("TokenGen").text("KeyName") != name for each in used):
+            retire(ctx, _key(name))
+        return
+    identity = entry.child("Id" if kind == "account" else "AccountId")
+    email = identity.text("EmailOrId")
+    if any(each.child("AccountId").text("EmailOrId") == email for each in used):
+        return
+    if kind == "account":
+        cleanup = cleanups.Cleanup(email, {}, identity.text("Project"))
+    else:
+        roles = entry.texts("Roles") + entry.texts("RolesAdded") + entry.texts("RolesRemoved")
+        cleanup = cleanups.Cleanup(email, {entry.text("Resource"): sorted(roles)})
+        by_resource(cleanup.bindings)
+    cleanups.plan(ctx, cleanups.new_task(ctx), cleanup)

@@ -1,0 +1,225 @@
+"""Changes of IAM policies: the roles of one service account are added or removed, and all else stays as it is.
+
+A policy is written with the etag that it was read with. If another writer came between, both steps are repeated. Policies
+are read in version 3, so that conditions survive; bindings with a condition are never changed.
+
+Source: Google's pages "Understanding allow policies" and "Retry failed requests"; BigQuery v2 `datasets.patch`.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from http import HTTPStatus
+from typing import Any, Final, TypeAlias, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from conclave.engines.gcp.bindings import Bindings, by_resource
+from conclave.engines.gcp.resources import Resource, Style
+from conclave.sdk import RequestError, Unavailable
+from conclave.sdk.connectors.google.api import ATTEMPTS_MAX, Google, is_temporary, result
+from conclave.sdk.connectors.http_client import Reply
+from conclave.sdk.connectors.retries import with_retries
+
+T = TypeVar("T")
+Policy: TypeAlias = dict[str, Any]
+
+CALLS_AT_ONCE: Final = 8
+_VERSION: Final = 3
+_DATASET_ROLES: Final = {
+    "OWNER": "roles/bigquery.dataOwner",
+    "WRITER": "roles/bigquery.dataEditor",
+    "READER": "roles/bigquery.dataViewer",
+}
+"""A dataset returns these roles by their older names."""
+
+
+class _Binding(Struct):
+    role: str
+    members: list[str] = []
+
+
+class _Entry(Struct, rename="camel"):
+    role: str = ""
+    user_by_email: str = ""
+    iam_member: str = ""
+
+
+class _Shape(Struct):
+    """What a policy or a dataset must have. Without an etag, a write would replace the changes of others."""
+
+    etag: str
+    bindings: list[_Binding] = []
+    access: list[_Entry] = []
+
+
+async def held_roles(google: Google, email: str, bindings: Bindings) -> dict[Resource, set[str]]:
+    """Return the roles that an account has on the resources of bindings. This proves that their policies can be read."""
+
+    async def held(resource: Resource, _: set[str]) -> tuple[Resource, set[str]]:
+        return resource, _roles_of(_policy(await _read(google, resource)), email)
+
+    return dict(await _for_each(bindings, held))
+
+
+async def grant(google: Google, email: str, bindings: Bindings, *, is_new: bool = False) -> None:
+    """Give an account roles; Google may not know an account yet that `is_new`."""
+
+    def is_unknown(reply: Reply) -> bool:
+        return is_new and reply.status == HTTPStatus.BAD_REQUEST and email.encode() in reply.body
+
+    async def add(resource: Resource, roles: set[str]) -> None:
+        reply = await _change(google, resource, lambda policy: _added(policy, resource, email, roles), is_unknown)
+        result(reply, dict, is_late=is_unknown(reply) or _is_conflict(reply))
+
+    await _for_each(bindings, add)
+
+
+async def withdraw(google: Google, email: str, bindings: Bindings) -> None:
+    """Take roles from an account. A resource that no longer exists counts as success."""
+
+    async def remove(resource: Resource, roles: set[str]) -> None:
+        reply = await _change(google, resource, lambda policy: _removed(policy, email, roles), lambda _: False)
+        if reply.status != HTTPStatus.NOT_FOUND:
+            result(reply, dict)
+
+    await _for_each(bindings, remove)
+
+
+async def _for_each(bindings: Bindings, work: Callable[[Resource, set[str]], Awaitable[T]]) -> list[T]:
+    """Work on all resources, even if one fails; then raise the first rejection, or else the first failure."""
+    places, failures, results = asyncio.Semaphore(CALLS_AT_ONCE), [], []
+
+    async def run(resource: Resource, roles: set[str]) -> None:
+        try:
+            async with places:
+                results.append(await work(resource, roles))
+        except RequestError as error:
+            failures.append(type(error)(f'IAM policy of "{resource.name}": {error}'))
+
+    async with asyncio.TaskGroup() as group:
+        for resource, roles in by_resource(bindings).items():
+            group.create_task(run(resource, roles))
+    if failures:
+        raise min(failures, key=lambda error: isinstance(error, Unavailable))
+    return results
+
+
+async def _change(
+    google: Google, resource: Resource, edit: Callable[[Policy], Policy], is_late: Callable[[Reply], bool]
+) -> Reply:
+    """Read, edit and write a policy until no other writer comes between; return the last response."""
+
+    async def attempt() -> Reply:
+        reply = await _read(google, resource)
+        if not reply.is_success:
+            return reply
+        before = _policy(reply)
+        after = edit(before)
+        return reply if after == before else await _write(google, resource, after)
+
+    return await with_retries(
+        attempt,
+        when=lambda reply: _is_conflict(reply) or is_temporary(reply) or is_late(reply),
+        attempts_max=ATTEMPTS_MAX,
+    )
+
+
+def _is_conflict(reply: Reply) -> bool:
+    return reply.status in (HTTPStatus.CONFLICT, HTTPStatus.PRECONDITION_FAILED)
+
+
+def _policy(reply: Reply) -> Policy:
+    policy = result(reply, dict[str, Any])
+    try:
+        msgspec.convert(policy, _Shape)
+    except msgspec.ValidationError:
+        raise Unavailable("Google responds with something that is not a policy") from None
+    return policy
+
+
+async def _read(google: Google, resource: Resource) -> Reply:
+    service, path, version = resource.service, resource.path, str(_VERSION)
+    match resource.style:
+        case Style.POST:
+            options = {"options": {"requestedPolicyVersion": _VERSION}}
+            return await google.call("POST", service, path, options, verb="getIamPolicy")
+        case Style.GET | Style.POST_QUERY:
+            method, query = (
+                "GET" if resource.style is Style.GET else "POST",
+                {"options.requestedPolicyVersion": version},
+            )
+            return await google.call(method, service, path, verb="getIamPolicy", query=query)
+        case Style.COMPUTE | Style.STORAGE:
+            end = "getIamPolicy" if resource.style is Style.COMPUTE else "iam"
+            return await google.call("GET", service, f"{path}/{end}", query={"optionsRequestedPolicyVersion": version})
+        case Style.DATASET:
+            return await google.call("GET", service, path, query={"accessPolicyVersion": version})
+
+
+async def _write(google: Google, resource: Resource, policy: Policy) -> Reply:
+    async def send(method: str, path: str, value: Policy, **more: Any) -> Reply:
+        return await google.call(method, resource.service, path, value, repeats=lambda _: False, **more)
+
+    match resource.style:
+        case Style.COMPUTE:
+            return await send("POST", f"{resource.path}/setIamPolicy", {"policy": policy})
+        case Style.STORAGE:
+            return await send("PUT", f"{resource.path}/iam", policy)
+        case Style.DATASET:
+            query, headers = {"accessPolicyVersion": str(_VERSION)}, {"If-Match": policy["etag"]}
+            return await send("PATCH", resource.path, {"access": policy["access"]}, query=query, headers=headers)
+        case _:
+            return await send("POST", resource.path, {"policy": policy}, verb="setIamPolicy")
+
+
+def _roles_of(policy: Policy, email: str) -> set[str]:
+    member = f"serviceAccount:{email}"
+    bound = {each["role"] for each in _unconditional(policy, "bindings") if member in each.get("members", ())}
+    return bound | {_entry_role(each) for each in _unconditional(policy, "access") if each.get("userByEmail") == email}
+
+
+def _added(policy: Policy, resource: Resource, email: str, roles: set[str]) -> Policy:
+    missing = sorted(roles - _roles_of(policy, email))
+    if not missing:
+        return policy
+    if resource.style is Style.DATASET:
+        return policy | {
+            "access": [*policy.get("access", ()), *({"role": each, "userByEmail": email} for each in missing)]
+        }
+    bindings = [dict(each) for each in policy.get("bindings", ())]
+    for role in missing:
+        binding = next((each for each in bindings if each["role"] == role and not each.get("condition")), None)
+        if binding is None:
+            bindings.append(binding := {"role": role})
+        binding["members"] = [*binding.get("members", ()), f"serviceAccount:{email}"]
+    return policy | {"bindings": bindings}
+
+
+def _removed(policy: Policy, email: str, roles: set[str]) -> Policy:
+    def is_ours(member: str) -> bool:
+        return member == f"serviceAccount:{email}" or member.startswith(f"deleted:serviceAccount:{email}?")
+
+    def stays(entry: Policy) -> bool:
+        is_account = entry.get("userByEmail") == email or is_ours(entry.get("iamMember", ""))
+        return not is_account or bool(entry.get("condition")) or _entry_role(entry) not in roles
+
+    def reduced(binding: Policy) -> Policy:
+        if binding["role"] not in roles or binding.get("condition"):
+            return binding
+        return binding | {"members": [each for each in binding.get("members", ()) if not is_ours(each)]}
+
+    if "access" in policy:
+        return policy | {"access": list(filter(stays, policy["access"]))}
+    if "bindings" in policy:
+        return policy | {"bindings": [each for each in map(reduced, policy["bindings"]) if each.get("members")]}
+    return policy
+
+
+def _unconditional(policy: Policy, field: str) -> Iterable[Policy]:
+    return (each for each in policy.get(field, ()) if not each.get("condition"))
+
+
+def _entry_role(entry: Policy) -> str:
+    role: str = entry.get("role", "")
+    return _DATASET_ROLES.get(role, role)

@@ -1,0 +1,82 @@
+"""Rolesets and static accounts as they are stored, at `roleset/<name>` and `static-account/<name>`.
+
+Several static accounts can name one service account. `holder/<email>/<name>` finds them, so that none loses a role that
+another gives up.
+"""
+
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.engines.gcp.bindings import Bindings, by_resource
+from conclave.engines.gcp.resources import Resource
+from conclave.sdk import Storage
+from conclave.sdk.connectors.google.api import ServiceAccount
+from conclave.sdk.connectors.google.credentials import Credentials
+from conclave.sdk.connectors.google.keys import Key
+from conclave.sdk.crypto import hash_text
+
+ROLESET: Final = "roleset"
+STATIC: Final = "static-account"
+TOKENS: Final = "access_token"
+KEYS: Final = "service_account_key"
+
+
+class TokenKey(Struct, frozen=True, array_like=True):
+    """The key with which the engine requests an account's access tokens."""
+
+    key: Key
+    credentials: Credentials
+
+
+class Account(Struct, frozen=True, array_like=True):
+    """A roleset or a static account. New fields go last, with defaults.
+
+    Attributes:
+        unique_id: empty if it was imported.
+    """
+
+    secret_type: str
+    project: str = ""
+    email: str = ""
+    unique_id: str = ""
+    bindings: Bindings = {}
+    scopes: list[str] = []
+    token_key: TokenKey | None = None
+
+    @property
+    def service_account(self) -> ServiceAccount:
+        """Its account at Google."""
+        return ServiceAccount(self.email, self.unique_id, self.project)
+
+    @property
+    def version(self) -> str:
+        """What a lease is renewed for: the same account with the same bindings."""
+        return hash_text(msgspec.json.encode((self.email, self.bindings), order="sorted").decode(), "gcp account")
+
+
+def save(storage: Storage, path: str, account: Account) -> None:
+    """Store a roleset or a static account."""
+    storage.put(path, account)
+    kind, _, name = path.partition("/")
+    if kind == STATIC:
+        storage.put(f"holder/{account.email}/{name}", b"1")
+
+
+def forget(storage: Storage, path: str, account: Account) -> None:
+    """Delete the record of a roleset or a static account."""
+    storage.delete(path)
+    kind, _, name = path.partition("/")
+    if kind == STATIC:
+        storage.delete(f"holder/{account.email}/{name}")
+
+
+def wanted_roles(storage: Storage, email: str) -> dict[Resource, set[str]]:
+    """Return the roles that static accounts give a service account."""
+    wanted: dict[Resource, set[str]] = {}
+    for name in storage.list(f"holder/{email}"):
+        account = storage.get(f"{STATIC}/{name}", Account)
+        for resource, roles in by_resource(account.bindings if account else {}).items():
+            wanted.setdefault(resource, set()).update(roles)
+    return wanted

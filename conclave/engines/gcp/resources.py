@@ -1,0 +1,125 @@
+"""The resources that bindings can name, and the APIs that have their IAM policies. Pure.
+
+    //pubsub.googleapis.com/projects/p/topics/t                          a full resource name
+    https://www.googleapis.com/compute/v1/projects/p/zones/z/disks/d     a self-link
+    projects/p/topics/t                                                  a relative name, if its type is in `_TYPES`
+
+A name only selects a row of `SERVICES`, so it cannot send the mount's token to another host.
+
+Source: the methods `getIamPolicy` and `setIamPolicy` in each service's API description; AIP-122 (resource names).
+"""
+
+import re
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from conclave.sdk import InvalidRequest
+
+NAME_CHARACTERS_MAX: Final = 1024
+
+
+class Style(Enum):
+    """How a policy is read and written."""
+
+    GET = auto()  # GET …:getIamPolicy, POST …:setIamPolicy
+    POST = auto()  # POST …:getIamPolicy with the options in the body
+    POST_QUERY = auto()  # the same with the options in the query
+    COMPUTE = auto()  # GET …/getIamPolicy, POST …/setIamPolicy
+    STORAGE = auto()  # GET and PUT …/iam
+    DATASET = auto()  # GET and PATCH of a BigQuery dataset, which has an access list instead
+
+
+def _rows(style: Style, prefix: str, names: str) -> dict[str, tuple[Style, str]]:
+    return dict.fromkeys(names.split(), (style, prefix))
+
+
+SERVICES: Final = {
+    **_rows(Style.GET, "v1", "apigateway apigee apigeeregistry apphub artifactregistry backupdr beyondcorp biglake"),
+    **_rows(
+        Style.GET, "v1", "bigqueryreservation binaryauthorization cloudbilling clouddeploy cloudkms config dataform"
+    ),
+    **_rows(
+        Style.GET, "v1", "datafusion datamigration dataplex domains eventarc gkebackup gkehub gkeonprem healthcare"
+    ),
+    **_rows(Style.GET, "v1", "managedidentities metastore ml networkconnectivity networkmanagement networksecurity"),
+    **_rows(Style.GET, "v1", "networkservices privateca pubsub secretmanager securesourcemanager sourcerepo"),
+    **_rows(Style.GET, "v1", "vmwareengine workstations"),
+    **_rows(Style.GET, "v2", "cloudbuild cloudfunctions notebooks run"),
+    **_rows(Style.POST, "v1", "accesscontextmanager analyticshub bigqueryconnection containeranalysis datacatalog"),
+    **_rows(Style.POST, "v1", "dataproc iap securitycenter servicedirectory servicemanagement spanner"),
+    **_rows(Style.POST, "v2", "bigquerydatapolicy bigtableadmin cloudtasks logging"),
+    **_rows(Style.POST_QUERY, "v1", "aiplatform iam"),
+    "bigquery": (Style.POST, "bigquery/v2"),
+    "compute": (Style.COMPUTE, "compute/v1"),
+    "crm": (Style.POST, "v3"),
+    "deploymentmanager": (Style.COMPUTE, "deploymentmanager/v2"),
+    "dns": (Style.POST, "dns/v1"),
+    "storage": (Style.STORAGE, "storage/v1"),
+}
+"""The style and the start of the paths, by the service's key in `custom_endpoint`."""
+
+_TYPES: Final = {
+    "crm": r"projects|folders|organizations|tagKeys|tagValues",
+    "storage": r"b(/o|/managedFolders)?",
+    "iam": r"projects/serviceAccounts",
+    "pubsub": r"projects/(topics|subscriptions|schemas)",
+    "bigquery": r"projects/datasets(/tables|/routines)?",
+    "compute": r"projects/(zones|global)/\w+|projects/regions/(subnetworks|disks)",
+    "cloudkms": r"projects/locations/keyRings(/cryptoKeys|/importJobs)?",
+    "secretmanager": r"projects/secrets",
+    "spanner": r"projects/instances/(databases|backups)",
+    "bigtableadmin": r"projects/instances/tables",
+    "cloudfunctions": r"projects/locations/functions",
+    "cloudtasks": r"projects/locations/queues",
+    "cloudbilling": r"billingAccounts",
+    "dns": r"projects/managedZones",
+    "sourcerepo": r"projects/repos",
+}
+"""The types of relative names, by their service. A type is a name without its ids."""
+_FULL_NAME: Final = re.compile(r"//(\w+)\.googleapis\.com/(.+)")
+_SELF_LINK: Final = re.compile(r"https?://(\w+)\.googleapis\.com/(?:(\w+)/)?v\d\w*/(.+)")
+_PATH: Final = re.compile(r"[\w][\w.@:~+%-]*(/[\w(][\w.@:~+%()-]*)+", re.ASCII)
+_BUCKET: Final = re.compile(r"\A(?:projects/_/)?buckets/([^/]+)(/objects(?=/))?")
+
+
+class Resource(NamedTuple):
+    """A resource with an IAM policy; all spellings of its name give the same one."""
+
+    service: str
+    name: str
+
+    @property
+    def style(self) -> Style:
+        """How its policy is read and written."""
+        is_dataset = self.service == "bigquery" and _type_of(self.name) == "projects/datasets"
+        return Style.DATASET if is_dataset else SERVICES[self.service][0]
+
+    @property
+    def path(self) -> str:
+        """Its path in the service's API."""
+        return f"{SERVICES[self.service][1]}/{self.name}"
+
+
+def read_resource(text: str) -> Resource:
+    """Return the resource with a name, or raise `InvalidRequest`."""
+    if len(text) > NAME_CHARACTERS_MAX:
+        raise InvalidRequest(f"the name of a resource has at most {NAME_CHARACTERS_MAX} characters")
+    service, name = "", text
+    if full := _FULL_NAME.fullmatch(text):
+        service, name = full.groups()
+    elif link := _SELF_LINK.fullmatch(text):
+        service, name = link[2] or link[1], link[3]
+    name = _BUCKET.sub(lambda bucket: f"b/{bucket[1]}{'/o' if bucket[2] else ''}", name)
+    if not _PATH.fullmatch(name):
+        raise InvalidRequest(f'invalid resource "{text}": it is not the name of a resource of Google Cloud')
+    service = service or next((each for each, types in _TYPES.items() if re.fullmatch(types, _type_of(name))), "")
+    if not service:
+        raise InvalidRequest(f'invalid resource "{text}": write its full name, as //SERVICE.googleapis.com/{name}')
+    service = "crm" if service == "cloudresourcemanager" else service
+    if service not in SERVICES:
+        raise InvalidRequest(f'invalid resource "{text}": unsupported service {service}')
+    return Resource(service, name)
+
+
+def _type_of(name: str) -> str:
+    return "/".join(name.replace("/global/", "/global/-/", 1 if name.count("/") % 2 == 0 else 0).split("/")[::2])

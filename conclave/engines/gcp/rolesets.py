@@ -1,0 +1,196 @@
+"""Rolesets: service accounts that the engine creates. Other bindings get a new account, so that old secrets stop working.
+
+Google may need a minute before a new account can be bound, and a request has ten seconds. So the account of a write that
+has not finished is kept as a draft for a while: `draft/<name>` points to its cleanup. The same write continues with it.
+"""
+
+import re
+from http import HTTPStatus
+from typing import Annotated, Final
+
+from msgspec import Meta, structs
+
+from conclave.engines.gcp import accounts, cleanups
+from conclave.engines.gcp.accounts import AccountFields, AccountOperations
+from conclave.engines.gcp.cleanups import Cleanup
+from conclave.engines.gcp.policies import grant, held_roles
+from conclave.engines.gcp.records import ROLESET, Account
+from conclave.sdk import (
+    Context,
+    InvalidRequest,
+    Later,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    common,
+    hints,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.connectors.google.api import (
+    SETTLE_SECONDS,
+    Google,
+    Rejected,
+    ServiceAccount,
+    is_temporary_or_missing,
+    result,
+)
+from conclave.sdk.connectors.google.credentials import PROJECT_ID, account_name
+from conclave.sdk.connectors.google.keys import ABANDONED_SECONDS
+from conclave.sdk.connectors.google.mounts import google_of
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.formats import NANOSECONDS, clean_value
+
+_SETTLE_NS: Final = SETTLE_SECONDS * NANOSECONDS
+_NAME_CHARACTERS: Final = 14
+"""The part of a roleset's name that fits into the 30 characters of an account's id."""
+_DISPLAY_CHARACTERS_MAX: Final = 100
+
+
+@common("project", "secret_type", "bindings", "token_scopes")
+@keeps_omitted
+class WriteRoleset(AccountFields):
+    """The fields of a roleset. Fields that are left out keep their values."""
+
+    project: Annotated[str | None, Meta(description="The id of the project for its account; it cannot change.")] = None
+
+
+class RolesetOperations(AccountOperations):
+    """The paths below `roleset`."""
+
+    @operation("roleset/{name}", update=WriteRoleset)
+    async def write_roleset(self, ctx: MountContext, name: str, body: WriteRoleset) -> Response:
+        """Create or change a roleset. Other bindings replace its service account."""
+        path = f"{ROLESET}/{name}"
+        accounts.check_name(name)
+        async with locked(ctx, [path], cleanups.SUBJECT):
+            old = await accounts.latest(ctx, path)
+            new = structs.replace(await accounts.changed(ctx, old, body), project=_project(old, body.project))
+            if not any(new.bindings.values()):
+                raise InvalidRequest("bindings are required for a roleset, with at least one role")
+            if old and old.bindings == new.bindings:
+                done = await ctx.atomically(lambda step: accounts.replace(step, path, old, new))
+            else:
+                done = await _with_new_account(ctx, name, old, new)
+        return Response(warnings=await self.finish_now(ctx, done.data))
+
+    @operation("roleset/{name}", read=True)
+    def read_roleset(self, ctx: Context, name: str) -> Response:
+        """Return a roleset."""
+        fields = accounts.described(ctx, f"{ROLESET}/{name}", "project")
+        if fields is None:
+            raise NotFound
+        return Response(fields)
+
+    @operation("roleset/{name}", delete=True)
+    async def delete_roleset(self, ctx: MountContext, name: str) -> Response:
+        """Delete a roleset with its service account and bindings. Its keys and tokens stop working."""
+        return await self.delete_account(ctx, f"{ROLESET}/{name}")
+
+    @operation("rolesets", list=Page)
+    @operation("roleset", list=Page)
+    @hints(title="Rolesets")
+    def list_rolesets(self, ctx: Context, body: Page) -> Response | Later:
+        """List the rolesets."""
+        return list_names(ctx.storage, ROLESET, body)
+
+    @operation("roleset/{name}/rotate", update=True)
+    @hints(title="Rotate the account", destroys="All keys and access tokens of this roleset stop working.")
+    async def rotate_roleset(self, ctx: MountContext, name: str) -> Response:
+        """Replace the service account of a roleset."""
+        path = f"{ROLESET}/{name}"
+        async with locked(ctx, [path], cleanups.SUBJECT):
+            old = await accounts.latest(ctx, path)
+            if old is None:
+                raise accounts.missing(path)
+            done = await _with_new_account(ctx, name, old, old)
+        return Response(warnings=await self.finish_now(ctx, done.data))
+
+    @operation("roleset/{name}/rotate-key", update=True)
+    @hints(title="Rotate the key", destroys="")
+    async def rotate_roleset_key(self, ctx: MountContext, name: str) -> Response:
+        """Replace the key with which a roleset gets its access tokens. Earlier tokens stay valid."""
+        return await self.rotate_key(ctx, f"{ROLESET}/{name}")
+
+
+def _project(old: Account | None, sent: str | None) -> str:
+    project = clean_value(sent or "")
+    if old:
+        if project not in ("", old.project):
+            raise InvalidRequest(f"cannot change project for existing role set (old: {old.project})")
+        return old.project
+    if not PROJECT_ID.fullmatch(project):
+        raise InvalidRequest("project argument is required for new role set, and must be the id of a project")
+    return project
+
+
+async def _with_new_account(ctx: MountContext, name: str, old: Account | None, wanted: Account) -> Response:
+    """Create an account with its bindings and key, and store the roleset; the response is that of `accounts.replace`."""
+    google = google_of(ctx)
+    await held_roles(google, "", wanted.bindings)  # A resource that cannot be read could not be cleaned up either.
+    task, draft, is_resumed = (await ctx.atomically(lambda step: _draft(step, name, wanted))).data
+    account = None
+    try:
+        account = await _create(google, draft, name)
+        await grant(google, account.email, wanted.bindings, is_new=True)
+        new = structs.replace(wanted, email=account.email, unique_id=account.unique_id)
+        new = await accounts.with_token_key(ctx, google, new)
+    except InvalidRequest as error:
+        is_denied = isinstance(error, Rejected) and error.status == HTTPStatus.FORBIDDEN
+        may_exist = is_resumed or account is not None or not is_denied
+        await ctx.atomically(lambda step: _give_up(step, task, draft, may_exist=may_exist))
+        raise
+
+    def store(step: MountContext) -> Response:
+        cleanups.cancel(step, task)
+        return accounts.replace(step, f"{ROLESET}/{name}", old, new)
+
+    return await ctx.atomically(store)
+
+
+def _draft(step: MountContext, name: str, wanted: Account) -> Response:
+    """Plan the cleanup of a new account, or postpone that of an unfinished write with the same bindings."""
+    pointer = f"draft/{name}"
+    task = (step.storage.get(pointer) or b"").decode()
+    earlier = step.storage.get(task, Cleanup) if task else None
+    is_resumed = (
+        earlier is not None
+        and (earlier.project, earlier.bindings) == (wanted.project, wanted.bindings)
+        and step.now_ns + ABANDONED_SECONDS * NANOSECONDS < earlier.due_ns
+    )
+    if earlier and is_resumed:
+        email = earlier.email
+    else:
+        task, email = cleanups.new_task(step), _new_email(step, name, wanted.project)
+    draft = Cleanup(email, wanted.bindings, wanted.project, step.now_ns + _SETTLE_NS, draft=pointer)
+    step.storage.put(pointer, task.encode())
+    cleanups.plan(step, task, draft)
+    return Response((task, draft, is_resumed))
+
+
+def _give_up(step: MountContext, task: str, draft: Cleanup, *, may_exist: bool) -> Response:
+    """Clean up at once after a rejection. Without the permission to create accounts, there is nothing to remove."""
+    if may_exist:
+        return cleanups.plan(step, task, structs.replace(draft, due_ns=0, repeat_ns=step.now_ns + _SETTLE_NS))
+    cleanups.cancel(step, task)
+    return Response()
+
+
+def _new_email(ctx: Context, name: str, project: str) -> str:
+    """Return an address of Vault's form, with random digits instead of the time: no other account has it."""
+    stem = re.sub(r"[^a-z0-9-]+", "-", name.lower())[:_NAME_CHARACTERS]
+    domain, _, project_name = project.rpartition(":")
+    number = int.from_bytes(ctx.random(8)) % 10**10
+    return f"vault{stem}-{number:010}@{project_name}{'.' + domain if domain else ''}.iam.gserviceaccount.com"
+
+
+async def _create(google: Google, draft: Cleanup, name: str) -> ServiceAccount:
+    details = {"displayName": f"Conclave roleset {name}"[:_DISPLAY_CHARACTERS_MAX]}
+    value = {"accountId": draft.email.partition("@")[0], "serviceAccount": details}
+    reply = await google.call("POST", "iam", f"v1/projects/{draft.project}/serviceAccounts", value)
+    if reply.status != HTTPStatus.CONFLICT:
+        return result(reply, ServiceAccount)
+    path = f"v1/{account_name(draft.project, draft.email)}"  # An earlier attempt has created it.
+    return result(await google.call("GET", "iam", path, repeats=is_temporary_or_missing), ServiceAccount, is_late=True)

@@ -1,0 +1,57 @@
+"""The configuration of the gcp engine: credentials, endpoints, and the lifetimes of keys and impersonated tokens."""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from conclave.engines.gcp.resources import SERVICES
+from conclave.sdk import Context, MountContext, NotFound, Response, Step, common, keeps_omitted, operation
+from conclave.sdk.auth.checks import overwritten
+from conclave.sdk.connectors.google.mounts import AccessFields, GoogleMount, access_change, access_of, described_access
+from conclave.sdk.formats import Seconds
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration; times are in seconds. New fields go last, with defaults."""
+
+    ttl: int = 0
+    max_ttl: int = 0
+    disable_automated_rotation: bool = False
+
+
+@common("credentials", "ttl", "max_ttl")
+@keeps_omitted
+class WriteConfig(AccessFields):
+    """The fields of `config`. Fields that are left out keep their values."""
+
+    ttl: Annotated[Seconds | None, Meta(description="Lifetime of keys and impersonated tokens; 0: the default.")] = None
+    max_ttl: Annotated[Seconds | None, Meta(description="Their maximum lifetime; 0: the mount's maximum.")] = None
+
+
+def config_of(ctx: Context) -> Config:
+    """Return the configuration of a mount, which need not be written."""
+    return ctx.storage.get("config", Config) or Config()
+
+
+class ConfigOperations(GoogleMount):
+    """The path `config`."""
+
+    @operation("config", update=WriteConfig)
+    async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
+        """Set the credentials for Google's APIs, and the lifetimes of secrets."""
+        store_access = await access_change(ctx, body, sorted({"iamcredentials", "oauth2", *SERVICES}))
+
+        def write(step: MountContext) -> Response:
+            step.storage.put("config", overwritten(config_of(step), body))
+            return store_access(step)
+
+        return write
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without the credentials."""
+        config = ctx.storage.get("config", Config)
+        if config is None:
+            raise NotFound
+        shared = described_access(access_of(ctx), is_rotation_disabled=config.disable_automated_rotation)
+        return Response({"ttl": config.ttl, "max_ttl": config.max_ttl, "service_account_email": ""} | shared)

@@ -1,0 +1,106 @@
+"""Static accounts: existing service accounts. The engine manages their bindings and its own keys, and never deletes them.
+
+A write that fails takes back only the roles that the account did not have before.
+"""
+
+from typing import Annotated
+
+from msgspec import Meta, structs
+
+from conclave.engines.gcp import accounts, cleanups
+from conclave.engines.gcp.accounts import AccountFields, AccountOperations
+from conclave.engines.gcp.bindings import without
+from conclave.engines.gcp.policies import grant, held_roles
+from conclave.engines.gcp.records import STATIC, Account
+from conclave.sdk import (
+    Context,
+    Later,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    common,
+    hints,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.connectors.google.api import SETTLE_SECONDS
+from conclave.sdk.connectors.google.keys import ABANDONED_SECONDS
+from conclave.sdk.connectors.google.mounts import google_of
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.formats import NANOSECONDS
+
+
+@common("service_account_email", "secret_type", "bindings", "token_scopes")
+@keeps_omitted
+class WriteStaticAccount(AccountFields):
+    """The fields of a static account. Fields that are left out keep their values."""
+
+    service_account_email: Annotated[str | None, Meta(description="An existing account; it cannot change.")] = None
+
+
+class StaticAccountOperations(AccountOperations):
+    """The paths below `static-account`."""
+
+    @operation("static-account/{name}", update=WriteStaticAccount)
+    async def write_static_account(self, ctx: MountContext, name: str, body: WriteStaticAccount) -> Response:
+        """Create or change a static account."""
+        path = f"{STATIC}/{name}"
+        accounts.check_name(name)
+        async with locked(ctx, [path], cleanups.SUBJECT):
+            old = await accounts.latest(ctx, path)
+            new = await accounts.changed(ctx, old, body)
+            if old:
+                accounts.check_same_email(old.email, body.service_account_email)
+            else:
+                found = await accounts.existing_account(google_of(ctx), body.service_account_email)
+                new = structs.replace(new, project=found.project_id, email=found.email, unique_id=found.unique_id)
+            async with locked(ctx, [new.email], cleanups.SUBJECT):  # No cleanup takes a role that it finds.
+                done = await _apply(ctx, path, old, new)
+        return Response(warnings=await self.finish_now(ctx, done.data))
+
+    @operation("static-account/{name}", read=True)
+    def read_static_account(self, ctx: Context, name: str) -> Response:
+        """Return a static account."""
+        fields = accounts.described(ctx, f"{STATIC}/{name}", "service_account_project")
+        if fields is None:
+            raise NotFound
+        return Response(fields)
+
+    @operation("static-account/{name}", delete=True)
+    async def delete_static_account(self, ctx: MountContext, name: str) -> Response:
+        """Delete a static account with its bindings. The service account stays, and so do keys until their leases end."""
+        return await self.delete_account(ctx, f"{STATIC}/{name}")
+
+    @operation("static-accounts", list=Page)
+    @operation("static-account", list=Page)
+    @hints(title="Static accounts")
+    def list_static_accounts(self, ctx: Context, body: Page) -> Response | Later:
+        """List the static accounts."""
+        return list_names(ctx.storage, STATIC, body)
+
+    @operation("static-account/{name}/rotate-key", update=True)
+    @hints(title="Rotate the key", destroys="")
+    async def rotate_static_key(self, ctx: MountContext, name: str) -> Response:
+        """Replace the key with which a static account gets its access tokens. Earlier tokens stay valid."""
+        return await self.rotate_key(ctx, f"{STATIC}/{name}")
+
+
+async def _apply(ctx: MountContext, path: str, old: Account | None, wanted: Account) -> Response:
+    """Add the missing roles and key, and store the record; the response is that of `accounts.replace`."""
+    google, task = google_of(ctx), cleanups.new_task(ctx)
+    added = without(wanted.bindings, await held_roles(google, wanted.email, wanted.bindings))
+    if added:
+        due_ns, repeat_ns = (ctx.now_ns + seconds * NANOSECONDS for seconds in (ABANDONED_SECONDS, SETTLE_SECONDS))
+        cleanup = cleanups.Cleanup(wanted.email, added, due_ns=due_ns, repeat_ns=repeat_ns)
+        await ctx.atomically(lambda step: cleanups.plan(step, task, cleanup))
+        await grant(google, wanted.email, added)
+    new = wanted if old else await accounts.with_token_key(ctx, google, wanted)
+
+    def store(step: MountContext) -> Response:
+        if added:
+            cleanups.cancel(step, task)
+        return accounts.replace(step, path, old, new)
+
+    return await ctx.atomically(store)

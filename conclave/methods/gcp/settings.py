@@ -1,0 +1,105 @@
+"""The configuration of the gcp method beside its credentials: the names of aliases, and the metadata of logins. Pure."""
+
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.methods.gcp.roles import Role
+from conclave.methods.gcp.tokens import Instance
+from conclave.sdk import HIDDEN, InvalidRequest, common, ignored, keeps_omitted
+from conclave.sdk.auth.checks import overwritten
+from conclave.sdk.connectors.google.api import ServiceAccount
+from conclave.sdk.connectors.google.credentials import Credentials
+from conclave.sdk.connectors.google.mounts import AccessFields
+
+SERVICES: Final = ("api", "iam", "crm", "compute", "oauth2")
+IAM_METADATA: Final = ("project_id", "role", "service_account_id", "service_account_email")
+GCE_METADATA: Final = (
+    "instance_creation_timestamp",
+    "instance_id",
+    "instance_name",
+    "project_id",
+    "project_number",
+    "role",
+    "service_account_id",
+    "service_account_email",
+    "zone",
+)
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration. New fields go last, with defaults."""
+
+    iam_alias: str = ""
+    gce_alias: str = ""
+    iam_metadata: tuple[str, ...] = IAM_METADATA
+    gce_metadata: tuple[str, ...] = GCE_METADATA
+    disable_automated_rotation: bool = False
+
+    def alias_name(self, role: Role, account: ServiceAccount, instance: Instance | None) -> str:
+        """Return the name of a login's alias; only a role of the type gce has an instance."""
+        if instance:
+            return f"gce-{instance.instance_id}" if self.gce_alias == "instance_id" else role.role_id
+        return account.unique_id if self.iam_alias == "unique_id" else role.role_id
+
+    def metadata(self, role_name: str, account: ServiceAccount, instance: Instance | None) -> dict[str, str]:
+        """Return the metadata of a login's token and alias."""
+        known = {
+            "role": role_name,
+            "service_account_id": account.unique_id,
+            "service_account_email": account.email,
+            "project_id": account.project_id,
+            **(structs.asdict(instance) if instance else {}),
+        }
+        return {name: str(known[name]) for name in (self.gce_metadata if instance else self.iam_metadata)}
+
+
+@common("credentials", "iam_alias", "gce_alias")
+@keeps_omitted
+class WriteConfig(AccessFields):
+    """The fields of `config`. Fields that are left out keep their values."""
+
+    iam_alias: Annotated[
+        str | None, Meta(description="Name of an iam login's alias: `role_id` (default), or the account's `unique_id`.")
+    ] = None
+    gce_alias: Annotated[
+        str | None, Meta(description="Name of a gce login's alias: `role_id` (default), or `instance_id`.")
+    ] = None
+    iam_metadata: Annotated[
+        list[str] | None, Meta(description="The metadata of an iam login; `default` for all that is known.")
+    ] = None
+    gce_metadata: Annotated[
+        list[str] | None, Meta(description="The metadata of a gce login; `default` for all that is known.")
+    ] = None
+    google_certs_endpoint: Annotated[str, ignored("`api` in custom_endpoint replaces it"), HIDDEN] = ""
+
+
+def changed(before: Config, sent: WriteConfig) -> Config:
+    """Return the configuration after a write, or raise `InvalidRequest`."""
+    after = overwritten(before, sent)
+    for name, other in (("iam_alias", "unique_id"), ("gce_alias", "instance_id")):
+        if getattr(after, name) not in ("", "role_id", other):
+            raise InvalidRequest(f"invalid {name}: must be one of: role_id, {other}")
+    return structs.replace(
+        after,
+        iam_metadata=before.iam_metadata if sent.iam_metadata is None else _selected(sent.iam_metadata, IAM_METADATA),
+        gce_metadata=before.gce_metadata if sent.gce_metadata is None else _selected(sent.gce_metadata, GCE_METADATA),
+    )
+
+
+def _selected(sent: list[str], available: tuple[str, ...]) -> tuple[str, ...]:
+    names = {name for each in sent if (name := each.strip().lower())}
+    if names == {"default"}:
+        return available
+    if not names.issubset(available):
+        raise InvalidRequest(f"the metadata has an unavailable field: use default, or some of {', '.join(available)}")
+    return tuple(sorted(names))
+
+
+def described(config: Config, credentials: Credentials | None) -> dict[str, Any]:
+    """Return the fields for a read."""
+    public = ("client_email", "client_id", "private_key_id", "project_id")
+    optional = {name: getattr(credentials, name, "") for name in public}
+    optional |= {"iam_alias": config.iam_alias, "gce_alias": config.gce_alias}
+    metadata = {"gce_metadata": list(config.gce_metadata), "iam_metadata": list(config.iam_metadata)}
+    return metadata | {name: value for name, value in optional.items() if value}

@@ -1,0 +1,143 @@
+"""The signature and the claims of a login's token.
+
+Google signs the identity of an instance, with keys that are cached. A service account signs its own token, with a key that
+is fetched at each login, so that a deleted key stops working at once. Only Google's signature proves an instance.
+
+Source: Google's pages "Verify VM identity" and "Service account credentials".
+"""
+
+import asyncio
+from http import HTTPStatus
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from conclave.methods.gcp.roles import GCE, JWT_SECONDS_MAX, Role
+from conclave.sdk import InvalidRequest, MountContext, Unavailable
+from conclave.sdk.connectors.google.api import Access, Google
+from conclave.sdk.connectors.google.credentials import ACCOUNT_ID
+from conclave.sdk.connectors.http_client import Reply
+from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.jwt import (
+    CLOCK_SECONDS,
+    BadToken,
+    Claims,
+    Leeways,
+    audiences,
+    check_times,
+    read_public_key,
+    read_token,
+    verified_claims,
+)
+
+ISSUERS: Final = ("https://accounts.google.com", "accounts.google.com")
+KEYS_SECONDS_MAX: Final = 600
+PAUSE_SECONDS: Final = 2
+"""The least time between two fetches of Google's keys, so that strangers cannot cause many."""
+_Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9.:-]{0,127}\Z")]
+
+
+class Instance(Struct, frozen=True):
+    """The claim `google.compute_engine`."""
+
+    project_id: _Name
+    zone: _Name
+    instance_id: _Name
+    instance_name: _Name
+    project_number: int = 0
+    instance_creation_timestamp: int = 0
+
+
+class Proof(Struct, frozen=True):
+    """What a token has proven; the login keeps it for renewals. `account` is an email address or a unique id."""
+
+    role: str
+    account: str
+    instance: Instance | None = None
+
+    def text(self) -> str:
+        """Return it as the evidence of a login."""
+        return msgspec.json.encode(self).decode()
+
+
+class _Google(Struct):
+    compute_engine: Instance | None = None
+
+
+class _GoogleKeys:
+    """The certificates with which Google signs, by the ids of their keys."""
+
+    def __init__(self, _: Access) -> None:
+        self._lock = asyncio.Lock()
+        self._certificates: dict[str, str] = {}
+        self._fetched_ns = 0
+
+    async def find(self, google: Google, key_id: str, now_ns: int) -> str | None:
+        if key_id not in self._certificates or now_ns - self._fetched_ns > KEYS_SECONDS_MAX * NANOSECONDS:
+            async with self._lock:
+                if now_ns - self._fetched_ns > PAUSE_SECONDS * NANOSECONDS:
+                    self._certificates = _certificates(await google.published("oauth2/v1/certs"))
+                    self._fetched_ns = now_ns
+        return self._certificates.get(key_id)
+
+    async def aclose(self) -> None:
+        """Nothing is open."""
+
+
+async def proven(ctx: MountContext, google: Google, text: str, role_name: str, role: Role) -> Proof:
+    """Check a token for a role. Its claims are checked first, because that needs no call.
+
+    Raises:
+        InvalidRequest: it is not valid.
+        Unavailable: Google does not give its keys.
+    """
+    try:
+        token = read_token(text)
+        claims, key_id = token.unproven_claims, token.header.kid or ""
+        account = _checked_subject(claims, role_name, role, ctx.now_ns / NANOSECONDS)
+        is_from_google = role.type == GCE or claims.get("iss") in ISSUERS
+        if is_from_google:
+            pem = await ctx.resource("keys", google.access, _GoogleKeys).find(google, key_id, ctx.now_ns)
+        else:
+            pem = await _account_certificate(google, account, key_id)
+        if pem is None:
+            raise InvalidRequest(f'unable to get public key "{key_id[:64]}" for JWT subject "{account}"')
+        verified_claims(token, [read_public_key(pem)], ["RS256"])
+        signed = msgspec.convert(claims.get("google") or {}, _Google) if is_from_google else _Google()
+    except BadToken as error:
+        raise InvalidRequest(f"invalid JWT: {error}") from None
+    except msgspec.ValidationError:
+        raise InvalidRequest("invalid JWT: its GCE metadata is malformed") from None
+    except ValueError:
+        raise Unavailable("Google publishes a certificate that cannot be read") from None
+    return Proof(role_name, account, signed.compute_engine)
+
+
+def _checked_subject(claims: Claims, role_name: str, role: Role, now_seconds: float) -> str:
+    """Check the times and the audience, and return the subject."""
+    expires, subject, audience = claims.get("exp"), claims.get("sub"), f"vault/{role_name}"
+    if not isinstance(expires, int | float) or expires < now_seconds - CLOCK_SECONDS:
+        raise InvalidRequest("JWT is expired or does not have proper 'exp' claim")
+    if role.type != GCE and expires > now_seconds + role.max_jwt_exp:
+        raise InvalidRequest(f"role requires that service account JWTs expire within {role.max_jwt_exp} seconds")
+    if expires > now_seconds + JWT_SECONDS_MAX + CLOCK_SECONDS:
+        raise InvalidRequest("JWT must expire in 60 minutes")
+    check_times(claims, Leeways(not_before=JWT_SECONDS_MAX), now_seconds)
+    if not isinstance(subject, str) or not ACCOUNT_ID.fullmatch(subject):
+        raise InvalidRequest("expected JWT to have 'sub' claim with service account id or email")
+    if not (found := audiences(claims)) or not all(each.endswith(audience) for each in found):
+        raise InvalidRequest(f"the JWT claim 'aud' must end in \"{audience}\"")
+    return subject
+
+
+async def _account_certificate(google: Google, account: str, key_id: str) -> str | None:
+    reply = await google.published(f"service_accounts/v1/metadata/x509/{account}")
+    is_unknown = reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND)
+    return None if is_unknown else _certificates(reply).get(key_id)
+
+
+def _certificates(reply: Reply) -> dict[str, str]:
+    if not reply.is_success:
+        raise Unavailable(f"Google responds with {reply.status} {reply.reason} instead of its public keys")
+    return reply.read(dict[str, str])

@@ -1,0 +1,274 @@
+"""Authorized calls to Google's APIs.
+
+    account = await Google(ctx, access).get("iam", f"v1/{name}", ServiceAccount)
+
+Rules it enforces:
+
+* A call goes to the service's own host, or to the mount's `custom_endpoint`. Paths are percent-encoded.
+* Throttled and failed calls are repeated with back-off; so are those for a new object, which Google shows only after a while.
+* A mount in a namespace never uses the node's default credentials.
+
+Source: Google's pages "Retry failed requests" and "Access change propagation" of IAM; AIP-193 (errors); RFC 7523.
+"""
+
+import asyncio
+import re
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from http import HTTPStatus
+from typing import Annotated, Any, Final, TypeVar
+from urllib.parse import quote, urlencode
+
+from msgspec import Meta, Struct
+
+from conclave.sdk.connectors.google.credentials import CLOUD_SCOPE, Credentials, default_token, library
+from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClients, Reply
+from conclave.sdk.connectors.retries import is_transient, with_retries
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.formats import NANOSECONDS
+
+T = TypeVar("T")
+Bearer = Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
+
+TARGET: Final = "google"
+"""The target that leases and tasks wait for while Google is unreachable."""
+SETTLE_SECONDS: Final = 600
+"""How long a change may be invisible. Google names 60 seconds for accounts and keys, and 7 minutes for policies."""
+ATTEMPTS_MAX: Final = 6
+TOKEN_MARGIN_SECONDS: Final = 300
+DEFAULT_TOKEN_SECONDS: Final = 120
+"""How long a token of the default credentials is used. One that the platform shares may have only minutes left."""
+_HOSTS: Final = {"api": "www", "crm": "cloudresourcemanager"}
+_ASSERTION_SECONDS: Final = 600
+_RATE_LIMIT: Final = re.compile(rb'"(rateLimitExceeded|userRateLimitExceeded)"')
+"""The reasons with which Compute Engine and BigQuery throttle; their status is 403."""
+
+
+class Access(Struct, frozen=True, array_like=True):
+    """How a mount reaches Google. New fields go last, with defaults.
+
+    Attributes:
+        credentials: None for the node's default credentials.
+        endpoints: `custom_endpoint`, as it was written.
+        previous: the key before a rotation; it is used until Google accepts the new one.
+        is_generated: whether `credentials` come from a rotation, so that nobody else has them.
+    """
+
+    credentials: Credentials | None = None
+    endpoints: dict[str, str] = {}
+    previous: Credentials | None = None
+    is_generated: bool = False
+
+    def address(self, service: str) -> str:
+        """Return the address of a service, without a slash at its end."""
+        custom = self.endpoints.get(service)
+        if not custom:
+            return f"https://{_HOSTS.get(service, service)}.googleapis.com"
+        address = (custom if "://" in custom else f"https://{custom}").rstrip("/")
+        return address.removesuffix("/compute/v1")  # Vault's endpoint of Compute Engine includes it.
+
+    def token_address(self, credentials: Credentials | None) -> str:
+        """Return the address that grants access tokens for a key."""
+        if credentials and credentials.token_uri and "oauth2" not in self.endpoints:
+            return credentials.token_uri
+        return f"{self.address('oauth2')}/token"
+
+
+class ServiceAccount(Struct, frozen=True, rename="camel"):
+    """A service account, as IAM returns it."""
+
+    email: str
+    unique_id: str
+    project_id: str
+    disabled: bool = False
+
+
+class AccessToken(Struct, frozen=True):
+    """The response of the token address."""
+
+    access_token: Bearer
+    expires_in: Annotated[int, Meta(gt=0, le=86_400)] = 3600
+
+
+class Rejected(InvalidRequest):
+    """Google has rejected a call, so the call had no effect."""
+
+    status = 0
+
+
+class _Nothing(Struct, frozen=True):
+    """The connections need no settings."""
+
+
+class _Token:
+    """The access token of a mount; simultaneous requests share it."""
+
+    def __init__(self, _: Access) -> None:
+        self.lock = asyncio.Lock()
+        self.text, self.expires_ns = "", 0
+
+    async def aclose(self) -> None:
+        """Nothing is open."""
+
+
+def is_temporary(reply: Reply) -> bool:
+    """Tell whether a call was throttled, or has failed on Google's side."""
+    return is_transient(reply) or (reply.status == HTTPStatus.FORBIDDEN and bool(_RATE_LIMIT.search(reply.body)))
+
+
+def is_temporary_or_missing(reply: Reply) -> bool:
+    """Tell whether a call for a new object may succeed later."""
+    return is_temporary(reply) or reply.status == HTTPStatus.NOT_FOUND
+
+
+class Google:
+    """The calls of one request or task.
+
+    Its methods raise `Unavailable` if Google is unreachable, keeps failing, or rejects the mount's credentials.
+    """
+
+    def __init__(self, ctx: MountContext, access: Access) -> None:
+        self.access = access
+        self._ctx = ctx
+        self._clients = ctx.resource("google", _Nothing(), lambda _: HttpClients())
+        self._token = ctx.resource("google token", access, _Token)
+
+    async def get(self, service: str, path: str, as_type: type[T], query: Mapping[str, str] | None = None) -> T:
+        """Return an object, or raise `Rejected`."""
+        return result(await self.call("GET", service, path, query=query), as_type)
+
+    async def delete(self, service: str, path: str) -> bool:
+        """Delete an object, or raise `Rejected`; return False if Google does not know it."""
+        reply = await self.call("DELETE", service, path)
+        if reply.status != HTTPStatus.NOT_FOUND:
+            result(reply, dict)
+        return reply.is_success
+
+    async def call(
+        self,
+        method: str,
+        service: str,
+        path: str,
+        value: Any = None,
+        *,
+        query: Mapping[str, str] | None = None,
+        verb: str = "",
+        headers: Mapping[str, str] | None = None,
+        repeats: Callable[[Reply], bool] = is_temporary,
+    ) -> Reply:
+        """Send a request with the mount's token, and return the last response.
+
+        Args:
+            service: "iam" for iam.googleapis.com; also its key in `custom_endpoint`.
+            path: without a leading slash, and not encoded.
+            value: the body.
+            verb: a custom method, which follows the path after a colon.
+            repeats: whether to try again after a response.
+        """
+        address = (
+            self._address(service, path) + (f":{verb}" if verb else "") + (f"?{urlencode(query)}" if query else "")
+        )
+
+        async def send() -> Reply:
+            token = await self.token()
+            sent = {**(headers or {}), "Authorization": f"Bearer {token}"}
+            reply = await self._clients.call(method, address, value=value, headers=sent)
+            if reply.status == HTTPStatus.UNAUTHORIZED:
+                self._token.expires_ns = 0
+            return _without(reply, token)
+
+        return await with_retries(send, when=repeats, attempts_max=ATTEMPTS_MAX)
+
+    async def published(self, path: str) -> Reply:
+        """Read a public document of www.googleapis.com, without a token."""
+        return await with_retries(lambda: self._clients.call("GET", self._address("api", path)))
+
+    async def token(self) -> str:
+        """Return the mount's access token.
+
+        Raises:
+            InvalidRequest: the mount has no credentials, and cannot use the node's.
+        """
+        kept, now_ns = self._token, self._ctx.now_ns
+        async with kept.lock:
+            if now_ns >= kept.expires_ns:
+                kept.text, seconds = await self._new_token()
+                kept.expires_ns = now_ns + seconds * NANOSECONDS
+            return kept.text
+
+    async def exchange(self, key: Credentials, scopes: Sequence[str], *, is_new: bool = False) -> AccessToken:
+        """Get an access token with a key, or raise `Rejected`; Google may not know a key yet that `is_new`."""
+        address, now_seconds = self.access.token_address(key), self._ctx.now_ns // NANOSECONDS
+        times = {"iat": now_seconds, "exp": now_seconds + _ASSERTION_SECONDS}
+        claims = {"iss": key.client_email, "aud": address, "scope": " ".join(scopes), **times}
+        assertion = await self._ctx.call(partial(key.signed, claims))
+        form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": assertion}
+
+        def repeats(reply: Reply) -> bool:
+            return is_temporary(reply) or (is_new and b"invalid_grant" in reply.body)
+
+        reply = await with_retries(lambda: self._clients.call("POST", address, form=form), when=repeats)
+        return result(_without(reply, assertion), AccessToken, is_late=repeats(reply))
+
+    async def _new_token(self) -> tuple[str, int]:
+        """Return a token, and the seconds for which to use it."""
+        if self.access.credentials is None:
+            if self._ctx.request.namespace:
+                raise InvalidRequest(
+                    "in a namespace, the node's credentials cannot be used: write credentials to config"
+                )
+            token = await self._ctx.call(lambda: default_token(library("credentials", "gcp"), [CLOUD_SCOPE]))
+            return token, DEFAULT_TOKEN_SECONDS
+        for key in filter(None, (self.access.credentials, self.access.previous)):
+            try:
+                granted = await self.exchange(key, [CLOUD_SCOPE])
+            except Rejected as error:
+                reason = str(error)
+            else:
+                return granted.access_token, granted.expires_in - TOKEN_MARGIN_SECONDS
+        raise Unavailable(f"the mount's credentials do not work: {reason}")
+
+    def _address(self, service: str, path: str) -> str:
+        if {".", "..", ""}.intersection(path.split("/")):
+            raise InvalidRequest("the name of a resource has an empty part, or one that consists of dots")
+        return f"{self.access.address(service)}/{quote(path, safe='/@')}"
+
+
+def result(reply: Reply, as_type: type[T], *, is_late: bool = False) -> T:
+    """Return the body of a successful response.
+
+    Args:
+        is_late: whether a failure means that Google does not show a new object yet.
+
+    Raises:
+        Rejected: Google has rejected the call.
+        Unavailable: it may succeed later, or the body is not of that type.
+    """
+    if reply.is_success:
+        return reply.read(as_type)
+    text = f"Google responds with {reply.status} {reply.reason}{_message(reply)}"
+    if is_temporary(reply) or reply.status == HTTPStatus.UNAUTHORIZED or not 400 <= reply.status < 500:
+        raise Unavailable(text)
+    if is_late:
+        raise Unavailable(f"{text}; Google may need a minute to show a change, so try again")
+    error = Rejected(text)
+    error.status = reply.status
+    raise error
+
+
+def _message(reply: Reply) -> str:
+    try:
+        body = reply.read(dict)
+    except Unavailable:
+        return ""
+    error = body.get("error")
+    said = error.get("message") if isinstance(error, dict) else body.get("error_description") or error
+    return f": {str(said)[:REASON_CHARACTERS_MAX]}" if said else ""
+
+
+def _without(reply: Reply, secret: str) -> Reply:
+    """Remove a secret that an error quotes."""
+    if reply.is_success:
+        return reply
+    return Reply(reply.status, reply.reason, reply.body.replace(secret.encode(), b"[secret]"), reply.headers)

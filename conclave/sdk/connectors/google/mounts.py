@@ -1,0 +1,176 @@
+"""What the mounts of both kinds share: the credentials and endpoints in `config`, and the rotation of their own key.
+
+A rotation stores the new key beside the old one, which stays in use until Google accepts the new one. Only then is the old
+key deleted, by the request or else by a task. So the mount has a working key, whichever process dies.
+"""
+
+import asyncio
+from collections.abc import Collection, Sequence
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, structs
+from typing_extensions import override
+
+from conclave.sdk.connectors.google.api import Access, Google, ServiceAccount
+from conclave.sdk.connectors.google.credentials import CLOUD_SCOPE, Credentials, read_credentials
+from conclave.sdk.connectors.google.keys import Key, adopt, create_key, remove_key, retire
+from conclave.sdk.connectors.http_client import check_address
+from conclave.sdk.engine import CALL_SECONDS_MAX, Context, Engine, Feature, MountContext, Response, Step, operation
+from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.fields.marks import HIDDEN, MULTILINE, confidential
+from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
+from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value
+from conclave.sdk.hints import hints
+
+ACCESS: Final = "access"
+ENDPOINT_CHARACTERS_MAX: Final = 1024
+_FEDERATION: Final = Meta(description="Must be empty: workload identity federation is not supported.")
+
+
+class AccessFields(RootRotation):
+    """The base of the fields of `config`."""
+
+    credentials: Annotated[
+        str | None,
+        Meta(description="The JSON key of a service account; if empty, the node's default credentials."),
+        confidential(),
+        MULTILINE,
+    ] = None
+    custom_endpoint: Annotated[
+        dict[str, str] | None,
+        Meta(description="Addresses that replace those of Google's services, such as `iam`; an empty one resets it."),
+    ] = None
+    service_account_email: Annotated[str, _FEDERATION, HIDDEN] = ""
+    identity_token_audience: Annotated[str, _FEDERATION, HIDDEN] = ""
+    identity_token_ttl: Annotated[Seconds, _FEDERATION, HIDDEN] = 0
+
+
+def access_of(ctx: Context) -> Access:
+    """Return how a mount reaches Google."""
+    return ctx.storage.recall(ACCESS, Access) or Access()
+
+
+def google_of(ctx: MountContext) -> Google:
+    """Return the calls of a mount."""
+    return Google(ctx, access_of(ctx))
+
+
+def described_access(access: Access, *, is_rotation_disabled: bool) -> dict[str, Any]:
+    """Return the shared fields of a read of `config`."""
+    federation = {"identity_token_audience": "", "identity_token_ttl": 0}
+    endpoints = {"custom_endpoint": access.endpoints} if access.endpoints else {}
+    return federation | endpoints | described_rotation(is_disabled=is_rotation_disabled)
+
+
+async def access_change(ctx: MountContext, sent: AccessFields, services: Collection[str]) -> Step:
+    """Check the shared fields of a write of `config`, and return the step that stores them.
+
+    Raises:
+        InvalidRequest: one is invalid, or `custom_endpoint` names something other than `services`.
+    """
+    reject_schedule(sent)
+    for name in ("identity_token_audience", "identity_token_ttl", "service_account_email"):
+        if getattr(sent, name):
+            raise InvalidRequest(
+                f"{name} is not supported: as in Vault's community edition, there is no workload identity federation"
+            )
+    endpoints = {name: _endpoint(name, text, services) for name, text in (sent.custom_endpoint or {}).items()}
+    text = clean_value(sent.credentials or "")
+    credentials = await ctx.in_thread(lambda: read_credentials(text)) if text else None
+
+    def store(step: MountContext) -> Response:
+        access = access_of(step)
+        if sent.credentials is not None and credentials != access.credentials:
+            if access.is_generated and access.credentials:
+                retire(step, _key_of(access.credentials))  # Its private half is lost now.
+            access = Access(credentials, access.endpoints)
+        merged = {name: address for name, address in (access.endpoints | endpoints).items() if address}
+        step.storage.put(ACCESS, structs.replace(access, endpoints=merged))
+        return Response()
+
+    return store
+
+
+def _endpoint(name: str, text: str, services: Collection[str]) -> str:
+    if name not in services:
+        available = ", ".join(map(repr, services))
+        raise InvalidRequest(f'invalid custom endpoint type "{name[:64]}". Available types are: {available}')
+    address = clean_value(text)
+    if address:
+        check_address(address if "://" in address else f"https://{address}", f"the custom endpoint {name}")
+    if len(address) > ENDPOINT_CHARACTERS_MAX or {"@", "?", "#"}.intersection(address):
+        raise InvalidRequest(f"the custom endpoint {name} must be a short address without a login or a query")
+    return address
+
+
+def _key_of(credentials: Credentials) -> Key:
+    return Key(credentials.account, credentials.private_key_id)
+
+
+class GoogleMount(Engine):
+    """An engine or auth method that calls Google."""
+
+    calls_outside = True
+    feature = Feature.PROVIDERS
+
+    @operation("config/rotate-root", update=True)
+    @hints(title="Rotate the mount's key", destroys="The configured key is deleted. Only this mount has the new one.")
+    async def rotate_root(self, ctx: MountContext) -> Response:
+        """Replace the key in `credentials` with a new one of the same service account."""
+        google = google_of(ctx)
+        access, old = google.access, google.access.credentials
+        if old is None:
+            raise InvalidRequest("configuration does not have credentials: only a key in config can be rotated")
+        if access.previous:
+            raise Unavailable("the key from before the last rotation is not deleted yet; try again")
+        new = await create_key(ctx, google, ServiceAccount(old.client_email, old.client_id, old.project_id))
+
+        def switch(step: MountContext) -> Response:
+            if access_of(step) != access:
+                raise Unavailable("the configuration has just been changed; try again")
+            adopt(step, new.key)
+            step.storage.put(ACCESS, Access(new.credentials, access.endpoints, old, is_generated=True))
+            return retire(step, _key_of(old), step.now_ns + CALL_SECONDS_MAX * NANOSECONDS)
+
+        await ctx.atomically(switch)
+        warnings = await self.finish_now(ctx, [_key_of(old).task])
+        return Response({"private_key_id": new.key.id}, warnings=warnings)
+
+    async def finish_now(self, ctx: MountContext, tasks: Sequence[str]) -> list[str]:
+        """Run scheduled removals in the time that a request has left; return a warning for each that stays scheduled."""
+        warnings = []
+        for task in tasks:
+            try:
+                elapsed_ns = (await ctx.atomically(lambda step: Response(step.now_ns))).data - ctx.now_ns
+                async with asyncio.timeout(CALL_SECONDS_MAX - 1 - elapsed_ns / NANOSECONDS):
+                    await ctx.atomically(await self.run_task(ctx, task))
+            except (RequestError, TimeoutError) as error:
+                reason = str(error) or "Google does not respond in time"
+                warnings.append(f"something that is no longer used will be removed from Google later: {reason}")
+        return warnings
+
+    @override
+    async def run_task(self, ctx: MountContext, task: str) -> Step:
+        """Remove a key that has no owner."""
+        key, access = (await ctx.atomically(lambda step: Response((step.storage.get(task, Key), access_of(step))))).data
+        if key is None or (access.credentials and access.credentials.private_key_id == key.id):
+            return lambda step: _dropped(step, task)  # An operator may have configured it again.
+        google = Google(ctx, access)
+        is_previous = access.previous is not None and access.previous.private_key_id == key.id
+        if is_previous:
+            await google.exchange(access.credentials, [CLOUD_SCOPE], is_new=True)
+        record = await remove_key(ctx, google, key)
+
+        def finish(step: MountContext) -> Response:
+            current = access_of(step)
+            if is_previous and current.previous == access.previous:
+                step.storage.put(ACCESS, structs.replace(current, previous=None))
+            return record(step)
+
+        return finish
+
+
+def _dropped(step: MountContext, task: str) -> Response:
+    step.storage.delete(task)
+    step.unschedule(task)
+    return Response()

@@ -1,0 +1,24 @@
+"""What the importers of the auth method and the engine `gcp` share."""
+
+from conclave.sdk.connectors.google.api import Access
+from conclave.sdk.connectors.google.credentials import read_credentials
+from conclave.sdk.connectors.google.mounts import ACCESS
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.importing.external import note_root_schedule
+from conclave.sdk.importing.importer import ImportContext
+from conclave.sdk.importing.record import Record
+
+
+def import_access(ctx: ImportContext, config: Record, key_file: str, endpoints: dict[str, str]) -> None:
+    """Store the credentials and endpoints of a configuration, and report what Conclave cannot use."""
+    note_root_schedule(ctx, "config", config)
+    config.ignore("identity_token_ttl", "service_account_email", "ServiceAccountEmail")
+    remedy = "write the key of a service account to credentials"
+    credentials = None
+    try:
+        credentials = read_credentials(key_file) if key_file else None
+    except InvalidRequest as error:
+        ctx.note("config", f"it is imported without its credentials, and uses those of the node: {error}", remedy)
+    if config.text("identity_token_audience"):
+        ctx.note("config", "Conclave has no workload identity federation, and uses the node's credentials", remedy)
+    ctx.storage.put(ACCESS, Access(credentials, endpoints))

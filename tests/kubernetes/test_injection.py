@@ -237,3 +237,23 @@ def test_a_faulty_pod_is_rejected_with_the_reason(annotations: dict[str, str], s
 
     assert not found["allowed"]
     assert reason in found["status"]["message"]
+
+
+@pytest.mark.parametrize(
+    ("cloud", "variable", "directory"),
+    [
+        ("aws", "AWS_ROLE_ARN", "/var/run/secrets/eks.amazonaws.com/serviceaccount"),
+        ("aws", "AWS_CONTAINER_CREDENTIALS_FULL_URI", "/var/run/secrets/pods.eks.amazonaws.com/serviceaccount"),
+        ("azure", "AZURE_FEDERATED_TOKEN_FILE", "/var/run/secrets/azure/tokens"),
+    ],
+)
+def test_the_agent_gets_the_workload_identity_of_its_cloud_only(cloud: str, variable: str, directory: str) -> None:
+    mount = {"name": "identity", "mountPath": directory}
+    app = {"image": "app", "env": [{"name": variable, "value": "a"}], "volumeMounts": [mount, TOKEN_MOUNT]}
+    apps = [app | {"name": name} for name in ("one", "two")]
+
+    agent, other = (sidecar({"auth-type": kind}, containers=apps) for kind in (cloud, "kubernetes"))
+
+    assert (variables(agent)[variable], agent["volumeMounts"].count(mount)) == ("a", 1)
+    assert variable not in variables(other)
+    assert mount not in other["volumeMounts"]

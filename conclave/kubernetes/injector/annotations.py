@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Collection, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import conclave
 from conclave.formats.durations import parse_seconds
@@ -37,6 +37,20 @@ DEFAULTS: Final = {
 }
 _BOOLEANS: Final = {"true": True, "t": True, "1": True, "false": False, "f": False, "0": False}
 _QUANTITY: Final = re.compile(r"\+?(\d{1,20}(\.\d{0,20})?|\.\d{1,20})([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d{1,2})?")
+
+
+class WorkloadIdentity(NamedTuple):
+    """What a cloud's own webhook has put into the application's containers only, and the agent needs too."""
+
+    variables: str  # the start of their names
+    mounts: str  # a part of their paths
+
+
+WORKLOAD_IDENTITIES: Final = {
+    "aws": WorkloadIdentity("AWS_", "eks.amazonaws.com"),
+    "azure": WorkloadIdentity("AZURE_", "/secrets/azure/"),
+}
+"""By `auth-type`. Google's comes from the metadata server."""
 
 
 class InvalidPod(Exception):

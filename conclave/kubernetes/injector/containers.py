@@ -9,7 +9,15 @@ import msgspec
 from msgspec import Struct
 
 from conclave.kubernetes.injector.agent_config import HOME, agent_config, server_settings
-from conclave.kubernetes.injector.annotations import PREFIX, Annotations, InvalidPod, Json, filled, invalid
+from conclave.kubernetes.injector.annotations import (
+    PREFIX,
+    WORKLOAD_IDENTITIES,
+    Annotations,
+    InvalidPod,
+    Json,
+    filled,
+    invalid,
+)
 
 INIT: Final = "vault-agent-init"
 SIDECAR: Final = "vault-agent"
@@ -149,9 +157,9 @@ def _environment(agent: Agent, variables: dict[str, str]) -> list[Json]:
         {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}} for name, path in _POD_FIELDS.items()
     ]
     found += [{"name": name, "value": value} for name, value in filled(literals).items()]
-    if notes.text("auth-type") == "aws":  # EKS has put the role's settings into the application's containers only
+    if identity := WORKLOAD_IDENTITIES.get(notes.text("auth-type")):
         inherited = {each["name"]: each for app in agent.spec["containers"] for each in app.get("env", ())}
-        found += [each for name, each in inherited.items() if name.startswith("AWS_")]
+        found += [each for name, each in inherited.items() if name.startswith(identity.variables)]
     return found
 
 

@@ -15,7 +15,7 @@ from conclave.kubernetes.injector.agent_config import (
     secrets_directory,
     shares_cache,
 )
-from conclave.kubernetes.injector.annotations import PREFIX, Annotations, InvalidPod, Json, invalid
+from conclave.kubernetes.injector.annotations import PREFIX, WORKLOAD_IDENTITIES, Annotations, InvalidPod, Json, invalid
 from conclave.kubernetes.injector.containers import CONFIG_DIRECTORY, INIT, SIDECAR, Agent, init_container, sidecar
 
 PROJECTED_DIRECTORY: Final = "/var/run/secrets/vault.hashicorp.com/serviceaccount"
@@ -140,7 +140,10 @@ def _token(spec: Json, notes: Annotations) -> tuple[list[Json], str]:
     """Return the mounts with the pod's identity, and the path of its service account token."""
     annotation = "agent-service-account-token-volume-name"
     mounts = _mounts_of(spec["containers"])
-    for_aws = [each for each in mounts if "eks.amazonaws.com" in each["mountPath"]]
+    of_clouds = {
+        kind: [each for each in mounts if identity.mounts in each["mountPath"]]
+        for kind, identity in WORKLOAD_IDENTITIES.items()
+    }
     if name := notes.text(annotation):
         volume = next((each for each in spec.get("volumes", ()) if each["name"] == name), None)
         if volume is None:
@@ -149,11 +152,11 @@ def _token(spec: Json, notes: Annotations) -> tuple[list[Json], str]:
         found, file = whole or [{"name": name, "mountPath": PROJECTED_DIRECTORY, "readOnly": True}], _token_name(volume)
     else:
         found, file = (
-            [each for each in mounts if "serviceaccount" in each["mountPath"] and each not in for_aws],
+            [each for each in mounts if "serviceaccount" in each["mountPath"] and each not in of_clouds["aws"]],
             "token",
         )
     path = f"{found[0]['mountPath'].rstrip('/')}/{file}" if found else ""
-    return found[:1] + (for_aws if notes.text("auth-type") == "aws" else []), path
+    return found[:1] + of_clouds.get(notes.text("auth-type"), []), path
 
 
 def _token_name(volume: Json) -> str:

@@ -18,6 +18,7 @@ from conclave.sdk.engine import Operation
 from conclave.sdk.importing import ImportedLease, Importer
 from tests.clients import client, rejection
 from tests.support.fakes import data_of, request_for
+from tests.support.providers import okta
 from tests.support.vault_snapshots import varint
 from tests.system.snapshot_files import pieces_of
 
@@ -232,6 +233,20 @@ def test_an_accessor_may_be_a_uuid(old):
     assert accessor in old.vault.keys("auth/token/accessors")
     old.vault.write("auth/token/revoke-accessor", {"accessor": accessor})
     assert old.valid(token) == [False]
+
+
+@pytest.mark.usefixtures("loopback_only")
+def test_a_token_of_okta_is_renewed_with_its_stored_password(old):
+    old.methods.append(mount("okta/", "okta", table="auth"))
+    lease = {"auth": {"renewable": True, "internal_data": {"password": okta.PASSWORD}}}
+    token = old.token("ada", path=f"auth/okta/login/{okta.USER}", meta={"username": okta.USER}, lease=lease)
+    old.run()
+
+    with okta.okta_server() as server:
+        old.vault.write("auth/okta/config", {"org_name": "acme", "base_url": server.address})
+
+        assert old.vault.write("auth/token/renew-self", token=token).auth.client_token == token
+        assert server.asked[0].body["password"] == okta.PASSWORD
 
 
 def test_tokens_of_a_skipped_method_work_but_do_not_renew(old):

@@ -18,6 +18,7 @@ from tests.support.logins import (
     query_of,
 )
 from tests.support.outside import outside_server
+from tests.support.providers import okta
 from tests.support.radius_server import radius_server
 from tests.support.slapd import slapd_server
 
@@ -91,6 +92,23 @@ def test_radius_works_without_scripts(site, new_page):
         page.get_by_role("button", name=f"Account: {mount}-alice").click()
         page.get_by_role("button", name="Sign out").click()
         expect(page.get_by_text("You are signed out")).to_be_visible()
+
+
+@pytest.mark.ui
+def test_the_number_of_a_push_is_shown_while_okta_waits(site, new_page):
+    (mount, path), page = new_method(site, "okta"), new_page()
+    with okta.okta_server() as server:
+        server.factors, server.push_result, server.number = [okta.PUSH], "WAITING", 92
+        site.write(f"{path}/config", org_name="acme", base_url=server.address)
+        page.goto(f"{site.address}/ui/")
+        choose(page, "Okta", mount)
+        assert faults_of(page) == []
+
+        type_password(page, okta.USER, okta.PASSWORD)
+
+        expect(page.get_by_text("In Okta Verify, tap the number 92.")).to_be_visible(timeout=15_000)
+        server.push_result = "SUCCESS"
+        expect(page.get_by_role("button", name=f"Account: {mount}-{okta.USER}")).to_be_visible()
 
 
 @pytest.mark.ui

@@ -92,7 +92,8 @@ def _authenticate(call: Call) -> Secret:
             f'Unknown auth method: {method}. Use "conclave auth list" to see which are enabled; '
             "some can only be used with the HTTP API."
         )
-    data = parse_data(["password=-" if word == "-" else word for word in call.arguments], call.stdin, call.warn)
+    from_stdin = "token=-" if method == "github" else "password=-"
+    data = parse_data([from_stdin if word == "-" else word for word in call.arguments], call.stdin, call.warn)
     path = (call.flags.text("path") or data.pop("mount", "") or method).strip("/")
     if request is None:
         from conclave.cli.login.browser import browser_login

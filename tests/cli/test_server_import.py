@@ -100,7 +100,7 @@ def test_the_flags_of_the_two_sources_do_not_mix(shell, words, message):
 
 def test_no_key_and_no_account_is_among_the_derived_kinds():
     """A new collection is copied by default, so its author must decide here whether a read has all of it."""
-    engines = ENGINES | {f"auth/{n}": m for n, m in METHODS.items()}
+    engines = {**ENGINES, **{f"auth/{n}": m for n, m in METHODS.items()}}
     collections = {
         f"{name}/{path}"
         for name, engine in engines.items()
@@ -109,9 +109,14 @@ def test_no_key_and_no_account_is_among_the_derived_kinds():
     }
 
     assert collections == {
+        "auth/aws/config/sts",
         "auth/cert/certs",
+        "auth/github/map/teams",
+        "auth/github/map/users",
         "auth/ldap/groups",
         "auth/ldap/users",
+        "auth/okta/groups",
+        "auth/okta/users",
         "auth/radius/users",
         "auth/userpass/users",
         "database/config",

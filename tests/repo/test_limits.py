@@ -66,6 +66,8 @@ from conclave.kubernetes.injector.pods import CONTAINERS_MAX
 from conclave.kubernetes.plugins import rpc
 from conclave.kubernetes.plugins.vault import PATIENCE_SECONDS
 from conclave.methods import approle, cert, tokens
+from conclave.methods.aws import roles as iam_roles
+from conclave.methods.aws import signed_requests
 from conclave.methods.azure import RETRIES_MAX as AZURE_RETRIES_MAX
 from conclave.methods.azure.roles import BOUND_VALUES_MAX
 from conclave.methods.cert import chains, revocation_lists
@@ -73,6 +75,7 @@ from conclave.methods.cert import roles as cert_roles
 from conclave.methods.jwt import browser
 from conclave.methods.jwt import roles as jwt_roles
 from conclave.methods.jwt import settings as jwt_settings
+from conclave.methods.okta import factors
 from conclave.migration.archive import RECORD_BYTES_MAX
 from conclave.migration.kv import inputs, manifests
 from conclave.migration.kv.reading import DATA_BYTES_MAX
@@ -80,7 +83,7 @@ from conclave.migration.kv.writing import VERSION_NUMBER_MAX
 from conclave.migration.snapshot import KEPT_BYTES_MAX
 from conclave.sdk import body_check, jwt, registry, seals
 from conclave.sdk.auth import token_fields
-from conclave.sdk.connectors import http_client
+from conclave.sdk.connectors import http_client, paging
 from conclave.sdk.connectors.aws import client as aws_client
 from conclave.sdk.connectors.aws import replies as aws_replies
 from conclave.sdk.connectors.aws.settings import FALLBACKS_MAX
@@ -175,10 +178,13 @@ FIGURES: dict[str, list[float]] = {
         aws_roles.POLICY_CHARACTERS_MAX,
     ],
     "aws endpoints": [FALLBACKS_MAX, aws_replies.DOCUMENT_BYTES_MAX, aws_replies.TAGS_MAX, aws_client.PAGES_MAX],
+    "aws login": [signed_requests.LOGIN_BYTES_MAX, signed_requests.HEADERS_MAX],
+    "role of the aws method": [iam_roles.ARNS_MAX, iam_roles.ARN_CHARACTERS_MAX],
     "azure role": [GRANTS_MAX, BOUND_VALUES_MAX],
     "calls to Azure": [azure_session.PAGES_MAX, azure_session.THROTTLED_SECONDS_MAX, AZURE_RETRIES_MAX],
     "consul role": [consul_roles.LINKS_MAX, consul_roles.POLICY_CHARACTERS_MAX],
     "nomad role": [nomad.POLICIES_MAX],
+    "github and okta logins": [paging.PAGES_MAX, factors.PUSH_SECONDS_MAX, factors.PUSHES_MAX],
     "totp request": [totp.BODY_BYTES_MAX],
     "kubernetes-signer claims": [CLAIMS_CHARACTERS_MAX, AUDIENCES_MAX],
     "kubernetes-signer rules": [PATTERNS_MAX, NAME_CHARACTERS_MAX],

@@ -71,6 +71,10 @@ def role_path(kind):
 def check_tokens(pair, server, path, secret):
     """Create, compare, renew and revoke a token on both."""
     leased = pair.same("GET", path)
+    wait_until(
+        lambda: all(server.token(each["data"][secret])["AccessorID"] for each in leased),
+        "Consul has given legacy tokens their accessors and policies",
+    )
     tokens = [masked(server.token(each["data"][secret])) for each in leased]
     ignored = dict.fromkeys(("Hash", "CreateIndex", "ModifyIndex", "CreateTime", "AccessorID"))
     assert tokens[0] | ignored == tokens[1] | ignored

@@ -61,6 +61,8 @@ class Control:
         saved = (record or {}).get(field.read_name or field.name)
         if field.added_items and isinstance(saved, list):
             saved = [item for item in saved if item not in field.added_items]
+        if field.written_form and isinstance(saved, dict):
+            saved = field.written_form(saved)
         is_secret = confidential.is_secret(field, saved)
         self.saved = None if is_secret and confidential.is_placeholder(saved) else saved
         is_unread = bool(record) and self.saved is None and confidential.takes_secret(field)

@@ -73,6 +73,7 @@ from conclave.sdk.fields.marks import (
     keeps_omitted,
     needs,
     read_as,
+    read_as_map,
     read_with,
     redacted_in_reads,
 )
@@ -135,6 +136,7 @@ __all__ = [
     "operation",
     "raw_json",
     "read_as",
+    "read_as_map",
     "read_with",
     "redacted_in_reads",
     "scan_names",

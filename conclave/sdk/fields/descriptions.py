@@ -1,6 +1,6 @@
 """The declared fields of an operation in plain terms, for OpenAPI, path help and the forms of the web interface. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Annotated, Any, Final, get_args, get_origin
 
@@ -50,6 +50,7 @@ class Field(Struct, frozen=True):
     redaction: str | None = None
     read_name: str = ""
     added_items: tuple[str, ...] = ()
+    written_form: Callable[[Any], Any] | None = None
     is_multiline: bool = False
     is_hidden: bool = False
     is_requested: bool = False

@@ -77,6 +77,11 @@ def read_with(items: tuple[str, ...]) -> Meta:
     return _for_forms(added_items=items)
 
 
+def read_as_map(written_form: Callable[[Any], Any]) -> Meta:
+    """Mark a string or list that reads return as a map; the function converts that back, for a form."""
+    return _for_forms(written_form=written_form)
+
+
 def common(*names: str) -> Callable[[S], S]:
     """Name the fields of a Struct that most people set. Forms show them in this order, and fold the others away."""
 

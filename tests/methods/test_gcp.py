@@ -3,12 +3,16 @@
 import json
 
 import jwt
+import msgspec
 import pytest
 
 from conclave.client.cloud_logins import NoIdentity, login_body
 from conclave.client.cloud_logins.gcp import GcpLogin
 from conclave.client.errors import UsageError
+from conclave.methods.gcp.importing import GcpImporter
+from conclave.methods.gcp.tokens import Instance, Proof
 from conclave.sdk.connectors.google.api import Access
+from conclave.sdk.importing import SourceLogin
 from tests.clients import auth_of, is_done, rejection
 from tests.support.fakes import data_of
 from tests.support.providers.google_cloud import ZONE, email_of, private_key
@@ -333,3 +337,16 @@ def test_vaults_records_are_imported(monkeypatch):
         assert (auth.policies, auth.metadata) == (["default", "web"], {"zone": ZONE})
         assert vault.data(f"identity/entity/id/{auth.entity_id}")["aliases"][0]["name"] == "old-id"
         assert vault.data("auth/gcp/role/web")["bound_zones"] == [ZONE]
+
+
+def test_an_imported_token_gets_the_proof_for_renewals_from_its_metadata(world):
+    world.role(GCE)
+    auth = auth_of(world.login(world.identity()))
+    evidence = GcpImporter().import_login(None, SourceLogin("login", auth.metadata, {})).evidence
+
+    proof = msgspec.json.decode(evidence, type=Proof)
+
+    assert proof == Proof(
+        "web", auth.metadata["service_account_id"], Instance("shop", ZONE, "4711", "web-1", 42, 1_700_000_000)
+    )
+    assert GcpImporter().import_login(None, SourceLogin("login", {"zone": ZONE}, {})).evidence == ""

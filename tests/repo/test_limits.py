@@ -31,6 +31,8 @@ from conclave.engines import nomad, totp
 from conclave.engines.aws import roles as aws_roles
 from conclave.engines.azure.roles import GRANTS_MAX
 from conclave.engines.consul import roles as consul_roles
+from conclave.engines.gcp import accounts as gcp_accounts
+from conclave.engines.gcp import bindings as gcp_bindings
 from conclave.engines.identity import entities, groups
 from conclave.engines.identity.oidc import authorize, claims
 from conclave.engines.identity.oidc import keys as oidc_keys
@@ -72,6 +74,8 @@ from conclave.methods.azure import RETRIES_MAX as AZURE_RETRIES_MAX
 from conclave.methods.azure.roles import BOUND_VALUES_MAX
 from conclave.methods.cert import chains, revocation_lists
 from conclave.methods.cert import roles as cert_roles
+from conclave.methods.gcp import bounds as gcp_bounds
+from conclave.methods.gcp import roles as gcp_roles
 from conclave.methods.jwt import browser
 from conclave.methods.jwt import roles as jwt_roles
 from conclave.methods.jwt import settings as jwt_settings
@@ -88,6 +92,7 @@ from conclave.sdk.connectors.aws import client as aws_client
 from conclave.sdk.connectors.aws import replies as aws_replies
 from conclave.sdk.connectors.aws.settings import FALLBACKS_MAX
 from conclave.sdk.connectors.azure import session as azure_session
+from conclave.sdk.connectors.google.credentials import KEY_FILE_CHARACTERS_MAX
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
 from conclave.system import access
@@ -186,6 +191,8 @@ FIGURES: dict[str, list[float]] = {
     "nomad role": [nomad.POLICIES_MAX],
     "github and okta logins": [paging.PAGES_MAX, factors.PUSH_SECONDS_MAX, factors.PUSHES_MAX],
     "totp request": [totp.BODY_BYTES_MAX],
+    "gcp bindings": [gcp_bindings.TEXT_CHARACTERS_MAX, gcp_bindings.RESOURCES_MAX, gcp_bindings.ROLES_MAX],
+    "gcp account": [gcp_accounts.NAME_CHARACTERS_MAX, gcp_accounts.SCOPES_MAX, KEY_FILE_CHARACTERS_MAX],
     "kubernetes-signer claims": [CLAIMS_CHARACTERS_MAX, AUDIENCES_MAX],
     "kubernetes-signer rules": [PATTERNS_MAX, NAME_CHARACTERS_MAX],
     "kubernetes-signer keys": [RETIRED_MAX, EXTERNAL_KEYS_MAX],
@@ -214,6 +221,7 @@ FIGURES: dict[str, list[float]] = {
     "jwt: other lists and maps of a role": [jwt_roles.ENTRIES_MAX],
     "jwt: keys": [jwt.KEYS_MAX, jwt_settings.KEY_SETS_MAX, jwt.KEYS_MAX],
     "oidc: login through a browser": [browser.LOGIN_SECONDS_MAX],
+    "gcp: role": [gcp_roles.BOUNDS_MAX, gcp_roles.GROUPS_MAX, gcp_bounds.PAGES_MAX],
     "groups of a login": [attributes.ENTRIES_MAX],
     "cert: chain of a client": [chains.CHAIN_MAX, client_certificates.CHAIN_BYTES_MAX],
     "cert: roles": [

@@ -7,9 +7,18 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.engines.gcp import cleanups, records
-from conclave.engines.gcp.bindings import read_bindings
+from conclave.engines.gcp.bindings import as_text, read_bindings
 from conclave.engines.gcp.records import KEYS, ROLESET, TOKENS, Account, TokenKey
-from conclave.sdk import CALL_SECONDS_MAX, MULTILINE, NOT_SECRET, Context, InvalidRequest, MountContext, Response
+from conclave.sdk import (
+    CALL_SECONDS_MAX,
+    MULTILINE,
+    NOT_SECRET,
+    Context,
+    InvalidRequest,
+    MountContext,
+    Response,
+    read_as_map,
+)
 from conclave.sdk.connectors.google.api import SETTLE_SECONDS, Google, ServiceAccount, is_temporary_or_missing, result
 from conclave.sdk.connectors.google.credentials import ACCOUNT_ID, account_name
 from conclave.sdk.connectors.google.keys import adopt, create_key, retire
@@ -17,9 +26,10 @@ from conclave.sdk.connectors.google.mounts import GoogleMount, google_of
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.formats import NANOSECONDS, clean_value
 
+NAME_CHARACTERS_MAX: Final = 128
 SCOPES_MAX: Final = 64
 _SCOPE: Final = re.compile(r"[!-~]{1,256}")
-_NAME: Final = re.compile(r"\w([\w.-]{0,126}\w)?", re.ASCII)
+_NAME: Final = re.compile(r"\w([\w.-]*\w)?", re.ASCII)
 
 
 class AccountFields(Struct):
@@ -32,14 +42,17 @@ class AccountFields(Struct):
         str | None,
         Meta(description='Roles on resources, as HCL or JSON: `resource "NAME" { roles = […] }`.'),
         MULTILINE,
+        read_as_map(as_text),
     ] = None
     token_scopes: Annotated[list[str] | None, Meta(description="The OAuth scopes of access tokens."), NOT_SECRET] = None
 
 
 def check_name(name: str) -> None:
     """Check the name of a new record, or raise `InvalidRequest`."""
-    if not _NAME.fullmatch(name):
-        raise InvalidRequest("a name has up to 128 letters, digits and underscores, with dots and dashes between them")
+    if len(name) > NAME_CHARACTERS_MAX or not _NAME.fullmatch(name):
+        raise InvalidRequest(
+            f"a name has up to {NAME_CHARACTERS_MAX} letters, digits and underscores, with dots and dashes between them"
+        )
 
 
 def read_scopes(sent: list[str]) -> list[str]:

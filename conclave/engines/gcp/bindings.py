@@ -4,6 +4,7 @@ resource "//cloudresourcemanager.googleapis.com/projects/shop" { roles = ["roles
 {"resource": {"buckets/images": {"roles": ["roles/storage.objectViewer"]}}}
 """
 
+import json
 import re
 from collections.abc import Iterable
 from contextlib import suppress
@@ -58,6 +59,13 @@ def _roles(block: hcl.Object) -> Iterable[str]:
                 forms = '"roles/X", "projects/X/roles/Y" or "organizations/X/roles/Y"'
                 raise hcl.HclError(f'invalid role "{str(role)[:200]}": it must be {forms}', item.line)
             yield role
+
+
+def as_text(bindings: Bindings) -> str:
+    """Return bindings as HCL."""
+    return "\n".join(
+        f"resource {json.dumps(name)} {{\n  roles = {json.dumps(roles)}\n}}" for name, roles in bindings.items()
+    )
 
 
 def by_resource(bindings: Bindings) -> dict[Resource, set[str]]:

@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.sdk import HIDDEN, InvalidRequest, TokenParameters, common, keeps_omitted
+from conclave.sdk import HIDDEN, InvalidRequest, TokenParameters, common, keeps_omitted, read_as_map
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.token_fields import TokenFields
@@ -53,6 +53,10 @@ class Role(Struct, frozen=True, array_like=True):
     parameters: TokenParameters = TokenParameters()
 
 
+def _label_texts(labels: dict[str, str]) -> list[str]:
+    return [f"{key}:{value}" for key, value in labels.items()]
+
+
 @common("type", "bound_service_accounts", "bound_projects", "token_policies", "token_ttl")
 @keeps_omitted
 class WriteRole(TokenFields):
@@ -78,7 +82,9 @@ class WriteRole(TokenFields):
         list[str] | None, Meta(description="gce: the instance must be in one of these groups; needs zones or regions.")
     ] = None
     bound_labels: Annotated[
-        list[str] | None, Meta(description="gce: the instance must have all of these labels, each as `key:value`.")
+        list[str] | None,
+        Meta(description="gce: the instance must have all of these labels, each as `key:value`."),
+        read_as_map(_label_texts),
     ] = None
     service_accounts: Annotated[list[str] | None, _OLDER, HIDDEN] = None
     project_id: Annotated[list[str] | None, _OLDER, HIDDEN] = None

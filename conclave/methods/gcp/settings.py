@@ -89,7 +89,7 @@ def changed(before: Config, sent: WriteConfig) -> Config:
 
 def _selected(sent: list[str], available: tuple[str, ...]) -> tuple[str, ...]:
     names = {name for each in sent if (name := each.strip().lower())}
-    if names == {"default"}:
+    if names in ({"default"}, set(available)):
         return available
     if not names.issubset(available):
         raise InvalidRequest(f"the metadata has an unavailable field: use default, or some of {', '.join(available)}")

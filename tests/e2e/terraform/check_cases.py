@@ -17,6 +17,7 @@ from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
 from tests.support.database_servers import running
 from tests.support.providers import azure
+from tests.support.providers.google_cloud import google_cloud
 from tests.support.providers.moto import moto_server
 from tests.support.providers.services import MANAGEMENT_TOKEN, ConsulServer, MongoDbServer, NomadServer
 from tests.support.servers import postgres_server
@@ -133,3 +134,21 @@ def test_azure_is_configured_against_a_mock_and_leaves_no_changes(tmp_path):
 
     assert {name: value for name, value in (first | changed).items() if name.endswith(": planned")} == {}
     assert changed["vault_azure_secret_backend_role.reports.azure_roles.0.role_name"] == "Owner"
+
+
+def test_gcp_is_configured_against_a_mock_and_leaves_no_changes(tmp_path):
+    case, directory = Path(__file__).with_name("cases") / "mocked" / "gcp.tf", tmp_path / "terraform"
+    directory.mkdir()
+
+    with google_cloud() as google, dev_server(conclave(), tmp_path) as server:
+        config, email = google.config("iam", "crm"), google.add_account("backup")
+        server.write("sys/mounts/gcp", type="gcp")
+        server.write("gcp/config", **config)
+        variables = {"credentials": config["credentials"], "email": email, "google": google.address}
+        workspace = Workspace(directory, case, variables | {"address": server.address, "token": "root"})
+        first, changed = workspace.apply(changed=False), workspace.apply(changed=True)
+        assert google.roles("projects/shop", email) == {"roles/editor"}
+        workspace.destroy()
+
+    assert {name: value for name, value in (first | changed).items() if name.endswith(": planned")} == {}
+    assert (len(google.accounts), google.policies["projects/shop"]["bindings"]) == (2, [])

@@ -10,6 +10,7 @@ from conclave.sdk.connectors.google.credentials import read_credentials
 from tests.clients import is_done, rejection
 from tests.engines.gcp.world import BACKUP, KEYS, NOTHING, ROLESET, SHOP, STATIC, bindings
 from tests.support.fakes import data_of
+from tests.support.pages import Inputs, signed_in, submit
 from tests.support.providers.google_cloud import SCOPE
 
 
@@ -119,6 +120,16 @@ def test_an_impersonated_account_gives_tokens_without_a_key(world):
     world.vault.write("gcp/config", {"max_ttl": 600})
     assert world.vault.data("gcp/impersonated-account/a/token")["token_ttl"] == 600
     assert world.made() == NOTHING
+
+
+def test_the_form_of_a_roleset_has_its_bindings_as_they_are_written(world):
+    world.create("roleset/a", ROLESET | KEYS)
+    with signed_in(world.vault) as person:
+        page = person.get("gcp/roleset/a?view=edit")
+
+        submit(person, page, {"bindings": Inputs(page).values["field.bindings"].replace("viewer", "editor")})
+
+    assert world.vault.data("gcp/roleset/a")["bindings"] == {SHOP: ["roles/editor"]}
 
 
 def test_bad_requests_change_nothing(world):

@@ -3,11 +3,14 @@
 import asyncio
 import itertools
 from contextlib import contextmanager
+from functools import cache
 
 from conclave.sdk.connectors import retries
-from conclave.sdk.connectors.google import keys
+from conclave.sdk.connectors.google import credentials, keys
 from tests.clients import client
 from tests.support.providers.google_cloud import google_cloud, private_key
+
+_can_sign = cache(credentials._can_sign)  # Checking a key takes longer than the rest of a test.
 
 
 @contextmanager
@@ -16,6 +19,7 @@ def vault_and_google(monkeypatch):
     numbers = itertools.count(1)
     monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0)
     monkeypatch.setattr(keys, "_generate", lambda _: private_key(next(numbers)))
+    monkeypatch.setattr(credentials, "_can_sign", _can_sign)
     with google_cloud() as google, client() as vault:
         google.now = lambda: vault.fake.clock.now_ns / 1e9
         yield vault, google

@@ -5,7 +5,9 @@ import sys
 import pytest
 
 from conclave import engines
+from conclave.sdk import Operation
 from tests.clients import auth_of, is_done, rejection
+from tests.support.fakes import request_for
 
 ABSENCES = pytest.mark.parametrize("absence", [None, "raise ValueError"], ids=["missing", "broken"])
 
@@ -132,7 +134,15 @@ def test_a_forwarded_write_names_the_node_that_lacks_the_plugin(site, vault):
     issue(vault)
     site.restart(vault, None)
 
-    assert "the active node does not have" in rejection(vault.write("t/issue/8", forwarded_by="other"))
+    request, outcomes = request_for(Operation.UPDATE, "t/issue/8", token=vault.fake.root, forwarded_by="other"), []
+
+    async def forward():
+        vault.fake.vault.execution.execute(request, b"id", outcomes.append)
+
+    vault.run(forward())
+    vault.turn(10)
+
+    assert "the active node does not have" in rejection(*outcomes)
 
 
 @pytest.mark.parametrize("kind", ["def", "async def"])

@@ -107,9 +107,10 @@ def test_a_push_must_be_confirmed_in_time(vault, okta, monkeypatch):
     assert "not confirmed within" in rejection(log_in(vault))
 
 
+@pytest.mark.parametrize("field", ["factor", "factors"])
 @on_loop
-async def test_a_push_outlasts_the_limits_of_a_call_through_a_standby_and_shows_its_number(okta, monkeypatch):
-    okta.factors, okta.push_result, okta.number = [PUSH], "WAITING", 92
+async def test_a_push_outlasts_the_limits_of_a_call_through_a_standby_and_shows_its_number(okta, monkeypatch, field):
+    okta.factors, okta.push_result, okta.number, okta.push_field = [PUSH], "WAITING", 92, field
     body = {"password": PASSWORD, "nonce": "n"}
     async with started_vault() as leader:
         await leader.write("sys/auth/okta", {"type": "okta"})

@@ -54,7 +54,7 @@ class _User(Struct):
 
 class _Parts(Struct):
     user: _User | None = None
-    factors: list[Factor] = []
+    factors: list[Factor] | Factor = []  # Okta's reference has the factor of a push here; its clients read `factor`.
     factor: Factor | None = None
 
 
@@ -67,10 +67,15 @@ class Transaction(Struct, rename="camel"):
     parts: _Parts = field(default_factory=_Parts, name="_embedded")
 
     @property
+    def factors(self) -> list[Factor]:
+        """The factors that the user may choose, or the one that Okta is checking."""
+        found = self.parts.factor or self.parts.factors
+        return found if isinstance(found, list) else [found]
+
+    @property
     def number(self) -> int | None:
         """The number that the user must tap, if the push has such a challenge."""
-        challenge = self.parts.factor.parts.challenge if self.parts.factor else None
-        return challenge.correct_answer if challenge else None
+        return next((each.parts.challenge.correct_answer for each in self.factors if each.parts.challenge), None)
 
 
 class _Profile(Struct):

@@ -69,7 +69,7 @@ async def verify(ctx: MountContext, api: OktaApi, transaction: Transaction, sent
         InvalidRequest: the user has no suitable factor, or has not passed it.
     """
     code = "".join(sent.totp.split())
-    factor = _chosen(transaction.parts.factors, sent.provider.upper(), has_code=bool(code))
+    factor = _chosen(transaction.factors, sent.provider.upper(), has_code=bool(code))
     if factor.factor_type == _TOTP:
         result = await api.verify(transaction, factor, code)
     else:

@@ -24,6 +24,7 @@ class Okta:
         self.password, self.status, self.factors = PASSWORD, "SUCCESS", []
         self.groups = ["Everyone", "Engineering", "Berlin/Ops"]
         self.push_result, self.number, self.polls = "SUCCESS", None, 0
+        self.push_field = "factor"  # as clients read it; the examples of Okta's reference have "factors"
         self.failures, self.address, self.asked = [], "", []
 
     def respond(self, asked):
@@ -62,7 +63,7 @@ class Okta:
         challenge = (
             {"_embedded": {"challenge": {"correctAnswer": self.number}}} if self.number and self.polls > 1 else {}
         )
-        return 200, self._state("MFA_CHALLENGE", factor=PUSH | challenge)[1] | {"factorResult": result}
+        return 200, self._state("MFA_CHALLENGE", **{self.push_field: PUSH | challenge})[1] | {"factorResult": result}
 
     def _state(self, status, **embedded):
         token = {"sessionToken": "00session"} if status == "SUCCESS" else {"stateToken": "00state"}

@@ -1,7 +1,10 @@
 """A mock of Entra ID, Microsoft Graph, Resource Manager and the Instance Metadata Service, on one loopback server.
 
-It is written from Microsoft's published descriptions of these APIs, and was never compared with Azure itself. A request with
-an unknown path, query, field or API version is recorded in `mistakes`, which fails the test. Lists have two items on a page.
+The paths, methods, API versions and fields of Graph and Resource Manager follow Microsoft's generated clients; the guides
+name them. Those do not describe error codes, delays, Entra ID or the metadata service. It was never compared with Azure.
+
+A request with an unknown path, query, field or API version is recorded in `mistakes`, which fails the test.
+Lists have two items on a page.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Changes of IAM policies: the roles of one service account are added or removed, and all else stays as it is.
 
 A policy is written with the etag that it was read with. If another writer came between, both steps are repeated. Policies
-are read in version 3, so that conditions survive; bindings with a condition are never changed.
+are read in version 3 where it exists, so that conditions survive; bindings with a condition are never changed.
 
 Source: Google's pages "Understanding allow policies" and "Retry failed requests"; BigQuery v2 `datasets.patch`.
 """
@@ -141,8 +141,8 @@ def _policy(reply: Reply) -> Policy:
 async def _read(google: Google, resource: Resource) -> Reply:
     service, path, version = resource.service, resource.path, str(_VERSION)
     match resource.style:
-        case Style.POST:
-            options = {"options": {"requestedPolicyVersion": _VERSION}}
+        case Style.POST | Style.TABLE:
+            options = {"options": {"requestedPolicyVersion": _VERSION if resource.style is Style.POST else 1}}
             return await google.call("POST", service, path, options, verb="getIamPolicy")
         case Style.GET | Style.POST_QUERY:
             method, query = (
@@ -152,20 +152,22 @@ async def _read(google: Google, resource: Resource) -> Reply:
             return await google.call(method, service, path, verb="getIamPolicy", query=query)
         case Style.COMPUTE | Style.STORAGE:
             end = "getIamPolicy" if resource.style is Style.COMPUTE else "iam"
-            return await google.call("GET", service, f"{path}/{end}", query={"optionsRequestedPolicyVersion": version})
+            return await google.call("GET", service, [*path, end], query={"optionsRequestedPolicyVersion": version})
+        case Style.OBJECT:
+            return await google.call("GET", service, [*path, "iam"])
         case Style.DATASET:
             return await google.call("GET", service, path, query={"accessPolicyVersion": version})
 
 
 async def _write(google: Google, resource: Resource, policy: Policy) -> Reply:
-    async def send(method: str, path: str, value: Policy, **more: Any) -> Reply:
+    async def send(method: str, path: list[str], value: Policy, **more: Any) -> Reply:
         return await google.call(method, resource.service, path, value, repeats=lambda _: False, **more)
 
     match resource.style:
         case Style.COMPUTE:
-            return await send("POST", f"{resource.path}/setIamPolicy", {"policy": policy})
-        case Style.STORAGE:
-            return await send("PUT", f"{resource.path}/iam", policy)
+            return await send("POST", [*resource.path, "setIamPolicy"], {"policy": policy})
+        case Style.STORAGE | Style.OBJECT:
+            return await send("PUT", [*resource.path, "iam"], policy)
         case Style.DATASET:
             query, headers = {"accessPolicyVersion": str(_VERSION)}, {"If-Match": policy["etag"]}
             return await send("PATCH", resource.path, {"access": policy["access"]}, query=query, headers=headers)

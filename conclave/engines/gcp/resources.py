@@ -24,8 +24,10 @@ class Style(Enum):
     GET = auto()  # GET …:getIamPolicy, POST …:setIamPolicy
     POST = auto()  # POST …:getIamPolicy with the options in the body
     POST_QUERY = auto()  # the same with the options in the query
+    TABLE = auto()  # as POST, but Google's client for BigQuery permits only version 1
     COMPUTE = auto()  # GET …/getIamPolicy, POST …/setIamPolicy
     STORAGE = auto()  # GET and PUT …/iam
+    OBJECT = auto()  # the same without options
     DATASET = auto()  # GET and PATCH of a BigQuery dataset, which has an access list instead
 
 
@@ -49,7 +51,7 @@ SERVICES: Final = {
     **_rows(Style.POST, "v1", "dataproc iap securitycenter servicedirectory servicemanagement spanner"),
     **_rows(Style.POST, "v2", "bigquerydatapolicy bigtableadmin cloudtasks logging"),
     **_rows(Style.POST_QUERY, "v1", "aiplatform iam"),
-    "bigquery": (Style.POST, "bigquery/v2"),
+    "bigquery": (Style.TABLE, "bigquery/v2"),
     "compute": (Style.COMPUTE, "compute/v1"),
     "crm": (Style.POST, "v3"),
     "deploymentmanager": (Style.COMPUTE, "deploymentmanager/v2"),
@@ -57,6 +59,13 @@ SERVICES: Final = {
     "storage": (Style.STORAGE, "storage/v1"),
 }
 """The style and the start of the paths, by the service's key in `custom_endpoint`."""
+
+_OTHER_STYLES: Final = (
+    ("bigquery", r"projects/datasets", Style.DATASET),
+    ("iam", r"(projects/)?locations/(workloadIdentityPools|workforcePools)(/.+)?", Style.POST),
+    ("storage", r"b/o", Style.OBJECT),
+)
+"""The types whose style is not that of their service."""
 
 _TYPES: Final = {
     "crm": r"projects|folders|organizations|tagKeys|tagValues",
@@ -91,13 +100,15 @@ class Resource(NamedTuple):
     @property
     def style(self) -> Style:
         """How its policy is read and written."""
-        is_dataset = self.service == "bigquery" and _type_of(self.name) == "projects/datasets"
-        return Style.DATASET if is_dataset else SERVICES[self.service][0]
+        for service, types, style in _OTHER_STYLES:
+            if service == self.service and re.fullmatch(types, _type_of(self.name)):
+                return style
+        return SERVICES[self.service][0]
 
     @property
-    def path(self) -> str:
-        """Its path in the service's API."""
-        return f"{SERVICES[self.service][1]}/{self.name}"
+    def path(self) -> list[str]:
+        """The segments of its path in the service's API."""
+        return [*SERVICES[self.service][1].split("/"), *_segments(self.name)]
 
 
 def read_resource(text: str) -> Resource:
@@ -121,5 +132,13 @@ def read_resource(text: str) -> Resource:
     return Resource(service, name)
 
 
+def _segments(name: str) -> list[str]:
+    """Split a name. That of an object or a folder in a bucket is one segment, whatever slashes it has."""
+    return name.split("/", 3 if name.startswith("b/") else -1)
+
+
 def _type_of(name: str) -> str:
-    return "/".join(name.replace("/global/", "/global/-/", 1 if name.count("/") % 2 == 0 else 0).split("/")[::2])
+    segments = _segments(name)
+    if len(segments) % 2 and "global" in segments:  # In Compute Engine, it has no id.
+        segments.insert(segments.index("global") + 1, "-")
+    return "/".join(segments[::2])

@@ -61,7 +61,7 @@ def test_invalid_bindings_name_their_fault(text, reason):
     ],
 )
 def test_a_name_gives_the_path_in_its_api(name, path):
-    assert read_resource(name).path == path
+    assert read_resource(name).path == path.split("/")
 
 
 def test_each_kind_of_policy_keeps_what_others_have_in_it(world):
@@ -93,6 +93,24 @@ def test_each_kind_of_policy_keeps_what_others_have_in_it(world):
     assert {name: each | {"etag": ""} for name, each in world.google.policies.items()} == {
         name: each | {"etag": ""} for name, each in before.items()
     }
+
+
+@pytest.mark.parametrize(
+    ("service", "name"),
+    [
+        ("//iam.googleapis.com/", f"{SHOP}/locations/global/workloadIdentityPools/p"),
+        ("//iam.googleapis.com/", "locations/global/workforcePools/p"),
+        ("", "b/b/o/reports/global/may.csv"),
+        ("", "b/b/managedFolders/reports/2026"),
+        ("", f"{SHOP}/datasets/d/tables/t"),
+    ],
+)
+def test_types_that_differ_from_the_rest_of_their_service_get_roles(world, service, name):
+    world.google.policies[name] = {"etag": "0"}
+
+    world.create("static-account/a", STATIC | KEYS | {"bindings": bindings("roles/a", resource=service + name)})
+
+    assert world.google.roles(name, BACKUP) == {"roles/a"}
 
 
 def test_a_change_between_the_read_and_the_write_is_kept(world):

@@ -1,4 +1,7 @@
-"""A mock of Google Cloud, from its published API descriptions. Each service is below a path of its own: `/iam/v1/…`.
+"""A mock of Google Cloud. Each service is below a path of its own: `/iam/v1/…`.
+
+Paths, methods, queries and fields follow the discovery documents in google-api-python-client 2.204.1. Those do not describe
+errors, delays, the token address, the published certificates or the metadata server.
 
 It checks signatures, tokens, paths, queries and the fields of bodies. A request that Google would not understand is a
 `mistake`, and fails the test. New accounts and keys can stay invisible for a while, and any call can fail before or after
@@ -15,7 +18,7 @@ import threading
 import time
 from contextlib import contextmanager
 from functools import cache
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, unquote
 
 import jwt
 from cryptography import x509
@@ -30,20 +33,29 @@ ZONE = "europe-west1-b"
 SCOPE = "https://www.googleapis.com/auth/cloud-platform"
 ACCOUNT = r"v1/projects/([^/]+)/serviceAccounts/([^/:]+)"
 COMPUTE = r"compute/v1/projects/shop"
-POLICIES = {
-    "crm": ("v3/(projects/[^/]+):", "POST getIamPolicy", "POST setIamPolicy", None),
-    "pubsub": (
-        "v1/(projects/.+/topics/.+):",
-        "GET getIamPolicy",
-        "POST setIamPolicy",
-        "options.requestedPolicyVersion",
+IN_BODY, IN_QUERY = (None, {"options": {"requestedPolicyVersion": 3}}), ({"options.requestedPolicyVersion": "3"}, None)
+IN_OLD_QUERY = {"optionsRequestedPolicyVersion": "3"}, None
+POSTS, GETS, FILES = (
+    ("POST :getIamPolicy", "POST :setIamPolicy"),
+    ("GET :getIamPolicy", "POST :setIamPolicy"),
+    ("GET /iam", "PUT /iam"),
+)
+POLICIES = (
+    ("crm/v3/(projects/*)", POSTS, IN_BODY),
+    ("pubsub/v1/(projects/*/topics/*)", GETS, IN_QUERY),
+    ("iam/v1/(projects/*/serviceAccounts/*)", POSTS, IN_QUERY),
+    ("iam/v1/(projects/*/locations/*/workloadIdentityPools/*|locations/*/workforcePools/*)", POSTS, IN_BODY),
+    ("compute/compute/v1/(projects/*/zones/*/disks/*)", ("GET /getIamPolicy", "POST /setIamPolicy"), IN_OLD_QUERY),
+    ("storage/storage/v1/(b/*|b/*/managedFolders/*)", FILES, IN_OLD_QUERY),
+    ("storage/storage/v1/(b/*/o/*)", FILES, (None, None)),
+    ("bigquery/bigquery/v2/(projects/*/datasets/*)", ("GET ", "PATCH "), ({"accessPolicyVersion": "3"}, None)),
+    (
+        "bigquery/bigquery/v2/(projects/*/datasets/*/tables/*)",
+        POSTS,
+        (None, {"options": {"requestedPolicyVersion": 1}}),
     ),
-    "iam": ("v1/(projects/.+):", "POST getIamPolicy", "POST setIamPolicy", "options.requestedPolicyVersion"),
-    "compute": ("compute/v1/(.+)/", "GET getIamPolicy", "POST setIamPolicy", "optionsRequestedPolicyVersion"),
-    "storage": ("storage/v1/(b/[^/]+)/", "GET iam", "PUT iam", "optionsRequestedPolicyVersion"),
-    "bigquery": ("bigquery/v2/(projects/.+/datasets/[^/]+)", "GET ", "PATCH ", "accessPolicyVersion"),
-}
-"""By service: the path of a resource, the methods that read and write its policy, and the query for the version."""
+)
+"""The encoded path of a resource, the methods that read and write its policy, and the query and the body of a read."""
 
 
 @cache
@@ -193,17 +205,20 @@ class GoogleCloud:
         ):
             if found := re.fullmatch(pattern, request):
                 return handler(asked, *found.groups())
-        resource, read, write, version = POLICIES[service]
-        found = re.fullmatch(f"{resource}(\\w*)", path)
-        assert found
-        require(found[1] in self.policies, "Not found", 404)
-        if f"{asked.method} {found[2]}" == read:
-            assert (
-                asked.query == {version: "3"} if version else asked.body == {"options": {"requestedPolicyVersion": 3}}
-            )
-            return self.policies[found[1]]
-        assert f"{asked.method} {found[2]}" == write
-        return self._set_policy(asked, service, found[1])
+        return self._policy(asked, service)
+
+    def _policy(self, asked, service):
+        for pattern, (read, write), options in POLICIES:
+            path = pattern.replace("*", "[^/:]+")
+            if found := re.fullmatch(rf"/{path}(|[:/][gs]etIamPolicy|/iam)", asked.raw_path):
+                resource, method = unquote(found[1]), f"{asked.method} {found[2]}"
+                require(resource in self.policies, "Not found", 404)
+                assert method in (read, write)
+                if method == write:
+                    return self._set_policy(asked, service, resource)
+                assert (asked.query or None, asked.body) == options
+                return self.policies[resource]
+        raise AssertionError("no such route")
 
     def _find(self, name, project="-"):
         account = next((each for each in self.accounts.values() if name in (each["email"], each["uniqueId"])), None)
@@ -254,12 +269,16 @@ class GoogleCloud:
         email = self.add_account(asked.body["accountId"])
         if self.hides_new:
             self._hidden.add(email)
-        return self.accounts[email] | {"keys": None}
+        return self._shown_account(self.accounts[email])
+
+    def _shown_account(self, account):
+        name = f"projects/{account['projectId']}/serviceAccounts/{account['email']}"
+        return {"name": name} | {field: value for field, value in account.items() if field != "keys"}
 
     def _account(self, _, method, project, name):
         account = self._find(name, project)
         if method == "GET":
-            return account | {"keys": None}
+            return self._shown_account(account)
         del self.accounts[account["email"]]
         member = f"serviceAccount:{account['email']}"
         for binding in (each for policy in self.policies.values() for each in policy.get("bindings", ())):
@@ -332,7 +351,7 @@ class GoogleCloud:
 
     def _set_policy(self, asked, service, resource):
         before = self.policies[resource]
-        if service == "bigquery":
+        if asked.method == "PATCH":
             assert asked.body.keys() == {"access"}
             require(asked.headers["if-match"] == before["etag"], "Precondition check failed.", 412)
             names = {"roles/bigquery.dataViewer": "READER"}

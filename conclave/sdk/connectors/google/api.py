@@ -149,7 +149,7 @@ class Google:
         self,
         method: str,
         service: str,
-        path: str,
+        path: str | list[str],
         value: Any = None,
         *,
         query: Mapping[str, str] | None = None,
@@ -161,7 +161,7 @@ class Google:
 
         Args:
             service: "iam" for iam.googleapis.com; also its key in `custom_endpoint`.
-            path: without a leading slash, and not encoded.
+            path: without a leading slash, and not encoded; or its segments, which may then contain slashes.
             value: the body.
             verb: a custom method, which follows the path after a colon.
             repeats: whether to try again after a response.
@@ -229,10 +229,11 @@ class Google:
                 return granted.access_token, granted.expires_in - TOKEN_MARGIN_SECONDS
         raise Unavailable(f"the mount's credentials do not work: {reason}")
 
-    def _address(self, service: str, path: str) -> str:
-        if {".", "..", ""}.intersection(path.split("/")):
+    def _address(self, service: str, path: str | list[str]) -> str:
+        segments = path.split("/") if isinstance(path, str) else path
+        if {".", "..", ""}.intersection(segments):
             raise InvalidRequest("the name of a resource has an empty part, or one that consists of dots")
-        return f"{self.access.address(service)}/{quote(path, safe='/@')}"
+        return "/".join([self.access.address(service), *(quote(each, safe="@") for each in segments)])
 
 
 def result(reply: Reply, as_type: type[T], *, is_late: bool = False) -> T:

@@ -32,6 +32,7 @@ from conclave.engines.database.mongodb_address import (
 from conclave.sdk import InternalError, Unavailable
 from conclave.sdk.databases import NameTaken, NotReached, Plugin, Rejected, Settings, driver, hidden, reason
 from conclave.sdk.databases.pool import CLOSED
+from conclave.sdk.databases.scram import limit_iterations
 from conclave.sdk.databases.statements import expanded
 from conclave.sdk.formats import pem
 
@@ -212,13 +213,14 @@ class _Client:
     def _new(self) -> Any:
         pymongo = driver("pymongo", "mongodb")
         logging.getLogger("pymongo").setLevel(logging.WARNING)  # it would log every command and heartbeat
+        limit_iterations(driver("pymongo.asynchronous.auth", "mongodb"))
         own = pymongo.errors.PyMongoError, driver("bson.errors", "mongodb").BSONError
         self.errors = (*own, OSError, ValueError, TypeError, LookupError)
         files = {name: self._files.enter_context(pem.as_file(text)) for name, text in self._address.pem_options.items()}
         login = {name: value for name, value in msgspec.structs.asdict(self._login).items() if value is not None}
         confinement = {"_pool_class": _pool_without_sockets()} if self._is_confined else {}
         try:
-            return pymongo.AsyncMongoClient(self._address.url, **self._address.options | files | login | confinement)
+            return _client_class()(self._address.url, **self._address.options | files | login | confinement)
         except self.errors as error:
             self._files.close()
             raise Rejected(f"the connection cannot be used: {hidden(reason(error), [*login.values()])}") from None
@@ -228,6 +230,20 @@ class _Client:
             with self._files, contextlib.suppress(*self.errors):
                 if self._client is not None:
                     await self._client.close()
+
+
+def _client_class() -> type:
+    """Return a client that looks up `mongodb+srv://` in a thread: the driver then imports modules and reads TLS files."""
+    client = driver("pymongo", "mongodb").AsyncMongoClient
+    lookup: asyncio.Future[None] | None = None
+
+    async def resolve(self: Any) -> None:
+        nonlocal lookup
+        if lookup is None or (lookup.done() and lookup.exception()):  # One outlasts a caller whose time is over.
+            lookup = asyncio.get_running_loop().run_in_executor(None, lambda: asyncio.run(client._resolve_srv(self)))  # noqa: SLF001
+        await asyncio.shield(lookup)
+
+    return type("Client", (client,), {"_resolve_srv": resolve})
 
 
 def _pool_without_sockets() -> type:

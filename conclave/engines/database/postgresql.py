@@ -19,6 +19,7 @@ import ssl
 import time
 import unicodedata
 from collections.abc import AsyncIterator, Sequence
+from contextvars import ContextVar
 from typing import Any, ClassVar, Final
 
 from typing_extensions import override
@@ -39,6 +40,7 @@ from conclave.sdk.databases import (
 )
 from conclave.sdk.databases.placeholders import POSTGRESQL, Syntax
 from conclave.sdk.databases.pool import Pool, limits
+from conclave.sdk.databases.scram import TOO_MANY_ITERATIONS, limit_iterations, reject_iterations
 from conclave.sdk.databases.statements import expanded, expiration, has_statements
 from conclave.sdk.databases.tls import tls_context
 
@@ -86,6 +88,8 @@ SELECT 'REVOKE ' || roleid::regrole FROM pg_auth_members JOIN pg_roles ON member
 WHERE rolname = $1::text::name
 """
 _TERMINATE_SESSIONS: Final = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1::text::name"
+_LOGIN: Final[ContextVar[asyncio.Timeout | None]] = ContextVar("login", default=None)
+"""Ends the engine's current login. The node's own store uses the same driver, without a limit."""
 
 
 class PostgreSql(Plugin):
@@ -150,7 +154,8 @@ class PostgreSql(Plugin):
             )  # an unresponsive host leaves time for the rest
             for uses_tls in address.uses_tls:
                 try:
-                    return await self._log_in(address, host, kind, share_seconds, uses_tls=uses_tls)
+                    async with _limited_login():
+                        return await self._log_in(address, host, kind, share_seconds, uses_tls=uses_tls)
                 except (
                     OSError,
                     ValueError,
@@ -323,6 +328,29 @@ class PostgreSql(Plugin):
     @override
     async def aclose(self) -> None:
         await self._pool.aclose()
+
+
+@contextlib.asynccontextmanager
+async def _limited_login() -> AsyncIterator[None]:
+    """End a login with too many iterations at once. After an error in its protocol, the driver would wait for the server."""
+    limit_iterations(driver("asyncpg.protocol.protocol", "postgresql"), _end_login)
+    ending = asyncio.timeout(None)
+    token = _LOGIN.set(ending)
+    try:
+        async with ending:
+            yield
+    except TimeoutError:
+        if ending.expired():
+            raise ValueError(TOO_MANY_ITERATIONS) from None
+        raise
+    finally:
+        _LOGIN.reset(token)
+
+
+def _end_login() -> None:
+    if (ending := _LOGIN.get()) is not None:
+        ending.reschedule(0)
+        reject_iterations()
 
 
 def _syntax(connection: Any) -> Syntax:

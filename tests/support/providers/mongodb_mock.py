@@ -1,4 +1,4 @@
-"""A server that speaks MongoDB's wire protocol, and needs no login. A test decides its responses."""
+"""A server that speaks MongoDB's wire protocol, and accepts only clients without a login. A test decides its responses."""
 
 import socketserver
 import struct
@@ -35,8 +35,15 @@ class MongoDbMock(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.place = f"127.0.0.1:{self.server_address[1]}"
         self.commands, self.replies, self.hello = [], [], {}
+        self.iterations = 15_000
 
     def respond(self, command):
+        if "saslStart" in command:
+            nonce = command["payload"].rpartition(b"r=")[2]
+            challenge = b"r=%sx,s=c2FsdA==,i=%d" % (nonce, self.iterations)
+            return bson.encode({"ok": 1, "conversationId": 1, "done": False, "payload": challenge})
+        if "saslContinue" in command:
+            return bson.encode({"ok": 0, "code": 18, "errmsg": "Authentication failed."})
         if not next(iter(command)).endswith("User"):
             return bson.encode({"ok": 1, "ismaster": True, "maxWireVersion": 21, **self.hello})
         self.commands.append(command)

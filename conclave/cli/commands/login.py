@@ -200,7 +200,10 @@ def _cloud_request(method: str) -> _Body | None:
             if not isinstance(value, str):
                 raise UsageError(f"Error authenticating: {key!r} must be given once, as a string")
         pairs = {key: clean_value(value) for key, value in data.items() if key != "mount"}
-        return "", login_body(login_type(method).from_pairs(pairs), call.environment)
+        login = login_type(method).from_pairs(pairs)
+        for warning in login.warnings(pairs):
+            call.warn(warning)
+        return "", login_body(login, call.environment)
 
     return request if method in CLOUDS else None
 

@@ -44,6 +44,12 @@ class CloudLogin(Struct, frozen=True):
             UsageError: a pair is unknown, missing or invalid.
         """
 
+    @classmethod
+    def warnings(cls, pairs: Mapping[str, str]) -> list[str]:
+        """Return a warning for each valid pair that has no effect."""
+        del pairs
+        return []
+
     @abstractmethod
     def body(self, environment: Mapping[str, str]) -> dict[str, Any]:
         """Get a new proof of identity, and return the body of the login. Nothing is kept for the next call.

@@ -55,10 +55,16 @@ class AwsLogin(CloudLogin, frozen=True):
     @override
     def from_pairs(cls, pairs: Mapping[str, str]) -> Self:
         check_keys(pairs, {*_FIELDS, "log_level"})
-        if pairs.get("log_level", "info").lower() not in _LOG_LEVELS:  # Vault's option; this login logs at no level
+        if pairs.get("log_level", "info").lower() not in _LOG_LEVELS:
             raise UsageError(f"log_level must be one of {', '.join(_LOG_LEVELS)}")
         values: dict[str, Any] = {name: pairs[key] for key, name in _FIELDS.items() if pairs.get(key)}
         return cls(**values)
+
+    @classmethod
+    @override
+    def warnings(cls, pairs: Mapping[str, str]) -> list[str]:
+        is_default = pairs.get("log_level", "info").lower() == "info"
+        return [] if is_default else ["'log_level' has no effect: the search for AWS credentials writes no log"]
 
     @override
     def fault(self) -> str:

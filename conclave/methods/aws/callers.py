@@ -59,8 +59,8 @@ async def caller_of(ctx: MountContext, config: Config, request: SignedRequest) -
     try:
         with health_of(ctx, "aws").watching("sts"):
             outcome = _outcome(await with_retries(send, when=is_retryable, attempts_max=attempts_max), request)
-    except Unavailable as error:
-        outcome = str(error)
+    except Unavailable:  # Its message may have the address, and the client has no token.
+        outcome = "STS gave no valid response; the server's log has the reason"
     if isinstance(outcome, str):
         raise InvalidRequest(f"error making upstream request: {outcome}")
     return outcome

@@ -82,7 +82,11 @@ async def is_bound(ctx: MountContext, role: Role, caller: Caller) -> bool:
     try:
         entry = await _recent_entry(ctx, caller)
     except RequestError as error:
-        raise InvalidRequest(f'error looking up full ARN of "{caller.arn}": {error}') from None
+        # The message of an outage may have the address, and the client has no token.
+        reason = (
+            "IAM gave no valid response; the server's log has the reason" if isinstance(error, Unavailable) else error
+        )
+        raise InvalidRequest(f'error looking up full ARN of "{caller.arn}": {reason}') from None
     # With another id, the name now belongs to another user or role.
     return entry.unique_id == caller.unique_id and any(matches(each, entry.arn) for each in wildcards)
 

@@ -150,6 +150,8 @@ class SettingsOperations(Engine):
         config = checked_config(ctx, overwritten(stored_config(ctx.storage), body))
         if config.use_sts_region_from_client and config.sts_endpoint:
             ctx.warn(FIXED_STS)
+        if body.endpoint:
+            ctx.warn("'endpoint' has no effect: it is the address of EC2, and Conclave has no auth type ec2")
         ctx.storage.put(CLIENT, config)
         health_of(ctx, self.type).forget("sts", "iam")
         return Response()

@@ -87,3 +87,13 @@ def test_the_agent_rejects_the_type_ec2(tmp_path):
 
     with pytest.raises(AgentError, match="no auth type ec2"):
         load([tmp_path / "a.hcl"], {})
+
+
+@pytest.mark.usefixtures("stub")
+@pytest.mark.parametrize(("level", "is_warned"), [("INFO", False), ("debug", True)])
+def test_a_log_level_gives_a_warning(shell, level, is_warned):
+    shell.set(AWS_ACCESS_KEY="AKIA", AWS_SECRET_KEY="hidden")
+
+    run = shell("login", "-token-only", "-method=aws", f"log_level={level}")
+
+    assert (run.out.strip(), "'log_level' has no effect" in run.err) == ("hvs.stub", is_warned)

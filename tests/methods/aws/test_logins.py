@@ -118,12 +118,13 @@ def test_a_presigned_get_arrives_as_it_was_signed(vault):
     assert (sent.headers["host"], sent.headers[SERVER_ID.lower()]) == ("127.0.0.1:1", "ours")
 
 
-def test_a_redirect_is_not_followed(vault, front):
+def test_a_redirect_is_not_followed(vault, front, caplog):
     with outside_server(lambda _: (307, None, {"Location": front.address})) as sts:
         vault.write("auth/aws/config/client", {"sts_endpoint": sts.address})
 
-        assert "status 307" in rejection(log_in(vault))
+        assert "no valid response" in rejection(log_in(vault))
 
+    assert any("status 307" in getattr(each, "reason", "") for each in caplog.records)
     assert front.asked("GetCallerIdentity") == []
 
 
@@ -161,7 +162,7 @@ def test_a_login_ends_if_sts_does_not_respond(vault, front, monkeypatch):
     monkeypatch.setattr(http_client, "CALL_SECONDS_MAX", 0.05)
     front.stall()
 
-    assert "does not respond" in rejection(log_in(vault))
+    assert "no valid response" in rejection(log_in(vault))
 
 
 def test_a_wildcard_follows_the_path_in_iam(vault, front):
@@ -263,3 +264,33 @@ def test_a_missing_extra_is_named(vault, monkeypatch):
     vault.write("auth/aws/config/client", {"max_retries": 1})
 
     assert "the extra 'aws'" in rejection(bind(vault, f"{IAM}:role/web"))
+
+
+@pytest.mark.parametrize(
+    ("path", "name", "default", "other"),
+    [
+        ("client", "endpoint", "", "http://127.0.0.1:1"),
+        ("identity", "ec2_alias", "role_id", "image_id"),
+        ("identity", "ec2_metadata", "auth_type,account_id", "region"),
+    ],
+)
+def test_a_field_for_ec2_gives_a_warning_unless_it_has_its_default(vault, path, name, default, other):
+    assert not vault.write(f"auth/aws/config/{path}", {name: default}).warnings
+
+    (warning,) = vault.write(f"auth/aws/config/{path}", {name: other}).warnings
+
+    assert warning.startswith(f"'{name}' has no effect: ")
+
+
+@pytest.mark.parametrize("name", ["sts_endpoint", "iam_endpoint"])
+@pytest.mark.usefixtures("front")
+def test_only_the_log_has_the_address_of_a_service_that_is_down(vault, caplog, name):
+    bind(vault, f"{IAM}:role/jobs/*")
+    with outside_server(lambda _: (200, None)) as ended:
+        vault.write("auth/aws/config/client", {name: ended.address})
+
+    message = rejection(log_in(vault, "web"))
+
+    assert message.endswith("the server's log has the reason")
+    assert "127.0.0.1" not in message
+    assert any(ended.address in getattr(each, "reason", "") for each in caplog.records)

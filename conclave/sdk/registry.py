@@ -35,6 +35,11 @@ REASON_CHARACTERS_MAX: Final = 500
 class NotLoaded(Unavailable):
     """This node cannot use a class; another node, or a later attempt, may."""
 
+    def for_client(self, *, is_forwarded: bool) -> "NotLoaded":
+        """Return the error for a client. If its request was forwarded, its own node may have the class."""
+        node = "the active node" if is_forwarded else "this node"
+        return NotLoaded(*(message.replace("this node", node) for message in self.messages))
+
 
 class Unfit(Exception):
     """An entry point names something that cannot serve as a plugin; the message says why."""

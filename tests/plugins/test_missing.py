@@ -58,6 +58,24 @@ def test_the_leases_of_a_removed_mount_are_revoked_when_the_plugin_is_back(site,
     assert sys.modules["conclave_sample"].ENDED == ["7"]
 
 
+@ABSENCES
+def test_revocations_and_reloads_are_unavailable_without_the_plugin(site, vault, absence):
+    lease_id = issue(vault)
+    site.restart(vault, absence)
+
+    for path, body in [
+        ("sys/leases/revoke", {"lease_id": lease_id}),
+        ("sys/leases/revoke-prefix/t", {}),
+        ("sys/plugins/reload/backend", {"mounts": "t"}),
+        ("sys/plugins/reload/backend", {"plugin": "tickets"}),
+        ("sys/plugins/reload/secret/tickets", {}),
+    ]:
+        message = rejection(vault.write(path, body))
+        assert message.startswith("NotLoaded"), path
+        assert f'this node {"cannot load" if absence else "does not have"} the plugin "tickets"' in message
+    assert is_done(vault.write("sys/leases/revoke-force/t"))
+
+
 def test_a_mount_moves_without_its_plugin_but_not_into_a_namespace(site, vault):
     vault.write("sys/namespaces/team")
     issue(vault)
@@ -79,7 +97,9 @@ def test_tokens_stay_valid_without_their_method(site, vault, absence):
     site.restart(vault, absence)
 
     assert rejection(vault.write("auth/door/login", token="")).endswith(
-        '"door" of this auth method; its log has the reason'
+        'cannot load the plugin "door" of this auth method; its log has the reason'
+        if absence
+        else 'does not have the plugin "door" of this auth method'
     )
     assert 'the plugin "door"' in rejection(vault.write("auth/token/renew-self", token=token))
     assert vault.data("auth/token/lookup-self", token=token)["display_name"] == "door-ada"

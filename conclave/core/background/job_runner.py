@@ -44,6 +44,7 @@ from conclave.formats.redaction import redacted
 from conclave.sdk.connectors.resources import BlockingCalls, Copy, ResourcePool
 from conclave.sdk.engine import CALL_SECONDS_MAX, JobResult, MountInfo, Operation, Request, Resource, Response, Step
 from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailable
+from conclave.sdk.registry import NotLoaded
 from conclave.storage.barrier.queues import queue_of, time_of
 from conclave.storage.errors import StorageError, TransactionClosed
 
@@ -75,6 +76,12 @@ TASK_PAUSE_NS: Final = NANOSECONDS
 """The least time from a task to the next that it schedules, so that one that is overdue does not spin."""
 NOT_WRITTEN: Final = "leadership was lost, or too much is in flight; it is tried again by itself"
 GONE: Final = "its mount is not there any more"
+
+
+class LacksPlugin(str):
+    """The reason of a job's failure, if this node cannot use its plugin."""
+
+    __slots__ = ()
 
 
 class _Queue:
@@ -420,6 +427,8 @@ class JobRunner:
         except Sealed:  # it waits, without writes
             queue.unreachable(self._node.store.now_ns())
             return NAMESPACE_SEALED
+        except NotLoaded as error:
+            return LacksPlugin(await self._failed(job, ", ".join(error.messages), queue))
         except Unavailable as error:
             return await self._failed(job, ", ".join(error.messages), queue)
         except OSError as error:

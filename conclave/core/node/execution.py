@@ -94,8 +94,8 @@ class Execution(Executor, Runtime):
         except Exception as error:  # noqa: BLE001  # Any failure drops the changes, but counts as a use of the token.
             result, transaction = self._runner.error_of(error), node.store.writing()
             pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))
-        if isinstance(result, NotLoaded) and request.forwarded_by:  # The client's node may have the plugin.
-            result = NotLoaded(*(message.replace("this node", "the active node") for message in result.messages))
+        if isinstance(result, NotLoaded):
+            result = result.for_client(is_forwarded=bool(request.forwarded_by))
         if isinstance(result, (Response, RequestError)):
             done = done if transaction.has_changes else self._kept(request, request_id, done)
             self._conclude(transaction, attempt, result, done)

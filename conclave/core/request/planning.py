@@ -92,7 +92,7 @@ class Planner:
         try:
             engine = view.engines_of(mount).require(mount.engine_key)
         except NotLoaded as error:
-            return _without_engine(location, info, error)
+            return _without_engine(location, info, error, is_missing=mount.engine_key not in view.engines_of(mount))
         is_listing = request.operation.is_listing
         try:
             match = engine.match(relative_path.rstrip("/") if is_listing else relative_path, request.operation)
@@ -188,14 +188,18 @@ class Planner:
         return Match(declared, {}) if declared.while_sealed else None
 
 
-def _without_engine(location: Location, info: MountInfo, error: NotLoaded, *, is_loading: bool = False) -> Plan:
+def _without_engine(
+    location: Location, info: MountInfo, error: NotLoaded, *, is_loading: bool = False, is_missing: bool = False
+) -> Plan:
     """Return the plan for a mount whose engine this node cannot use now.
 
     Without its declarations, any request to an auth method may be a login. So it needs no token, and gets no details.
     """
     mount, messages = location.mount, tuple(error.messages)
     assert mount is not None, "only mounts have engines"
-    if mount.is_auth:
+    if mount.is_auth and is_missing:
+        messages = (f'this node does not have the plugin "{mount.type}" of this auth method',)
+    elif mount.is_auth:
         messages = (f'this node cannot load the plugin "{mount.type}" of this auth method; its log has the reason',)
     return Plan(
         None,

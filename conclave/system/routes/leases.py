@@ -17,7 +17,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.core.background.job_runner import NOT_WRITTEN
+from conclave.core.background.job_runner import NOT_WRITTEN, LacksPlugin
 from conclave.core.context.request_context import RequestContext
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
@@ -32,6 +32,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import CALL_SECONDS_MAX, Engine, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.listing import Page, list_names
+from conclave.sdk.registry import NotLoaded
 from conclave.system.lifecycle import Lifecycle
 
 IRREVOCABLE_MAX: Final = 10_000
@@ -146,7 +147,7 @@ class LeaseOperations(Engine):
         if error == NOT_WRITTEN:
             raise Unavailable(error)
         if error:
-            raise InvalidRequest(f"failed to revoke entry: {error}")
+            raise _not_revoked(ctx, error)
         return Response()
 
     @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
@@ -176,9 +177,7 @@ class LeaseOperations(Engine):
             return Response(status=202, warnings=["There are many leases; their revocation goes on."])
         if failed:
             lease_id, error = failed[0]
-            raise InvalidRequest(
-                f'failed to revoke "{lease_id}" ({len(failed)} / {count}): failed to revoke entry: {error}'
-            )
+            raise _not_revoked(ctx, error, f'failed to revoke "{lease_id}" ({len(failed)} / {count}): ')
         return Response()
 
     @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
@@ -193,7 +192,7 @@ class LeaseOperations(Engine):
         return _force(ctx, prefix)
 
     async def _try_then_force(self, ctx: RequestContext, prefix: str) -> Response:
-        with contextlib.suppress(InvalidRequest):
+        with contextlib.suppress(InvalidRequest, NotLoaded):
             await self._revoke_all_now(ctx, prefix, FORCE_SECONDS_MAX)
         return await ctx.atomically(lambda step: _force(step, prefix))  # type: ignore[arg-type]  # as above
 
@@ -217,6 +216,13 @@ class LeaseOperations(Engine):
         """Do nothing: the server tidies by itself."""
         del ctx
         return Response(status=202, warnings=["Expired leases are removed continuously; nothing was left."])
+
+
+def _not_revoked(ctx: RequestContext, reason: str, start: str = "") -> InvalidRequest | NotLoaded:
+    message = f"{start}failed to revoke entry: {reason}"
+    if isinstance(reason, LacksPlugin):
+        return NotLoaded(message).for_client(is_forwarded=bool(ctx.request.forwarded_by))
+    return InvalidRequest(message)
 
 
 def _force(ctx: RequestContext, prefix: str) -> Response:

@@ -22,6 +22,7 @@ from conclave.engines import DATABASES
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
+from conclave.sdk.registry import NotLoaded
 from conclave.system.lifecycle import Lifecycle
 
 KINDS: Final = ("auth", "database", "secret")
@@ -156,9 +157,10 @@ class PluginOperations(Engine):
             raise InvalidRequest(
                 f"at most {MOUNTS_MAX} mounts can be named" if body.mounts else "plugin or mounts must be provided"
             )
-        mounts = {_mount_at(ctx.view, path).uuid for path in body.mounts}
-        async for mount_uuid in cooperatively(mounts, AT_ONCE):
-            self.lifecycle.vault.jobs.reopen(mount_uuid)
+        mounts = {mount.uuid: mount for mount in (_mount_at(ctx.view, path) for path in body.mounts)}
+        async for mount in cooperatively(mounts.values(), AT_ONCE):
+            await ctx.view.load_engines([mount])
+            self._reopen(ctx, ctx.view, mount)
         return _reloaded(ctx, len(mounts))
 
     @operation("plugins/reload/{kind}/{name}", update=Scope)
@@ -174,18 +176,25 @@ class PluginOperations(Engine):
 
     async def _reload_plugin(self, ctx: RequestContext, view: StateView, kind: str, name: str) -> int:
         """Reload a plugin in one namespace, and return the number of its mounts or connections."""
-        vault, count = self.lifecycle.vault, 0
+        count = 0
         async for mount in cooperatively(view.router.mounts, AT_ONCE):
             await view.load_engines([mount])
             engine = view.engine_of(mount)
             if kind in (ANY_KIND, "auth" if mount.is_auth else "secret") and _current_name(mount.type) == _current_name(
                 name
             ):
-                vault.jobs.reopen(mount.uuid)
+                self._reopen(ctx, view, mount)
                 count += 1
             elif kind in (ANY_KIND, "database") and engine is not None and name in engine.plugins:
                 count += (await ctx.atomically(self._reconnecting(view.namespace.id, mount, name))).data["count"]
         return count
+
+    def _reopen(self, ctx: RequestContext, view: StateView, mount: Mount) -> None:
+        try:
+            view.engines_of(mount).require(mount.engine_key)
+        except NotLoaded as error:
+            raise error.for_client(is_forwarded=bool(ctx.request.forwarded_by)) from None
+        self.lifecycle.vault.jobs.reopen(mount.uuid)
 
     def _reconnecting(self, namespace_id: str, mount: Mount, plugin: str) -> Step:
         def step(ctx: MountContext) -> Response:

@@ -312,8 +312,9 @@ class RequestContext(FeatureGates, MountContext):
     # -- tasks and external systems --
 
     @override
-    def schedule(self, task: str, due_ns: int, *, target: str = "") -> None:
-        Jobs(self.view).plan(Job(JobKind.TASK, task, self.mount.uuid, max(due_ns, self.earliest_task_ns), target))
+    def schedule(self, task: str, due_ns: int, *, target: str = "", is_cleanup: bool = False) -> None:
+        due_ns = max(due_ns, self.earliest_task_ns)
+        Jobs(self.view).plan(Job(JobKind.TASK, task, self.mount.uuid, due_ns, target, is_cleanup=is_cleanup))
 
     @override
     def unschedule(self, task: str) -> None:

@@ -1,8 +1,8 @@
 """Disabled mounts with pending work in external systems: their records are kept until it is done.
 
 Such a mount is unreachable, and its path is free at once. Its leases are revoked (`core/leases/revocation.py`), each
-through an job that needs the mount's settings. After the last one, its storage is deleted. `sys/leases/revoke-force`
-ends the wait for a system that will never return.
+through a job that needs the mount's settings, and its cleanup tasks run. After the last job, its storage is deleted.
+`sys/leases/revoke-force` ends the wait for a system that will never return.
 
 Area `area-mounts`: `<mount uuid>`.
 """
@@ -42,9 +42,9 @@ def forget_disabled(view: StateView, mount: Mount) -> None:
 
 
 def has_pending_jobs(view: StateView, mount: Mount) -> bool:
-    """Whether a removed mount has pending work in external systems. Its scheduled tasks are dropped."""
+    """Whether a removed mount has pending work in external systems. Its tasks are dropped, except for cleanups."""
     jobs = Jobs(view)
-    jobs.drop(mount.uuid, JobKind.TASK)
+    jobs.drop(mount.uuid, JobKind.TASK, keeps_cleanups=True)
     return jobs.has_any(mount.uuid) or _has_pending(view, mount)
 
 

@@ -54,6 +54,7 @@ class Job(Struct, array_like=True, frozen=True):
     attempts: int = 0  # number of failed attempts
     error: str = ""  # the reason of the last failure
     data: bytes = b""  # for a pending lease: its record
+    is_cleanup: bool = False  # for a task: it outlasts its mount
 
     @property
     def ident(self) -> str:
@@ -139,11 +140,16 @@ class Jobs:
     def has_any(self, mount_uuid: str) -> bool:
         return self._storage.exists(f"{mount_uuid}/")
 
-    def drop(self, mount_uuid: str, kind: JobKind, prefix: str = "") -> None:
+    def drop(self, mount_uuid: str, kind: JobKind, prefix: str = "", *, keeps_cleanups: bool = False) -> None:
         """Drop a mount's jobs of one kind whose names start with a prefix; at most `DROPPED_MAX` at once."""
         names, _ = self._storage.directory.list_piece(mount_uuid, limit=DROPPED_MAX)
         for job in [self.at(f"{mount_uuid}/{name}") for name in names]:
-            if job is not None and job.kind is kind and job.name.startswith(prefix):
+            if (
+                job is not None
+                and job.kind is kind
+                and job.name.startswith(prefix)
+                and not (keeps_cleanups and job.is_cleanup)
+            ):
                 self.remove(job)
 
     def count_failing(self, limit: int) -> int:

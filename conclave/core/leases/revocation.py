@@ -209,9 +209,12 @@ def _revoke_or_forget(view: StateView, lease: LeaseRecord, *, is_forced: bool) -
 
 
 def forget_pending(view: StateView, prefix: str) -> None:
-    """Drop the rollbacks of pending leases below a prefix."""
-    mounts = MountTable(view.area(AREA_MOUNTS)).all() + disabled_mounts(view)
-    for mount in mounts:
+    """Drop the rollbacks of pending leases below a prefix, and the cleanups of disabled mounts there."""
+    disabled = disabled_mounts(view)
+    for mount in disabled:
+        if mount.path.startswith(prefix.rstrip("/") + "/"):
+            Jobs(view).drop(mount.uuid, JobKind.TASK)
+    for mount in MountTable(view.area(AREA_MOUNTS)).all() + disabled:
         if mount.overlaps(prefix):
             Jobs(view).drop(mount.uuid, JobKind.PENDING, prefix)
 

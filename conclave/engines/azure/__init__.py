@@ -139,7 +139,7 @@ class Azure(Engine):
             def store(step: MountContext) -> Response:
                 step.storage.put(role_path(name), role)
                 if before.application and not role.application:
-                    step.schedule(APPLICATIONS + before.application, step.now_ns)
+                    step.schedule(APPLICATIONS + before.application, step.now_ns, is_cleanup=True)
                 return Response()
 
             return await ctx.atomically(store)

@@ -219,7 +219,7 @@ class Work:
         def save(step: MountContext) -> Response:
             step.storage.put(application.path, application)
             if is_scheduled:
-                step.schedule(application.path, step.now_ns + TASK_DELAY_NS)
+                step.schedule(application.path, step.now_ns + TASK_DELAY_NS, is_cleanup=True)
             return Response()
 
         if is_scheduled or application != self.application:

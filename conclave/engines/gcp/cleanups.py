@@ -52,7 +52,7 @@ def new_task(ctx: MountContext) -> str:
 def plan(step: MountContext, task: str, cleanup: Cleanup) -> Response:
     """Store and schedule a cleanup."""
     step.storage.put(task, cleanup)
-    step.schedule(task, max(cleanup.due_ns, step.now_ns), target=TARGET)
+    step.schedule(task, max(cleanup.due_ns, step.now_ns), target=TARGET, is_cleanup=True)
     return Response()
 
 

@@ -189,10 +189,13 @@ class MountContext(Context, Protocol):
             InvalidRequest: it has reached its maximum age.
         """
 
-    def schedule(self, task: str, due_ns: int, *, target: str = "") -> None:
+    def schedule(self, task: str, due_ns: int, *, target: str = "", is_cleanup: bool = False) -> None:
         """Schedule a task within this atomic step: `Engine.run_task` is called with its name at that time or soon after.
 
         A task that is already scheduled is moved. After its execution, it is no longer scheduled.
+
+        Disabling the mount drops its tasks, except those with `is_cleanup`: they remove something from an external system,
+        and the mount's storage stays until they succeed. Such a task must not schedule itself forever.
         """
 
     def unschedule(self, task: str) -> None:

@@ -6,9 +6,11 @@ from collections.abc import Iterator
 import pytest
 
 from conclave.core.background.job_runner import MOUNT_RUNNING_MAX
+from conclave.core.leases.disabled_mounts import disabled_mounts
 from conclave.core.leases.jobs import FAILING_ATTEMPTS
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import MountContext, Response
+from conclave.sdk.errors import Unavailable
 from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.accounts import Accounts, Outside
 from tests.support.fakes import data_of
@@ -528,3 +530,38 @@ def test_a_task_that_plans_itself_for_the_past_does_not_run_without_a_pause(worl
     world.pass_time(1)
 
     assert len(runs) == 2
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_cleanup_outlasts_its_mount_until_it_succeeds_or_is_forced(world, is_forced):
+    runs, failures = [], [Unavailable("down")]
+
+    def kept():
+        node = world.vault.fake.vault
+        return [each.path for each in disabled_mounts(node.view(node.keys, node.store.reading()))]
+
+    def plan_note(ctx, name):
+        ctx.storage.put("left", b"account")
+        ctx.schedule(name, ctx.now_ns + 10**10, is_cleanup=name == "cleanup")
+        return Response()
+
+    def run_task(ctx, task):
+        if failures:
+            raise failures[0]
+        runs.append((task, ctx.storage.get("left")))
+
+    engine = world.vault.fake.pipeline.engines["accounts"]
+    engine.plan_note, engine.run_task = plan_note, run_task
+    for name in ("cleanup", "rotation"):
+        world.vault.write(f"outside/notes/{name}")
+
+    world.vault.delete("sys/mounts/outside")
+    world.pass_time(61)
+    world.vault.write("sys/leases/revoke-force/" + ("outside" if is_forced else "outside/creds"))
+    assert is_forced or kept() == ["outside/"]
+    failures.clear()
+    for _ in range(3):
+        world.pass_time(61)
+
+    assert runs == ([] if is_forced else [("cleanup", b"account")])
+    assert kept() == []

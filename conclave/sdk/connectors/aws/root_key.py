@@ -173,7 +173,9 @@ async def _save(ctx: MountContext, rotation: Rotation | None) -> None:
             step.unschedule(ROOT_TASK)
         else:
             step.storage.put(ROOT_TASK, rotation)
-            step.schedule(ROOT_TASK, step.now_ns + RESUME_SECONDS * NANOSECONDS, target=TARGET)
+            # A disabled mount removes a key that was never stored. It must not delete the old one, which may be in use again.
+            due_ns = step.now_ns + RESUME_SECONDS * NANOSECONDS
+            step.schedule(ROOT_TASK, due_ns, target=TARGET, is_cleanup=rotation.new is None)
         return Response()
 
     await ctx.atomically(save)

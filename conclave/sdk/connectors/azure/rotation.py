@@ -89,9 +89,9 @@ async def rotate_root(ctx: MountContext) -> Response:
 
 
 def plan_rotation(step: MountContext, rotation: Rotation) -> Response:
-    """Store a rotation, and schedule its task."""
+    """Store a rotation, and schedule its task. A disabled mount may undo it, but must not remove the other passwords."""
     step.storage.put(rotation.path, rotation)
-    step.schedule(rotation.path, step.now_ns + DELAY_NS)
+    step.schedule(rotation.path, step.now_ns + DELAY_NS, is_cleanup=not rotation.secret)
     return Response()
 
 

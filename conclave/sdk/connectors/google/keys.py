@@ -133,7 +133,7 @@ def adopt(step: MountContext, key: Key) -> None:
 def retire(step: MountContext, key: Key, due_ns: int = 0) -> Response:
     """Schedule the removal of a key; by default at once."""
     step.storage.put(key.task, key)
-    step.schedule(key.task, due_ns or step.now_ns, target=TARGET)
+    step.schedule(key.task, due_ns or step.now_ns, target=TARGET, is_cleanup=True)
     return Response()
 
 

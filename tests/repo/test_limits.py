@@ -93,6 +93,7 @@ from conclave.sdk.connectors.aws import replies as aws_replies
 from conclave.sdk.connectors.aws.settings import FALLBACKS_MAX
 from conclave.sdk.connectors.azure import session as azure_session
 from conclave.sdk.connectors.google.credentials import KEY_FILE_CHARACTERS_MAX
+from conclave.sdk.databases import scram
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import tree
 from conclave.system import access
@@ -193,6 +194,7 @@ FIGURES: dict[str, list[float]] = {
     "totp request": [totp.BODY_BYTES_MAX],
     "gcp bindings": [gcp_bindings.TEXT_CHARACTERS_MAX, gcp_bindings.RESOURCES_MAX, gcp_bindings.ROLES_MAX],
     "gcp account": [gcp_accounts.NAME_CHARACTERS_MAX, gcp_accounts.SCOPES_MAX, KEY_FILE_CHARACTERS_MAX],
+    "SCRAM iterations of a login at PostgreSQL or MongoDB": [scram.ITERATIONS_MAX],
     "kubernetes-signer claims": [CLAIMS_CHARACTERS_MAX, AUDIENCES_MAX],
     "kubernetes-signer rules": [PATTERNS_MAX, NAME_CHARACTERS_MAX],
     "kubernetes-signer keys": [RETIRED_MAX, EXTERNAL_KEYS_MAX],

@@ -127,3 +127,14 @@ def test_a_static_role_cannot_take_the_keys_of_others(world):
         fields = {"username": username, "rotation_period": 60}
         assert message in rejection(world.vault.write(f"aws/static-roles/{name}", fields))
     assert world.vault.keys("aws/static-roles") == ["web"]
+
+
+def test_a_disabled_mount_deletes_the_lost_key_of_a_rotation(world):
+    world.front.fail("CreateAccessKey", times=1, is_applied=True)
+    rejection(world.vault.write(ROTATE))
+    assert len(world.aws.key_ids("vault")) == 2
+
+    world.vault.delete("sys/mounts/aws")
+    world.pass_time(31)
+
+    assert world.aws.key_ids("vault") == [world.aws.root.access_key]

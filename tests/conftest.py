@@ -14,6 +14,9 @@ from hypothesis import settings
 settings.register_profile("conclave", deadline=None, derandomize=True, database=None)
 settings.load_profile("conclave")
 
+# Once a test has used gRPC, its fork handlers would start threads in each child, which can crash before its exec.
+os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+
 _CLOUD_VARIABLE = re.compile(r"AWS_|AZURE_|CLOUDSDK_|GCE_|GOOGLE_|IDENTITY_|MSI_|(?i:https?_proxy)")
 _LOOPBACK = re.compile(r"localhost|127\.[\d.]+|::1")
 

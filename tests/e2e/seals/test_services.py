@@ -19,6 +19,7 @@ from conclave.config.schema import ServerConfig
 from conclave.config.seals import SEALS, AwsSeal, Pkcs11Seal, Seal, StaticSeal, TransitSeal
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.errors import Unavailable
+from conclave.sdk.registry import Registry
 from conclave.sdk.seals import KeyService, SealFailed
 from conclave.server.sockets import node_addresses
 from conclave.system import seals
@@ -105,6 +106,7 @@ def test_a_seal_that_cannot_work_stops_the_start(tmp_path: Path, blocks: str, pr
 def test_a_missing_library_names_its_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "conclave.system.seals.hsm", raising=False)
     monkeypatch.setitem(sys.modules, "pkcs11", None)
+    monkeypatch.setattr("conclave.system.seals.SERVICES", Registry({"pkcs11": "conclave.system.seals.hsm:Hsm"}))
 
     with pytest.raises(SealFailed, match=r"pip install '\.\[pkcs11\]"):
         loaded(Pkcs11Seal())

@@ -199,3 +199,4 @@ nav:
           - "0026: importing into a copy of the state": internals/adr/0026-importing-into-a-copy.md
           - "0027: a log and checkpoints in an external store": internals/adr/0027-external-stores.md
           - "0028: plugins are Python packages in the server's process": internals/adr/0028-plugins.md
+          - "0029: events are rows in the replicated state": internals/adr/0029-event-log.md

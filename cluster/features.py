@@ -44,6 +44,10 @@ class Feature(Enum):
     VAULT_POLICIES = 4, "a policy with words or syntax that older nodes cannot parse"
     KUBERNETES_SIGNER = 4, "the kubernetes-signer engine"
     PROVIDERS = 4, "this engine, auth method or database plugin"
+    EVENTS = 4, "events"
+    READ_TIMES = 4, "recording the reads of secrets"
+    SECRET_DEADLINES = 4, "the owner, expiry and rotation period of a secret"
+    AUDIT_CHAIN = 4, "a chained audit device"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

@@ -30,9 +30,10 @@ class Transaction:
 
     Attributes:
         is_writable: whether `put` and `delete` are allowed, and proposed changes are seen.
+        events: the encoded events of its changes. They get their storage key only when they are proposed.
     """
 
-    __slots__ = ("_changes", "_last_put", "_overlay", "_swapped_at", "is_writable")
+    __slots__ = ("_changes", "_last_put", "_overlay", "_swapped_at", "events", "is_writable")
 
     def __init__(self, overlay: Overlay, *, uncommitted: bool) -> None:
         """Begin. With `uncommitted`, the transaction sees proposed changes and may write; otherwise neither."""
@@ -41,6 +42,7 @@ class Transaction:
         self._swapped_at = overlay.swapped_at
         self._changes: dict[bytes, dict[bytes, bytes | None]] = {}  # by prefix; None: deleted
         self._last_put = b""
+        self.events: list[bytes] = []
 
     @property
     def is_outdated(self) -> bool:

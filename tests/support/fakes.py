@@ -133,6 +133,9 @@ class FakeContext(FeatureGates):
         """Return bytes that differ from call to call and are the same in every run."""
         return next(self._counter).to_bytes(8, "big").rjust(length, b"\x01")[-length:]
 
+    def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
+        """Record nothing, like a server without subscribers."""
+
     def warn(self, text: str) -> None:
         self.warnings.append(text)
 

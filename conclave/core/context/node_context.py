@@ -51,6 +51,10 @@ class NodeContext(FeatureGates, Context):
         self.warnings.append(text)
 
     @override
+    def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
+        raise AssertionError("an operation of sealed nodes has no events")
+
+    @override
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await self._runtime.in_thread(work)
 

@@ -16,6 +16,7 @@ from typing_extensions import override
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
+from conclave.core.events.emitting import emit, is_recording
 from conclave.core.identity.templates import TemplateEntity, fill_text, template_entity_of
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, JobKind, Jobs
@@ -213,6 +214,12 @@ class RequestContext(FeatureGates, MountContext):
     @override
     def warn(self, text: str) -> None:
         self.warnings.append(text)
+
+    @override
+    def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
+        info = self.mount
+        if is_recording(self.view):
+            emit(self.view, event_type, info.path + path, metadata, self.view.router.by_uuid.get(info.uuid))
 
     def keep_response_out_of_log(self) -> None:
         """Do not record the response for the node that has forwarded the request; it is lost if this leader fails."""

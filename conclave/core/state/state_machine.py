@@ -23,6 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from enum import Enum
 from typing import Final, TypeVar
 
+from msgspec import structs
 from typing_extensions import override
 
 from conclave.cluster.errors import NotLeader
@@ -118,6 +119,8 @@ class ReplicatedState(StateMachine):
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
         self.on_corruption: Callable[[], None] = lambda: None  # called when `should_step_down` may have changed
+        self.new_event_row: Callable[[int, list[bytes]], tuple[bytes, bytes]] | None = None  # for a time and events
+        self._event_time_ns = 0  # of the last row that this node has proposed
         self._wall_clock_ns = wall_clock_ns
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
@@ -219,17 +222,29 @@ class ReplicatedState(StateMachine):
             return
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
-        self._propose(write_set, done)
+        self._propose(self._with_events(write_set, transaction.events), done)
 
     def commit_changes(
-        self, puts: list[tuple[bytes, bytes]], deletes: list[bytes], done: Callable[[ProposalResult], None]
+        self,
+        puts: list[tuple[bytes, bytes]],
+        deletes: list[bytes],
+        events: list[bytes],
+        done: Callable[[ProposalResult], None],
     ) -> None:
         """Do the same as `commit` with the changes of another process's transaction, whose reads the caller has checked."""
         assert self._freeze is None, "nothing else is proposed during a restore"
         if puts or deletes:
-            self._propose(WriteSet(self.now_ns(), puts, deletes), done)
+            self._propose(self._with_events(WriteSet(self.now_ns(), puts, deletes), events), done)
         else:
             self.settled(done)
+
+    def _with_events(self, write_set: WriteSet, events: list[bytes]) -> WriteSet:
+        """Add the row of the event log. The entry carries its time, so that the rows of a later leader follow it."""
+        if not events:
+            return write_set
+        assert self.new_event_row is not None, "only an unsealed node has events"
+        time_ns = self._event_time_ns = max(write_set.time_ns, self.overlay.now_ns + 1, self._event_time_ns + 1)
+        return structs.replace(write_set, time_ns=time_ns, puts=[*write_set.puts, self.new_event_row(time_ns, events)])
 
     def _propose(self, write_set: WriteSet, done: Callable[[ProposalResult], None]) -> LogPosition:
         position = self.replica.propose(write_set.encode())

@@ -48,6 +48,8 @@ AREA_OVERDUE: Final = "overdue"
 AREA_NAMESPACES: Final = "namespaces"
 AREA_BUSY: Final = "busy-namespaces"
 AREA_UNSEALED: Final = "unsealed-namespaces"
+AREA_EVENTS: Final = "events"
+TABLE_EVENTS: Final = "event-log"
 
 _SEALABLE_AREAS: Final = frozenset({AREA_HELD, AREA_IDENTITY, AREA_LEASES, AREA_POLICIES, AREA_TOKENS})
 NAMESPACE_AREAS: Final = _SEALABLE_AREAS | {AREA_DISABLED_MOUNTS, AREA_PENDING_DELETIONS, AREA_MOUNTS, AREA_OVERDUE}

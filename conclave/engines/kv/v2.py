@@ -214,6 +214,7 @@ class Kv(Engine):
         secret = before or Secret(ctx.now_ns, ctx.now_ns)
         _check_and_set(secret, config, body.options)
         secret = add_version(ctx, path, secret, config, data, "create" if before is None else "update")
+        ctx.emit("kv-v2/data-write", f"data/{path}", current_version=str(secret.current_version))
         return Response(_describe_version(secret, secret.current_version))
 
     @operation("data/{path...}", patch=Write, body_bytes_max=SENT_BYTES_MAX)

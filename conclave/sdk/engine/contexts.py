@@ -107,6 +107,15 @@ class Context(Protocol):
     def warn(self, text: str) -> None:
         """Add a warning to the response."""
 
+    def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
+        """Record an event, which subscribers get once this atomic step is committed. It must not contain a secret.
+
+        Args:
+            event_type: "ENGINE/WHAT", such as "kv-v2/data-write".
+            path: the API path of what has changed, below the mount. Only tokens that may subscribe to it get the event.
+            metadata: further names and numbers.
+        """
+
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation that takes longer than 5 ms (key generation, password hashing); only for coroutines.
 

@@ -71,6 +71,7 @@ class Commit(_Message):
     read_set: ReadSet
     puts: list[tuple[bytes, bytes]]
     deletes: list[bytes]
+    events: list[bytes]
     encryptions: int
     login: tuple[str, str] | None  # the mount's accessor and the user's name, if failed logins lock that name
     borrowed: list[tuple[str, str, bytes]]  # the mount's id, name and version of each copied resource

@@ -41,7 +41,9 @@ class Validation:
             vault.keys.barrier.encryption_count += prepared.encryptions
             if prepared.record is not None:
                 vault.audit_broker.request_lines(prepared.record.request)
-            vault.store.commit_changes(prepared.puts, prepared.deletes, partial(self._settled, prepared, reply))
+            vault.store.commit_changes(
+                prepared.puts, prepared.deletes, prepared.events, partial(self._settled, prepared, reply)
+            )
         except RequestError as error:
             reply(rejection(error))
         except (ClusterError, StorageError):  # nothing was proposed; the usual path has the right response

@@ -87,6 +87,7 @@ class Preparer:
             read_set=local.mirror.overlay.read_set,
             puts=changes.puts,
             deletes=changes.deletes,
+            events=view.transaction.events,
             encryptions=view.barrier.encryption_count,
             login=login,
             borrowed=self._runtime.borrowed or [],

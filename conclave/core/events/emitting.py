@@ -1,0 +1,84 @@
+"""Events, and how a step records them: they are committed in the same entry as its changes, or not at all.
+
+An event names what has changed, and never contains a value. Nothing is recorded while nobody wants events. Each step reads
+that switch in its own transaction, so the log has no gap between the step that starts recording and the one that stops it.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from conclave.core.routing.mounts import Mount
+from conclave.core.state.view import AREA_EVENTS, StateView
+
+RECORDING: Final = "recording"
+"""The record in the area `events` that exists while events are recorded."""
+START: Final = b""
+"""In place of an event: recording starts here, so earlier events may be missing."""
+_LOCATION: Final = b"event"
+
+
+class Event(Struct, frozen=True, array_like=True, gc=False):
+    """A change in a namespace. New fields go last, with defaults.
+
+    Attributes:
+        type: "kv-v2/data-write".
+        path: the API path of what has changed, within the namespace: "secret/data/app". Policies and patterns apply to it.
+        metadata: further names and numbers. Everybody who may see the path sees them.
+        mount_path: of the engine or auth method that has changed; empty for the core's own changes.
+    """
+
+    type: str
+    path: str
+    metadata: Mapping[str, str] = {}
+    mount_path: str = ""
+    mount_type: str = ""
+    mount_accessor: str = ""
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_stored = msgspec.msgpack.Decoder(tuple[str, bytes]).decode
+_decode_event = msgspec.msgpack.Decoder(Event).decode
+
+
+def emit(view: StateView, event_type: str, path: str, metadata: Mapping[str, str], mount: Mount | None = None) -> None:
+    """Record an event in the namespace of `view`. It is dropped if the step changes nothing."""
+    if not is_recording(view):
+        return
+    source = () if mount is None else (mount.path, mount.engine_key, mount.accessor)
+    encoded, cipher = _encode(Event(event_type, path, metadata, *source)), view.cipher
+    if cipher is not None:
+        encoded = cipher.encrypt(_LOCATION, encoded)
+    view.transaction.events.append(_encode((view.namespace.id, encoded)))
+
+
+def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
+    """Return a stored event with the records of its namespace; None if that has been deleted.
+
+    Raises:
+        Sealed: this node lacks the key of the namespace.
+    """
+    namespace_id, encoded = _decode_stored(stored)
+    view = root.of(namespace_id)
+    if view is None:
+        return None
+    cipher = view.cipher
+    return view, _decode_event(encoded if cipher is None else cipher.decrypt(_LOCATION, encoded))
+
+
+def is_recording(view: StateView) -> bool:
+    return view.root.area(AREA_EVENTS).exists(RECORDING)
+
+
+def start_recording(view: StateView) -> None:
+    """Record events from this step on. The caller checks `Feature.EVENTS`, because an older leader would record none."""
+    if not is_recording(view):
+        view.root.area(AREA_EVENTS).put(RECORDING, b"")
+        view.transaction.events.append(START)
+
+
+def stop_recording(view: StateView) -> None:
+    """Record no more events. All cursors expire."""
+    view.root.area(AREA_EVENTS).delete(RECORDING)

@@ -106,7 +106,7 @@ fuzz-import: tools ## damage snapshots of Vault at each layer, and read them (MI
 	$(BIN)/python -m tests.migration.fuzz --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 ##@ Test with other programs
-.PHONY: test-vault test-import test-terraform test-acme test-kubernetes test-providers test-stores replay pki-roles
+.PHONY: test-vault test-import test-terraform test-acme test-kubernetes test-providers test-stores test-events replay pki-roles
 
 test-vault: tools ## test with Vault's client, agent and proxy
 	tests/e2e/vault/run
@@ -128,6 +128,9 @@ test-providers: tools ## test with moto, Consul, Nomad and MongoDB, beside Vault
 
 test-stores: tools ## test nodes on PostgreSQL and etcd
 	tests/e2e/stores/run
+
+test-events: tools ## test events, webhooks, reports, the audit chain, traces and the dashboard
+	tests/e2e/events/run
 
 replay: tools ## compare responses with Vault's and OpenBao's
 	$(BIN)/python -m tests.compat.replay --vault "$$(scripts/programs vault vault=2.0.1)/vault"
@@ -152,7 +155,7 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent bench-signer bench-stores stress
+.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent bench-signer bench-stores bench-events stress
 
 bench: tools ## measure each layer and each operation
 	scripts/bench
@@ -218,6 +221,11 @@ bench-signer: tools ## compare Kubernetes' token requests with the signer and wi
 bench-stores: tools ## compare with Vault on PostgreSQL and etcd, and start nodes with 1,000,000 secrets
 	scripts/servers wrk
 	PATH="$$(scripts/programs vault vault=2.0.1):$$PATH" $(BIN)/python -m bench.stores --record
+	$(BIN)/python -m bench.pages
+
+bench-events: tools ## measure events, read times and the audit chain; fail if a figure exceeds its limit (FIGURES)
+	scripts/servers wrk
+	$(BIN)/python -m bench.observing $(if $(FIGURES),--figures $(FIGURES),--record)
 	$(BIN)/python -m bench.pages
 
 stress: tools ## measure large data sets; fail if a figure exceeds its limit

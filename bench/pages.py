@@ -286,6 +286,12 @@ SECTIONS: Final = (
         {"search": (_tables,)},
     ),
     Section(
+        "Events, read times and the audit chain",
+        "The baseline is the same load with the capability turned off; for the delay of events, it is the p99 of a write. "
+        "Each ratio is the median of many short rounds that measure both sides, and the interval is that median's.",
+        {"observing": (_tables,)},
+    ),
+    Section(
         "Import",
         "`operator import`, beside the same writes through the API on 64 connections. A real OpenBao wrote one secret and "
         "one token; the snapshot has copies of their records, with new names and ids. As in an import, the API's tokens "

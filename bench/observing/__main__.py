@@ -1,0 +1,69 @@
+"""Measures what events, read times and the audit chain cost, as ratios in one run. Fails if a figure exceeds its limit.
+
+Each figure is a module of this package with a function `measure(plan) -> list[Ratio]`.
+"""
+
+import argparse
+import importlib
+import math
+import os
+import statistics
+from typing import Any, Final
+
+from bench.harness.nodes import with_workers
+from bench.observing.rounds import Plan, Ratio
+from bench.reporting import results
+from bench.reporting.tables import Row, Table
+
+BASE_PORT: Final = 25_400
+FIGURES: Final[tuple[str, ...]] = (
+    # One module on each line.
+)
+HEADS: Final = ("figure", "baseline", "measured", "ratio", "95 % interval", "range of the rounds", "limit")
+
+
+def main() -> None:
+    """Run the benchmark."""
+    workers = os.environ.get("VAULT_WORKERS", "1")
+    parser = results.new_parser("bench.observing", __doc__)
+    parser.add_argument("--figures", nargs="+", choices=FIGURES, default=list(FIGURES), help="(all)")
+    parser.add_argument("--workers", default=workers, help=f"of each node ({workers})")
+    parser.add_argument("--rounds", type=int, default=60, help="rounds, in which the two sides alternate (60)")
+    parser.add_argument("--seconds", type=float, default=0.25, help="length of each side's load in a round (0.25)")
+    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
+    arguments = parser.parse_args()
+    if arguments.rounds < 1 or arguments.seconds < 0.1:
+        parser.error("--rounds must be at least 1, and --seconds at least 0.1")
+    if arguments.record and set(arguments.figures) != set(FIGURES):
+        parser.error("--record replaces all figures, so it cannot be combined with --figures")
+    if missed := results.run("observing", arguments, _measure, arguments.workers).figures["missed"]:
+        raise SystemExit(f"beyond the limit: {'; '.join(missed)}")
+
+
+def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
+    plan = Plan(with_workers(arguments.workers), arguments.base_port, arguments.rounds, arguments.seconds)
+    ratios: list[Ratio] = []
+    for name in arguments.figures:
+        print(f"measuring {name}", flush=True)
+        ratios += importlib.import_module(f"bench.observing.{name}").measure(plan)
+    return {
+        "tables": [Table(HEADS, [_row(each) for each in ratios])],
+        "missed": [each.name for each in ratios if not each.is_within_limit],
+    }
+
+
+def _row(ratio: Ratio) -> Row:
+    limit = f"≥ {ratio.low:g}" if ratio.low else f"≤ {ratio.high:g}" if ratio.high < math.inf else None
+    return (
+        ratio.name,
+        statistics.median(ratio.baseline),
+        statistics.median(ratio.judged),
+        f"{ratio.median:.3f}",
+        "{:.3f} to {:.3f}".format(*ratio.interval),
+        f"{ratio.ratios[0]:.2f} to {ratio.ratios[-1]:.2f}",
+        limit,
+    )
+
+
+if __name__ == "__main__":
+    main()

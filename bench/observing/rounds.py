@@ -1,0 +1,114 @@
+"""Compares the same load with a capability off and on, in many short rounds.
+
+A machine's speed drifts by more than the differences in question. So each round measures both sides within a second, in
+alternating order, and the result is the median of the rounds' ratios.
+"""
+
+import math
+import statistics
+import time
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from bench.harness import load
+from bench.harness.load import LoadOptions, Target
+from bench.harness.nodes import Cluster, NodeProcess, Program, children_of
+
+CONNECTIONS: Final = 32
+WARM_UP_ROUNDS: Final = 2
+_Z_95: Final = 1.96
+
+
+class Plan(NamedTuple):
+    """The settings of a run. A second cluster's ports start at `base_port + SECOND_CLUSTER_OFFSET`."""
+
+    program: Program
+    base_port: int
+    rounds: int
+    seconds: float
+
+
+class Side(NamedTuple):
+    """One side of a comparison. Both sides may use one cluster.
+
+    Attributes:
+        node: gets the requests; by default the leader.
+        token: by default the root token.
+        switch: called before each of the side's measurements.
+    """
+
+    cluster: Cluster
+    targets: Sequence[Target]
+    node: NodeProcess | None = None
+    token: str = ""
+    switch: Callable[[], object] = lambda: None
+
+
+class Ratio(NamedTuple):
+    """A figure of each round, for the baseline and for what is judged. `low` and `high` limit the median ratio."""
+
+    name: str
+    baseline: Sequence[float]
+    judged: Sequence[float]
+    low: float = 0.0
+    high: float = math.inf
+
+    @property
+    def ratios(self) -> list[float]:
+        """The ratio of each round, in ascending order."""
+        return sorted(judged / baseline for baseline, judged in zip(self.baseline, self.judged, strict=True))
+
+    @property
+    def median(self) -> float:
+        """The median ratio."""
+        return statistics.median(self.ratios)
+
+    @property
+    def interval(self) -> tuple[float, float]:
+        """The median's 95 % confidence interval, from the ranks of the ratios."""
+        ratios = self.ratios
+        outside = max(0, math.floor((len(ratios) - _Z_95 * math.sqrt(len(ratios))) / 2))
+        return ratios[outside], ratios[-1 - outside]
+
+    @property
+    def is_within_limit(self) -> bool:
+        """Whether the median ratio is acceptable."""
+        return self.low <= self.median <= self.high
+
+
+class _Sample(NamedTuple):
+    rate: float
+    cpu_microseconds: float
+
+
+def compare(name: str, off: Side, on: Side, plan: Plan, *, cost_max: float) -> list[Ratio]:
+    """Return the requests per second, of which `on` may lose the share `cost_max`, and the CPU time for each request."""
+    without: list[_Sample] = []
+    beside: list[_Sample] = []
+    for number in range(WARM_UP_ROUNDS + plan.rounds):
+        turns = ((off, without), (on, beside))
+        for side, samples in reversed(turns) if number % 2 else turns:
+            samples.append(_sample(side, plan.seconds))
+    (off_rates, off_cpu), (on_rates, on_cpu) = (zip(*each[WARM_UP_ROUNDS:], strict=True) for each in (without, beside))
+    return [
+        Ratio(f"{name}, requests/s", off_rates, on_rates, low=1 - cost_max),
+        Ratio(f"{name}, CPU, µs", off_cpu, on_cpu),
+    ]
+
+
+def _sample(side: Side, seconds: float) -> _Sample:
+    side.switch()
+    address = (side.node or side.cluster.leader).address
+    options = LoadOptions(CONNECTIONS, math.ceil(seconds) + 1)
+    before = _cpu_seconds(side.cluster)
+    with load.running(address, side.targets, options, token=side.token or side.cluster.root_token) as running:
+        time.sleep(seconds)  # wrk's own duration is in whole seconds
+        done = running.end()
+    return _Sample(done.rate, (_cpu_seconds(side.cluster) - before) / done.requests * 1e6)
+
+
+def _cpu_seconds(cluster: Cluster) -> float:
+    """Return the CPU time of all nodes from their processes' clocks; the ticks in /proc are too coarse for short rounds."""
+    mains = [node.process.pid for node in cluster.nodes if node.process is not None and node.is_running]
+    pids = [pid for main in mains for pid in (main, *children_of(main))]
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # the id that clock_getcpuclockid(3) returns

@@ -82,15 +82,6 @@ class OrderedTable:
         first = self._view.keys(self.id, limit=1)
         return _time_of(first[0]) if first else None
 
-    def last_time(self) -> int | None:
-        """Return the latest time in the table, or None if it is empty. Views only read forwards, so this bisects."""
-        low, high = self.next_time(), 1 << 64
-        while low is not None and low + 1 < high:
-            middle = (low + high) // 2
-            later = self._view.keys(self.id, self.id + middle.to_bytes(8, "big"), 1)
-            low, high = (_time_of(later[0]), high) if later else (low, middle)
-        return low
-
 
 def _time_of(key: bytes) -> int:
     return int.from_bytes(key[ID_BYTES:_TIME_END], "big")

@@ -327,6 +327,24 @@ class Overlay:
             changes = changes | {key: value for key, (_, value) in self._proposed[prefix].items()}
         return merged(below, changes, start, limit)
 
+    def last_key(self, prefix: bytes, *, uncommitted: bool) -> bytes | None:
+        """Return the greatest key of a table that grows at its end and shrinks at its front; None if it is empty.
+
+        Each key must have a different time in the 8 bytes after the prefix.
+        """
+        last = max(max(layer.get(prefix, ()), default=b"") for layer in self._layers)
+        if uncommitted:
+            last = max((last, *self.proposed_keys(prefix)))
+        low, high = 0, 1 << 64
+        while low < high:  # The state only reads forwards, so this bisects.
+            middle = (low + high) // 2
+            later = next(self._below(prefix, max(last + b"\0", prefix + middle.to_bytes(8, "big"))), None)
+            if later is None:
+                high = middle
+            else:
+                last, low = later, middle + 1
+        return last if last and self.get(last, uncommitted=uncommitted) is not None else None
+
     def _below_from(self, prefix: bytes, start: bytes, changes: Container[bytes]) -> Iterator[bytes]:
         """Return the state's keys from `start` on, without a leading run of keys that the layers replace.
 

@@ -15,6 +15,8 @@ from conclave.storage.state.overlay import PREFIX_BYTES, Overlay, merged
 from conclave.storage.state.writeset import WriteSet
 
 _NONE: Final[AbstractSet[bytes]] = frozenset()
+_READ_ONLY: Final = "cannot write in a read-only transaction"
+_CLOSED: Final = "cannot write in a transaction whose step has ended"
 
 
 class _ClosedChanges(dict[bytes, dict[bytes, bytes | None]]):
@@ -22,7 +24,7 @@ class _ClosedChanges(dict[bytes, dict[bytes, bytes | None]]):
 
     @override
     def setdefault(self, *_: object) -> NoReturn:
-        raise TransactionClosed("cannot write in a transaction whose step has ended")
+        raise TransactionClosed(_CLOSED)
 
 
 class Transaction:
@@ -72,6 +74,11 @@ class Transaction:
         below = self._overlay.keys(prefix, uncommitted=self.is_writable, start=start, limit=wanted)
         return merged(below, own, start, limit)
 
+    def last_key(self, prefix: bytes) -> bytes | None:
+        """Return the greatest key of an ordered table that this transaction has not changed; see `Overlay.last_key`."""
+        assert prefix not in self._changes, "own changes would be ignored"
+        return self._overlay.last_key(prefix, uncommitted=self.is_writable)
+
     def has_records(self, prefix: bytes) -> bool:
         """Whether there is any record under a 16-byte prefix, as this transaction sees it."""
         own = self._changes.get(prefix, {})
@@ -114,6 +121,22 @@ class Transaction:
         """
         self._set(key, None)
 
+    def add_event(self, event: bytes) -> None:
+        """Record an event with the changes.
+
+        Raises:
+            NotWritable: this transaction reads only, or is closed.
+        """
+        self.require_writable()
+        self.events.append(event)
+
+    def require_writable(self) -> None:
+        """Raise `NotWritable` if a `put` would."""
+        if not self.is_writable:
+            raise NotWritable(_READ_ONLY)
+        if type(self._changes) is _ClosedChanges:
+            raise TransactionClosed(_CLOSED)
+
     def close(self) -> None:
         """Make further changes raise `TransactionClosed`. It can still be read and proposed."""
         self._changes = _ClosedChanges(self._changes)
@@ -134,5 +157,5 @@ class Transaction:
 
     def _set(self, key: bytes, value: bytes | None) -> None:
         if not self.is_writable:
-            raise NotWritable("cannot write in a read-only transaction")
+            raise NotWritable(_READ_ONLY)
         self._changes.setdefault(key[:PREFIX_BYTES], {})[key] = value

@@ -5,6 +5,7 @@
 * namespaces with such work are visited, and deleted ones are emptied (`core/background/namespace_cleanup.py`)
 * the members of external groups are indexed after an upgrade (`core/background/member_indexing.py`)
 * leases are counted after a change of the lease-count quotas
+* old rows of the event log are deleted (`core/events/trimming.py`)
 * the keyring is rotated before a key has encrypted too many records
 * records staged by an interrupted restore of a snapshot are dropped; during a restore, all background work pauses
 
@@ -28,6 +29,7 @@ from conclave.cluster.features import Feature
 from conclave.core.background.member_indexing import INDEXED_MAX, MemberIndexing
 from conclave.core.background.namespace_cleanup import NamespaceCleanup
 from conclave.core.background.sweeper import SWEPT_MAX, Sweeper
+from conclave.core.events.trimming import TRIMMED_MAX, Trimming
 from conclave.core.leases.jobs import AREA_JOBS
 from conclave.core.leases.revocation import (
     CLEARED_MAX,
@@ -60,6 +62,8 @@ from conclave.core.state.view import (
 from conclave.core.tokens.store import REVOKED_PREFIXES
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.errors import Corrupt, LimitExceeded, StorageError, is_corruption
+from conclave.storage.state.event_rows import RECORDING_KEY
+from conclave.storage.state.overlay import PREFIX_BYTES
 from conclave.storage.state.transaction import Transaction
 
 log = logging.getLogger(__name__)
@@ -128,10 +132,12 @@ class Background:
         self._sweeper = Sweeper(0)
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
+        self._trimming = Trimming()
         self._steps = self._new_steps()
 
     def _new_steps(self) -> tuple[_CleanupStep, ...]:
         return (
+            _CleanupStep(self._trim, TRIMMED_MAX),  # first, because the others can add events for a long time
             _CleanupStep(self._expire, EXPIRED_MAX),
             _CleanupStep(_clear, CLEARED_MAX),
             _CleanupStep(_count_leases, COUNTED_MAX),
@@ -150,6 +156,7 @@ class Background:
         self._sweeper = Sweeper(self._node.store.now_ns())
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
+        self._trimming = Trimming()
         self._steps = self._new_steps()
         keys = self._node.keys
         assert keys is not None, "an active node is unsealed"
@@ -166,6 +173,7 @@ class Background:
             overlay.subscribe(area_id(keys.barrier, AREA_BUSY), self._something_to_clear),
             overlay.subscribe(area_id(keys.barrier, AREA_JOBS), self._something_to_clear),  # of a mount's first or last
             overlay.subscribe(keys.barrier.descend(tokens, "ending/"), self._something_to_clear),
+            overlay.subscribe(RECORDING_KEY[:PREFIX_BYTES], self._something_to_clear),
             overlay.subscribe(tokens, self._record_changed),
             overlay.subscribe(quotas, self._record_changed),
         ]
@@ -252,7 +260,8 @@ class Background:
     def _next_steps(self) -> tuple[_CleanupStep, ...]:
         """Return the steps by priority. Slowed expiry comes last every second time, or it would block the others."""
         self._is_expiry_last = self._throttle.pause_seconds > 0 and not self._is_expiry_last
-        return (*self._steps[1:], self._steps[0]) if self._is_expiry_last else self._steps
+        trim, expire, *others = self._steps
+        return (trim, *others, expire) if self._is_expiry_last else self._steps
 
     async def _run_step(self, step: _CleanupStep, keys: Keys) -> bool | None:
         """Run a cleanup step once; return whether there may be more work, None if nothing was due."""
@@ -276,6 +285,9 @@ class Background:
     async def _settled(propose: Callable[[Callable[[ProposalResult], None]], None]) -> bool:
         return await result_of(propose) is ProposalResult.COMMITTED
 
+    def _trim(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
+        return 0 if skip else self._trimming.step(view, size)
+
     def _sweep(self, view: StateView, _keys: Keys, size: int, _skip: int) -> int:
         return self._sweeper.step(view, size)
 
@@ -294,10 +306,18 @@ class Background:
         keys = node.keys
         if keys is None:
             return SLEEP_SECONDS_MAX
+        if node.store.is_frozen:  # due work has to wait
+            return RETRY_SECONDS
         now_ns = node.store.now_ns()
         view = node.pipeline.view(node.store.reading(), keys.barrier, now_ns)
         latest_ns = now_ns + int(SLEEP_SECONDS_MAX * NANOSECONDS)
-        due_ns = (leases_of(view).next_expiry_ns(), next_clearing_ns(view), self._namespace_cleanup.due_ns, latest_ns)
+        due_ns = (
+            leases_of(view).next_expiry_ns(),
+            next_clearing_ns(view),
+            self._namespace_cleanup.due_ns,
+            self._trimming.due_ns,
+            latest_ns,
+        )
         self._sleeps_until_ns = min(each_ns for each_ns in due_ns if each_ns is not None)
         return max(0.0, (self._sleeps_until_ns - now_ns) / NANOSECONDS)
 

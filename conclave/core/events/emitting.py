@@ -11,12 +11,11 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.routing.mounts import Mount
-from conclave.core.state.view import AREA_EVENTS, StateView
+from conclave.core.state.view import StateView
+from conclave.storage.state.event_rows import RECORDING_KEY
 
-RECORDING: Final = "recording"
-"""The record in the area `events` that exists while events are recorded."""
 START: Final = b""
-"""In place of an event: recording starts here, so earlier events may be missing."""
+"""In place of an event: gives an empty log a row, so that there is a cursor."""
 _LOCATION: Final = b"event"
 
 
@@ -37,6 +36,18 @@ class Event(Struct, frozen=True, array_like=True, gc=False):
     mount_type: str = ""
     mount_accessor: str = ""
 
+    def full_metadata(self) -> dict[str, str]:
+        """Return the metadata for clients, with the fields of Vault's format that need not be stored."""
+        operation = self.type.partition("/")[2]
+        modified = "false" if operation.endswith("-fail") else "true"
+        return {
+            "path": self.path,
+            "data_path": self.path,
+            "operation": operation,
+            "modified": modified,
+            **self.metadata,
+        }
+
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_stored = msgspec.msgpack.Decoder(tuple[str, bytes]).decode
@@ -51,7 +62,7 @@ def emit(view: StateView, event_type: str, path: str, metadata: Mapping[str, str
     encoded, cipher = _encode(Event(event_type, path, metadata, *source)), view.cipher
     if cipher is not None:
         encoded = cipher.encrypt(_LOCATION, encoded)
-    view.transaction.events.append(_encode((view.namespace.id, encoded)))
+    view.transaction.add_event(_encode((view.namespace.id, encoded)))
 
 
 def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
@@ -69,16 +80,4 @@ def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
 
 
 def is_recording(view: StateView) -> bool:
-    return view.root.area(AREA_EVENTS).exists(RECORDING)
-
-
-def start_recording(view: StateView) -> None:
-    """Record events from this step on. The caller checks `Feature.EVENTS`, because an older leader would record none."""
-    if not is_recording(view):
-        view.root.area(AREA_EVENTS).put(RECORDING, b"")
-        view.transaction.events.append(START)
-
-
-def stop_recording(view: StateView) -> None:
-    """Record no more events. All cursors expire."""
-    view.root.area(AREA_EVENTS).delete(RECORDING)
+    return view.transaction.get(RECORDING_KEY) is not None

@@ -1,10 +1,10 @@
 """The rows of the event log, and cursors into it.
 
-The table `event-log` has one row for each entry with events. Its time is that of the entry, and is later than that of every
-earlier row. So the table is in the order of the commits on every node, and needs no counter that all writes would share.
+The log has one row for each entry with events. Its time is that of the entry, and is later than that of every earlier row.
+So the rows are in the order of the commits on every node, and need no counter that all writes would share.
 
-A cursor names an event by its row. It is valid while that row exists, and recording has not stopped since. That one rule
-covers trimming, pauses of the recording, restored snapshots, and cursors of another cluster.
+A cursor names an event by its row, and is valid while that row exists. Rows are only deleted from the front, and all of them
+when the recording stops or a snapshot is restored. So no event is missing after a valid cursor.
 """
 
 import re
@@ -12,18 +12,17 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from conclave.core.events.emitting import START, is_recording
-from conclave.core.state.view import TABLE_EVENTS, StateView, area_id
+from conclave.core.events.emitting import START
+from conclave.core.state.view import StateView
 from conclave.sdk.errors import InvalidRequest
-from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.tables import OrderedTable
+from conclave.storage.state.event_rows import EVENT_TABLE, row_key, time_of
 
 _CURSOR: Final = re.compile(r"([0-7][0-9a-f]{15})-(\d{1,6})", re.ASCII)
 _decode_row = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 class Cursor(NamedTuple):
-    """The position of an event: the time of its row, and its place in that row."""
+    """The position of an event: the time of its row, and its place in that row, from 1. Place 0 precedes the row's events."""
 
     time_ns: int
     place: int
@@ -47,42 +46,52 @@ class CursorExpired(InvalidRequest):
         super().__init__("the cursor is too old: read the current state again, and subscribe without a cursor")
 
 
-def new_row(barrier: Barrier, time_ns: int, events: list[bytes]) -> tuple[bytes, bytes]:
-    """Return the storage key and the encrypted row for the events of an entry."""
-    key = barrier.row_key(area_id(barrier, TABLE_EVENTS), time_ns, b"")
-    return key, barrier.encrypt_record(key, msgspec.msgpack.encode(events))
-
-
 class EventLog:
-    """The log as one transaction sees it."""
+    """The log as one transaction sees it. Its events are stored ones, for `emitting.opened`."""
 
     def __init__(self, view: StateView) -> None:
-        self._view = view
-        self._table = OrderedTable(view.transaction, view.barrier, area_id(view.barrier, TABLE_EVENTS))
+        self._transaction = view.transaction
+        self._barrier = view.barrier
+
+    def first(self) -> Cursor | None:
+        """Return the oldest valid cursor, which precedes all events of the log; None if the log is empty."""
+        keys = self._transaction.keys(EVENT_TABLE, limit=1)
+        return Cursor(time_of(keys[0]), 0) if keys else None
 
     def head(self) -> Cursor | None:
-        """Return the cursor of the newest event; None while nothing is recorded."""
-        time_ns = self._table.last_time()
-        if time_ns is None or not is_recording(self._view):
-            return None
-        ((_, row),), _ = self._table.piece(self._table.key_of(time_ns, b""), 1)
-        return Cursor(time_ns, len(_decode_row(row)) - 1)
+        """Return the cursor of the newest event; None if the log is empty."""
+        key = self._transaction.last_key(EVENT_TABLE)
+        return None if key is None else Cursor(time_of(key), len(self._row(key)))
 
     def after(self, cursor: Cursor, rows_max: int) -> list[tuple[Cursor, bytes]]:
-        """Return the next events in order, each for `emitting.opened`; none at the end of the log.
+        """Return the next events in order; none at the end of the log. No row is added once there are `rows_max` events.
 
         Raises:
             CursorExpired: see there. A node that may lag behind the cursor must wait for a read barrier first.
         """
-        rows, _ = self._table.piece(self._table.key_of(cursor.time_ns, b""), rows_max + 1)
-        if not rows or rows[0][0] != cursor.time_ns or not is_recording(self._view):
+        keys = self._transaction.keys(EVENT_TABLE, row_key(cursor.time_ns), rows_max + 1)
+        if not keys or time_of(keys[0]) != cursor.time_ns:
             raise CursorExpired
-        events = [
-            (position, stored)
-            for time_ns, row in rows
-            for place, stored in enumerate(_decode_row(row))
-            if (position := Cursor(time_ns, place)) > cursor
-        ]
-        if any(stored == START for _, stored in events):
+        events = self.at(keys[0])
+        if cursor.place > len(events):
             raise CursorExpired
+        del events[: cursor.place]
+        for key in keys[1:]:
+            if len(events) >= rows_max:
+                break
+            events += self.at(key)
         return events
+
+    def at(self, key: bytes) -> list[tuple[Cursor, bytes]]:
+        """Return the events of the row that the feed of `EVENT_TABLE` has reported; none if it was deleted.
+
+        This is much faster than `after`, which looks at all unflushed rows.
+        """
+        time_ns = time_of(key)
+        return [(Cursor(time_ns, place), stored) for place, stored in enumerate(self._row(key), 1)]
+
+    def _row(self, key: bytes) -> list[bytes]:
+        encrypted = self._transaction.get(key)
+        if encrypted is None:
+            return []
+        return [stored for stored in _decode_row(self._barrier.decrypt_record(key, encrypted)) if stored != START]

@@ -23,7 +23,6 @@ from conclave.core.background.job_runner import JobRunner
 from conclave.core.background.scheduler import Background
 from conclave.core.background.scrubber import Scrubber
 from conclave.core.context.request_context import WRITE_IN_READ, WRITE_OUTSIDE_STEP
-from conclave.core.events.log import new_row
 from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
 from conclave.core.node.dispatch import Dispatcher
 from conclave.core.node.execution import Execution
@@ -160,7 +159,7 @@ class Vault(LocalNode):
         """Start to serve with these keys."""
         self.keys = keys
         self.http_rules.cookie_key = keys.barrier.cookie_key()
-        self.store.new_event_row = lambda time_ns, events: new_row(keys.barrier, time_ns, events)
+        self.store.encrypt_record = keys.barrier.encrypt_record
         self.pipeline.caches.attach(self.store.overlay, keys.barrier)
         self._follow(keys, AREA_AUDIT, self._use_audit_devices)
         self._follow(keys, AREA_QUOTAS, self._use_rate_limits)
@@ -188,7 +187,7 @@ class Vault(LocalNode):
         self.active_since_ns = None
         self.keys = None
         self.http_rules.cookie_key = b""
-        self.store.new_event_row = None
+        self.store.encrypt_record = None
         self.publish(Event.STANDBY)
         self.execution.forget()
         self.search_indexes.clear()

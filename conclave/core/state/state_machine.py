@@ -23,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from enum import Enum
 from typing import Final, TypeVar
 
-from msgspec import structs
+from msgspec import msgpack
 from typing_extensions import override
 
 from conclave.cluster.errors import NotLeader
@@ -31,6 +31,7 @@ from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachi
 from conclave.cluster.waiting import to_the_end
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import Full, StorageError
+from conclave.storage.state.event_rows import EVENT_TABLE, ROW_OVERHEAD_BYTES, end_of, row_key, time_of
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import Stage, WriteSet
@@ -119,8 +120,8 @@ class ReplicatedState(StateMachine):
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
         self.on_corruption: Callable[[], None] = lambda: None  # called when `should_step_down` may have changed
-        self.new_event_row: Callable[[int, list[bytes]], tuple[bytes, bytes]] | None = None  # for a time and events
-        self._event_time_ns = 0  # of the last row that this node has proposed
+        self.encrypt_record: Callable[[bytes, bytes], bytes] | None = None  # the barrier's, while this node is unsealed
+        self._last_row: tuple[int, int] | None = None  # time and end of the event log, once this leader has added to it
         self._wall_clock_ns = wall_clock_ns
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
@@ -222,7 +223,7 @@ class ReplicatedState(StateMachine):
             return
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
-        self._propose(self._with_events(write_set, transaction.events), done)
+        self._propose_with(transaction.events, write_set, done)
 
     def commit_changes(
         self,
@@ -234,17 +235,26 @@ class ReplicatedState(StateMachine):
         """Do the same as `commit` with the changes of another process's transaction, whose reads the caller has checked."""
         assert self._freeze is None, "nothing else is proposed during a restore"
         if puts or deletes:
-            self._propose(self._with_events(WriteSet(self.now_ns(), puts, deletes), events), done)
+            self._propose_with(events, WriteSet(self.now_ns(), puts, deletes), done)
         else:
             self.settled(done)
 
-    def _with_events(self, write_set: WriteSet, events: list[bytes]) -> WriteSet:
-        """Add the row of the event log. The entry carries its time, so that the rows of a later leader follow it."""
+    def _propose_with(self, events: list[bytes], write_set: WriteSet, done: Callable[[ProposalResult], None]) -> None:
+        """Add a row to the event log. The entry carries its time, so that no later row has it, even after a restore."""
         if not events:
-            return write_set
-        assert self.new_event_row is not None, "only an unsealed node has events"
-        time_ns = self._event_time_ns = max(write_set.time_ns, self.overlay.now_ns + 1, self._event_time_ns + 1)
-        return structs.replace(write_set, time_ns=time_ns, puts=[*write_set.puts, self.new_event_row(time_ns, events)])
+            self._propose(write_set, done)
+            return
+        assert self.encrypt_record is not None, "only an unsealed node has events"
+        if self._last_row is None:
+            last = self.overlay.last_key(EVENT_TABLE, uncommitted=True) or row_key(0)
+            self._last_row = time_of(last), end_of(last)
+        row, (time_ns, end_bytes) = msgpack.encode(events), self._last_row
+        time_ns = max(write_set.time_ns, self.overlay.now_ns + 1, time_ns + 1)
+        end_bytes += len(row) + ROW_OVERHEAD_BYTES
+        key = row_key(time_ns, end_bytes)
+        puts = [*write_set.puts, (key, self.encrypt_record(key, row))]
+        self._propose(WriteSet(time_ns, puts, write_set.deletes, write_set.request_id, write_set.response), done)
+        self._last_row = time_ns, end_bytes
 
     def _propose(self, write_set: WriteSet, done: Callable[[ProposalResult], None]) -> LogPosition:
         position = self.replica.propose(write_set.encode())
@@ -381,7 +391,7 @@ class ReplicatedState(StateMachine):
     def apply(self, index: int, term: int, data: bytes) -> None:
         self.overlay.apply(index, term, data)
         if self.overlay.swapped_at == index:
-            self._freeze = self._corruption = None
+            self._freeze = self._corruption = self._last_row = None
             self.on_replaced()  # before the response is sent
         if self.on_applied is not None:
             self.on_applied(index, data)
@@ -398,7 +408,7 @@ class ReplicatedState(StateMachine):
     def node_state_changed(self, node_state: NodeState, term: int) -> None:
         if node_state is not NodeState.LEADER:
             self.overlay.drop_proposed()
-            self._freeze = None
+            self._freeze = self._last_row = None
             self._need_changed()
         self.on_node_state(node_state, term)
 
@@ -411,7 +421,7 @@ class ReplicatedState(StateMachine):
     def state_replaced(self) -> None:
         """Start again with a state from a snapshot; the outcome of proposals that it covers is unknown."""
         self._is_being_replaced = False
-        self._flush_fault = self._corruption = None
+        self._flush_fault = self._corruption = self._last_row = None
         self.overlay.reload()
         for index in [index for index in self._pending if index <= self.overlay.applied_index]:
             for pending in self._pending.pop(index):

@@ -2,7 +2,8 @@
 
 import pytest
 
-from conclave.core.events.emitting import opened, start_recording, stop_recording
+from conclave.core.events.demand import want_events
+from conclave.core.events.emitting import opened
 from conclave.core.events.log import Cursor, CursorExpired, EventLog
 from conclave.core.state.state_machine import result_of
 from conclave.sdk import InvalidRequest
@@ -21,6 +22,10 @@ def change(vault, step):
     transaction = node.store.writing()
     step(node.view(node.keys, transaction))
     vault.run(result_of(lambda done: node.store.commit(transaction, done)))
+
+
+def start_recording(view):
+    want_events(view, view.now_ns)
 
 
 def view_of(vault):
@@ -56,7 +61,8 @@ def test_a_cursor_expires_with_a_pause_of_the_recording(vault):
     change(vault, start_recording)
     start = EventLog(view_of(vault)).head()
 
-    change(vault, stop_recording)
+    vault.fake.clock.advance(3601)
+    vault.run(vault.fake.vault.background.step())
     change(vault, start_recording)
 
     with pytest.raises(CursorExpired):

@@ -1,0 +1,81 @@
+"""The leader deletes the oldest rows of the log in bounded steps, and stops the recording when nobody wants it.
+
+A row is deleted when its successor is older than the retention time, so the cursor of the newest event never expires. Only
+keys are read: a corrupt row does not stop the trimming, and a new leader needs no state of the old one.
+"""
+
+from bisect import bisect_left
+from typing import Final
+
+from conclave.core.events.demand import demand_of, log_settings, release_holds, start_recording
+from conclave.core.events.emitting import is_recording
+from conclave.core.state.view import StateView
+from conclave.formats.durations import NANOSECONDS
+from conclave.storage.state.event_rows import EVENT_TABLE, RECORDING_KEY, end_of, row_key, time_of
+
+TRIMMED_MAX: Final = 2048
+"""Rows that one step deletes."""
+PAUSE_NS: Final = NANOSECONDS
+"""Between two rounds. The log can exceed its size by the events of this time."""
+
+
+class Trimming:
+    """The rounds of one leader.
+
+    Attributes:
+        due_ns: the time of the next step; None while nothing is recorded.
+    """
+
+    def __init__(self) -> None:
+        self.due_ns: int | None = None
+
+    def step(self, root: StateView, limit: int) -> int:
+        """Delete at most `limit` rows; return 1 if the step has changed anything."""
+        if not is_recording(root):
+            self.due_ns = None
+            return 0
+        if self.due_ns is not None and root.now_ns < self.due_ns:
+            return 0
+        self.due_ns = root.now_ns + PAUSE_NS
+        if trim(root, limit) == limit:
+            self.due_ns = root.now_ns
+        return int(root.transaction.has_changes)
+
+
+def trim(root: StateView, limit: int) -> int:
+    """Delete at most `limit` rows that are no longer needed, and return their number."""
+    _release_deleted_namespaces(root)
+    transaction, demand = root.transaction, demand_of(root)
+    old_ns = root.now_ns - log_settings(root).retention_seconds * NANOSECONDS
+    keys = transaction.keys(EVENT_TABLE, limit=limit + 1)
+    if not demand.holds and demand.until_ns < old_ns:
+        count = min(len(keys), limit)
+        if count == len(keys):  # in the same step as the last rows, so that a later recording starts with an empty log
+            transaction.delete(RECORDING_KEY)
+    elif keys:
+        count = max(_outdated(keys, old_ns, min(demand.holds.values(), default=old_ns)), _excess(root, keys))
+    else:  # after a restore
+        start_recording(root)
+        return 0
+    for key in keys[:count]:
+        transaction.delete(key)
+    return count
+
+
+def _release_deleted_namespaces(root: StateView) -> None:
+    holds, namespaces = demand_of(root).holds, root.namespaces
+    deleted = {each for each in {namespace_id for namespace_id, _ in holds} if each and namespaces.get(each) is None}
+    if deleted:
+        release_holds(root, {holder for holder in holds if holder[0] in deleted})
+
+
+def _outdated(keys: list[bytes], old_ns: int, held_ns: int) -> int:
+    """Return how many of the first rows have a successor before `old_ns`, and precede the row at `held_ns`."""
+    return min(bisect_left(keys, old_ns, key=time_of) - 1, bisect_left(keys, row_key(max(held_ns, 0))))
+
+
+def _excess(root: StateView, keys: list[bytes]) -> int:
+    """Return how many of the first rows are followed by more than the size of the log; never all of them."""
+    last = root.transaction.last_key(EVENT_TABLE)
+    assert last is not None, "the log has rows"
+    return min(bisect_left(keys, end_of(last) - log_settings(root).size_bytes_max, key=end_of), len(keys) - 1)

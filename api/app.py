@@ -27,6 +27,7 @@ from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.envelope import HttpResponse
 from conclave.api.protocol.translate import METRICS_PATH, PREFIX, UI_PREFIX, request_headers_of, request_of
+from conclave.core.state.http_settings import TRACE_HEADER
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, RequestError
 from conclave.telemetry import prometheus
@@ -98,6 +99,8 @@ class Endpoint:
         except RequestError as error:
             response: HttpResponse | Response = envelope.rejection(error)
         else:
+            if TRACE_HEADER in self._context.rules.passed_headers:
+                request.passed_headers = {TRACE_HEADER: http_request.headers.getlist(TRACE_HEADER)}
             response = await (self._metrics if request.path == METRICS_PATH else self._stream)(http_request, request)
         if added and isinstance(response, HttpResponse):
             return structs.replace(response, headers=(*response.headers, *added))

@@ -476,7 +476,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             try:
                 response = envelope.respond(request, outcome)
             except Exception:  # the edge of an engine's response: without one, the client would wait for ever
-                log.exception("a response cannot be encoded")
+                log.exception("a response cannot be encoded", extra={"request_id": request.id})
                 response = envelope.rejection(
                     InternalError("the request was carried out, but its response cannot be encoded")
                 )

@@ -55,6 +55,7 @@ CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("seal", Seal),
     *((f'seal "{name}"', kind) for name, kind in SEALS.items() if name != "shamir"),
     ("telemetry", schema.Telemetry),
+    ("traces", schema.Traces),
     ("snapshots", schema.Snapshots),
     ('audit "TYPE" "PATH"', schema.AuditDevice),
     ('user_lockout "NAME"', schema.UserLockout),

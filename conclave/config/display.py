@@ -12,6 +12,7 @@ from msgspec import structs
 from conclave.config.addresses import Addresses
 from conclave.config.schema import CEREMONIES, ExternalStorage, ServerConfig, UnixListener, is_open
 from conclave.config.seals import ShamirSeal
+from conclave.formats.redaction import shown_address
 
 LABEL_CHARACTERS: Final = 24
 """The width of the labels in the banner."""
@@ -42,6 +43,8 @@ def banner(config: ServerConfig, where: Addresses, environment: Mapping[str, str
     if isinstance(storage, ExternalStorage):
         rows["Storage"] += " (HA available)" if storage.has_peers else " (HA disabled)"
     rows |= {"Old Seal" if seal.disabled else "Seal": seal.type for seal in config.seal}
+    if config.traces is not None:
+        rows["Traces"] = shown_address(config.traces.endpoint)
     rows |= environment
     lines = [f"{label:>{LABEL_CHARACTERS}}: {value}" for label, value in sorted(rows.items())]
     return "==> Conclave server configuration:\n\n" + "\n".join(lines) + "\n"
@@ -54,6 +57,8 @@ def sanitized(config: ServerConfig, where: Addresses) -> dict[str, Any]:
     if isinstance(config.storage, ExternalStorage):  # The keys of the drivers may hold credentials.
         storage = {field.encode_name: storage[field.encode_name] for field in structs.fields(ExternalStorage)}
     plain["initialize"] = [block.name for block in config.initialize]
+    if config.traces is not None:
+        plain["traces"] |= {"endpoint": shown_address(config.traces.endpoint), "headers": sorted(config.traces.headers)}
     for target in storage.get("retry_join", ()):
         for name in _PEM_KEYS & target.keys():
             target[name] = bool(target[name])

@@ -38,6 +38,7 @@ from conclave.config.schema import (
 )
 from conclave.config.seal_rules import complete_seals
 from conclave.config.seals import SEALS, PluginSeal, Seal
+from conclave.config.trace_rules import complete_traces
 from conclave.config.unsupported import unsupported_key
 from conclave.config.values import WrongValue, convert, headers, is_empty, meta_of, options, plain_type
 from conclave.formats.hcl import HclError, Item, Object, parse
@@ -275,6 +276,11 @@ class _Reader:
         except WrongValue as error:
             raise ConfigError(str(error)) from error
         values["storage"] = self._complete_storage(values["storage"], environment)
+        if values.get("traces") is not None:
+            try:
+                values["traces"] = complete_traces(values["traces"], environment)
+            except WrongValue as error:
+                raise ConfigError(f"traces: {error}") from error
         config = ServerConfig(**values)
         _check(config)
         return config

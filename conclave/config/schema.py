@@ -388,6 +388,35 @@ class Telemetry(Struct, frozen=True):
     ] = field(default=PROMETHEUS_SECONDS, name="prometheus_retention_time")
 
 
+class Traces(Struct, frozen=True):
+    """`traces`: the node sends traces to a collector. The `OTEL_` variables supply the keys that are not given."""
+
+    endpoint: Annotated[
+        str, Meta(description="The collector's URL for OTLP over HTTP; without a path, `/v1/traces` is added.")
+    ] = ""
+    headers: Annotated[
+        Mapping[str, str], Meta(description="Sent with each export, such as an API key. The values are never shown.")
+    ] = field(default_factory=dict)
+    sample_ratio: Annotated[
+        float | None, Meta(description="The share of requests that are traced, from 0 to 1; by default 1.")
+    ] = None
+    follow_clients: Annotated[
+        bool | None,
+        Meta(description="Let the flag in a client's `traceparent` override sample_ratio; by default true."),
+    ] = None
+    max_traces_per_second: Annotated[
+        int, Meta(ge=1, le=100_000, description="The most traces that one process begins, whatever clients ask for.")
+    ] = 200
+    service_name: Annotated[str, Meta(description='The `service.name` of all spans; by default "conclave".')] = ""
+    tls_ca_file: Annotated[str, Meta(description="PEM file of the collector's CAs; by default the public ones.")] = ""
+    tls_cert_file: Annotated[str, Meta(description="PEM file of a client certificate.")] = ""
+    tls_key_file: Annotated[str, Meta(description="PEM file of its private key.")] = ""
+
+    def __repr__(self) -> str:
+        """Leave out the headers."""
+        return "traces"
+
+
 class Snapshots(Struct, frozen=True):
     """`snapshots`: encrypted snapshots that this node saves automatically while it is unsealed."""
 
@@ -484,6 +513,9 @@ class ServerConfig(Struct, frozen=True):
         ),
     ] = ()
     telemetry: Annotated[Telemetry, Meta(description="Metrics.")] = Telemetry()
+    traces: Annotated[
+        Traces | None, Meta(description="Turns on [traces](../guides/operate/traces.md); needs the extra `traces`.")
+    ] = None
     snapshots: Annotated[Snapshots, Meta(description="Backups that the node saves by itself.")] = Snapshots()
     audit: Annotated[
         tuple[AuditDevice, ...], Meta(description="Audit devices; the same on every node. Read again at SIGHUP.")

@@ -162,6 +162,14 @@ def _integer(value: Any) -> int:
     return value
 
 
+def number(value: Any) -> float:
+    """Return a number that may have a fraction."""
+    try:
+        return float(clean_value(str(value)))
+    except ValueError:
+        raise WrongValue(f"{value!r} is not a number like 0.25") from None
+
+
 def _string(value: Any) -> str:
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise WrongValue("expected a string")
@@ -247,6 +255,7 @@ def _check_workers(text: str) -> None:
 _CONVERSIONS: Final[Mapping[Any, Callable[[Any], Any]]] = {
     bool: _boolean,
     int: _integer,
+    float: number,
     str: _string,
     tuple[str, ...]: _strings,
 }

@@ -64,6 +64,7 @@ class Request(Struct, omit_defaults=True):
     is_from_proxy: bool = False  # sent by Vault Proxy, according to its User-Agent
     needs_token: bool = False  # its listener requires a token even for `Planner.open_paths`
     redacted: tuple[str, ...] = ()  # fields of status responses that its listener hides from clients without a token
+    trace_parent: str = ""  # the span of the worker or standby that passes it on; older nodes ignore it
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.

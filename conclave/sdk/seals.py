@@ -26,6 +26,7 @@ from msgspec import Struct
 
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value, decode_text, read_file
+from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import Unavailable
 from conclave.sdk.registry import cause_of
 from conclave.storage.barrier.seal import StoredKey as StoredKey  # noqa: PLC0414  (part of the contract)
@@ -175,7 +176,7 @@ class KeyService(ABC):
 
     async def _bounded(self, action: str, work: Awaitable[T]) -> T:
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX):
+            async with external_call("seal", action), asyncio.timeout(CALL_SECONDS_MAX):
                 return await work
         except TimeoutError:
             reason = f"no response within {CALL_SECONDS_MAX:g} seconds"

@@ -34,6 +34,7 @@ from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
+from conclave.server import traces
 from conclave.server.declared_audit import DeclaredAudit, check
 from conclave.server.directories import CACHE_MARKER
 from conclave.server.gauges import Gauges
@@ -132,10 +133,12 @@ class Server:
         self._pod_labels = PodLabels(config.service_registration, os.environ, lambda: self.lifecycle.condition)
         self.system.watch_log = logs.watch
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
+        self._stop_traces: Callable[[], Awaitable[None]] | None = None
         self._pool: Pool | None = None
         if fork_server is not None:
             assert isinstance(self._storage.state, LmdbState), "only LMDB can be shared"
             self._pool = Pool(worker_count(config), fork_server, self.vault, self.listeners, self._storage.state)
+            self._pool.traces = None if config.traces is None else (config.traces, node_id)
             self.node.on_read_lease = self._pool.feed.show_read_lease
 
     async def start(self) -> None:
@@ -146,6 +149,8 @@ class Server:
         """
         try:
             check(declared_devices(self.config))
+            if self.config.traces is not None:
+                self._stop_traces = traces.start(self.config.traces, self._node_id, self.vault)
             targets = self._join_targets()
             require_free_addresses(self.config, self.where)
             await self.listeners.prepare()
@@ -205,6 +210,9 @@ class Server:
         await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
         await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
         self._storage.close()
+        if self._stop_traces is not None:
+            stop_traces, self._stop_traces = self._stop_traces, None
+            await stop_traces()
 
     def reloads(self) -> dict[str, Callable[[ServerConfig], Awaitable[None]]]:
         """Return the reload step of each subsystem (`reloading.py`)."""

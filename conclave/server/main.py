@@ -26,7 +26,7 @@ from conclave.config.cpu_count import worker_count
 from conclave.config.display import banner
 from conclave.config.reader import ENVIRONMENT_PREFIXES, ConfigError, Loaded, load
 from conclave.config.schema import ServerConfig
-from conclave.server import dev, interpreter
+from conclave.server import dev, interpreter, traces
 from conclave.server.assembly import Server
 from conclave.server.dev import DevFailed
 from conclave.server.options import DevOptions, Options, StartFailed
@@ -55,6 +55,8 @@ def serve(options: Options, signals: Signals) -> int:
                 options = options._replace(dev=stack.enter_context(dev.prepared(options.dev)))
             loaded = _configuration(options)
             plugins.add(plugins.find(loaded.config.plugins))
+            if loaded.config.traces is not None:
+                traces.load()
             share_interpreter()
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
             fork_server = _fork_server(stack) if worker_count(loaded.config) > 1 else None

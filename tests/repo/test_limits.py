@@ -15,7 +15,7 @@ from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.cluster.external.node import CUT_OFF_SILENCES
 from conclave.cluster.external.stores.postgresql import statements, table
 from conclave.cluster.external.timing import StoreTiming
-from conclave.config.schema import REQUEST_SECONDS_MAX, Listener
+from conclave.config.schema import REQUEST_SECONDS_MAX, Listener, Traces
 from conclave.core.audit import broker
 from conclave.core.identity import attributes, mfa, templates
 from conclave.core.identity.groups import GROUPS_ABOVE_MAX
@@ -106,6 +106,7 @@ from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
+from conclave.telemetry.traces import export, sampling, spans
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference" / "limits.md").read_text(encoding="utf-8")
 ROWS = dict(re.findall(r"^\| (.+?) \| (.*\d.*) \|$", PAGE, re.MULTILINE))
@@ -257,6 +258,8 @@ FIGURES: dict[str, list[float]] = {
     "request while the store is failing": [STORE_HOLD_SECONDS_MAX, StoreTiming().call_seconds],
     "PostgreSQL": [libpq.HOSTS_MAX, table.NAME_BYTES_MAX - len(table.SUFFIX), int(statements.LOCK_TIMEOUT[:-1])],
     "nodes without `ha_enabled`": [CUT_OFF_SILENCES * StoreTiming().silence_seconds],
+    "traces that a process begins": [Traces().max_traces_per_second, sampling.BURST_SECONDS],
+    "spans": [spans.CHILDREN_MAX, export.QUEUED_SPANS_MAX],
     "form of a page": [submission.FORM_BYTES_MAX, submission.FORM_FIELDS_MAX, submission.ANONYMOUS_FORM_BYTES_MAX],
     "session": [session.IDLE_SECONDS_MAX // 3600, cookies.VALUE_CHARACTERS_MAX],
     "editors of a secret": [kv_form.ROWS_MAX, kv_form.KEYS_MAX],

@@ -92,7 +92,7 @@ class Execution(Executor, Runtime):
         try:
             result = pipeline.serve(plan, request, view, audit, attempt)
         except Exception as error:  # noqa: BLE001  # Any failure drops the changes, but counts as a use of the token.
-            result, transaction = self._runner.error_of(error), node.store.writing()
+            result, transaction = self._runner.error_of(error, request.id), node.store.writing()
             pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))
         if isinstance(result, NotLoaded):
             result = result.for_client(is_forwarded=bool(request.forwarded_by))
@@ -101,7 +101,7 @@ class Execution(Executor, Runtime):
             self._conclude(transaction, attempt, result, done)
         else:
             transaction.close()  # The coroutine keeps its context, and may only read through it.
-            later = self._execute_later(result, attempt, transaction, self._kept(request, request_id, done))
+            later = self._execute_later(result, request, attempt, transaction, self._kept(request, request_id, done))
             node.spawn(self._runner.slow_log.watch(later, request))
 
     @override
@@ -223,11 +223,13 @@ class Execution(Executor, Runtime):
 
     # -- coroutines --
 
-    async def _execute_later(self, work: Later, attempt: Attempt, transaction: Transaction, done: Settled) -> None:
+    async def _execute_later(
+        self, work: Later, request: Request, attempt: Attempt, transaction: Transaction, done: Settled
+    ) -> None:
         """Run a coroutine to its end; if its client does not get the response, roll back its work in external systems."""
         began_seconds = self._node.store.monotonic_seconds()
         try:
-            outcome = await self._outcome_of(work, attempt, transaction)
+            outcome = await self._outcome_of(work, request, attempt, transaction)
             if attempt.lease_ids and isinstance(outcome, RequestError):
                 left_seconds = CALL_SECONDS_MAX - (self._node.store.monotonic_seconds() - began_seconds)
                 await self._jobs.roll_back(attempt.lease_ids, min(ROLLBACK_SECONDS_MAX, left_seconds))
@@ -239,7 +241,9 @@ class Execution(Executor, Runtime):
                 self._jobs.settle(attempt.lease_ids, attempt.handed_out if attempt.is_concluded else "")
         done(outcome)
 
-    async def _outcome_of(self, work: Later, attempt: Attempt, transaction: Transaction) -> Outcome | Reply:
+    async def _outcome_of(
+        self, work: Later, request: Request, attempt: Attempt, transaction: Transaction
+    ) -> Outcome | Reply:
         """Return the result of a coroutine, after committing the use of its token in `transaction`."""
         try:
             if transaction.has_changes:
@@ -252,7 +256,7 @@ class Execution(Executor, Runtime):
         except ClusterError as error:
             return Unavailable(str(error))
         except Exception as error:  # noqa: BLE001  # the edge of a request
-            return self._node.failure(error)
+            return self._node.failure(error, request.id)
         finally:
             work.close()
 

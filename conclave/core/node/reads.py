@@ -58,7 +58,7 @@ class Reads:
         except NeedsLeader:
             return False
         except Exception as error:  # noqa: BLE001  # The audit log gets the response to any failure.
-            result = runner.error_of(error)
+            result = runner.error_of(error, request.id)
             if is_corruption(error) and not self._node.is_active:
                 return False  # The leader has the same data.
         runner.respond(request, result, partial(runner.record, audit, done))

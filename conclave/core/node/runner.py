@@ -54,7 +54,7 @@ class Runner:
         try:
             step(request, done)
         except Exception as error:  # noqa: BLE001  # the edge of a request: its client gets a response and the server goes on
-            done(self.error_of(error))
+            done(self.error_of(error, request.id))
         self.slow_log.ended(request, began)
 
     def run_when_loaded(
@@ -83,16 +83,16 @@ class Runner:
         else:
             self._node.spawn(resume())
 
-    def error_of(self, error: Exception) -> RequestError:
+    def error_of(self, error: Exception, request_id: str) -> RequestError:
         """Return the client's error for an exception."""
-        return error if isinstance(error, RequestError) else self._node.failure(error)
+        return error if isinstance(error, RequestError) else self._node.failure(error, request_id)
 
     def respond(self, request: Request, result: Outcome | Later, done: Done) -> None:
         """Pass on an outcome at once, or that of a coroutine when it ends."""
         if isinstance(result, (Response, RequestError)):
             done(result)
         else:
-            self._node.spawn(self.slow_log.watch(self._await(result, done), request))
+            self._node.spawn(self.slow_log.watch(self._await(result, request.id, done), request))
 
     def record(
         self, audit: RequestAudit, done: Callable[[Outcome | T], None], outcome: Outcome, stopped: T | None = None
@@ -105,7 +105,7 @@ class Runner:
         try:
             outcome = audit.recorded(outcome)
         except Exception as error:  # noqa: BLE001  # as in run()
-            outcome = self.error_of(error)
+            outcome = self.error_of(error, audit.subject.request.id if audit.subject else "")
         done(outcome)
 
     def place_of(self, request: Request) -> Place:
@@ -114,7 +114,7 @@ class Runner:
         view = None if node.keys is None else node.view(node.keys, node.store.reading())
         return node.pipeline.planner.place_of(request, view)
 
-    async def _await(self, work: Later, done: Done) -> None:
+    async def _await(self, work: Later, request_id: str, done: Done) -> None:
         outcome: Outcome
         try:
             outcome = await work
@@ -123,7 +123,7 @@ class Runner:
         except ClusterError as error:
             outcome = Unavailable(str(error))
         except Exception as error:  # noqa: BLE001  # as in run()
-            outcome = self.error_of(error)
+            outcome = self.error_of(error, request_id)
         except asyncio.CancelledError:
             done(Unavailable(STOPPING))
             raise
@@ -156,7 +156,7 @@ class Runner:
             lines = await self._threads.run(partial(self.broker.response_lines, audit.subject, response), NODE)
             outcome = audit.recorded(response, lines)
         except Exception as error:  # noqa: BLE001  # as in run()
-            outcome = self.error_of(error)
+            outcome = self.error_of(error, audit.subject.request.id)
         except asyncio.CancelledError:
             done(Unavailable(STOPPING) if stopped is None else stopped)
             raise

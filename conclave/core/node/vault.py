@@ -79,6 +79,7 @@ class Vault(LocalNode):
 
     Attributes:
         handle: serves a request.
+        own_headers: the request headers that the core reads.
         admitting: the number of nodes that are being admitted.
         on_unknown_keyring: called if this node has no root key for the keyring of a new state.
     """
@@ -109,6 +110,7 @@ class Vault(LocalNode):
         self._tasks: set[asyncio.Task[Any]] = set()
         self._logged_faults: set[str] = set()  # of plugins
 
+        self.own_headers = OWN_HEADERS
         self.http_rules = HttpRules()
         self.pacer = Pacer(self.http_rules.send_responses)
         self.audit_broker = AuditBroker(forbidden_directories, store.now_ns)
@@ -238,7 +240,7 @@ class Vault(LocalNode):
         try:
             view = self.view(keys, self.store.reading())
             router, below = view.router, view.namespaces
-            self.http_rules.passed_headers = OWN_HEADERS | router.passed_headers() | below.passed_headers()
+            self.http_rules.passed_headers = self.own_headers | router.passed_headers() | below.passed_headers()
             self.http_rules.wants_certificates = _wants_certificates(view)
             unloaded = [mount for mount in router.mounts if mount.engine_key not in view.engines_of(mount).loaded]
         except StorageError as error:  # see above; the old ones remain
@@ -337,15 +339,16 @@ class Vault(LocalNode):
         return unavailable(reason, self.membership.store_fault)
 
     @override
-    def failure(self, error: Exception) -> RequestError:
+    def failure(self, error: Exception, request_id: str = "") -> RequestError:
+        fields = {"request_id": request_id} if request_id else {}
         if is_corruption(error):  # Clients should try again, because other nodes have the same data.
             self.store.note_corruption(error)
             return Unavailable(CORRUPT)
         if isinstance(error, NotWritable):
             reason = WRITE_OUTSIDE_STEP if isinstance(error, TransactionClosed) else WRITE_IN_READ
-            log.error("a request failed", exc_info=error, extra={"reason": reason})
+            log.error("a request failed", exc_info=error, extra={**fields, "reason": reason})
             return InternalError(reason)
-        log.error("a request failed", exc_info=error)
+        log.error("a request failed", exc_info=error, extra=fields)
         return InternalError("internal error")
 
     @override

@@ -86,7 +86,7 @@ class Writes:
                 with suppress(NoQuorum, NotLeader):
                     await node.replica.read_barrier()
         except Exception as error:  # noqa: BLE001  # the edge of a request
-            outcome = self._runner.error_of(error)
+            outcome = self._runner.error_of(error, request.id)
         except asyncio.CancelledError:
             done(Unavailable(STOPPING))
             raise

@@ -13,7 +13,7 @@ the response then waits for: a commit, the read lease or a read barrier. The ord
 import asyncio
 import os
 import time
-from collections.abc import Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -70,6 +70,7 @@ class Pipeline:
         self.methods = Engines(methods)
         self.limits = limits or Limits(DEFAULT_LEASE_TTL_SECONDS, DEFAULT_LEASE_TTL_SECONDS)
         self.runtime = runtime
+        self.call_handler: Callable[..., Response | Coroutine[Any, Any, Response | Step]] = _call  # traces wrap it
         self.caches = Caches()
         self.namespace_keys: dict[str, bytes] = {}  # filled by `NamespaceKeys`
         self.lockouts = Lockouts()
@@ -136,7 +137,7 @@ class Pipeline:
         self.lockouts.check(claimed, context)
         times, began_seconds = plan.times, time.perf_counter()
         try:
-            result = _call(plan.engine, plan.declaration, plan.arguments, request, context)
+            result = self.call_handler(plan.engine, plan.declaration, plan.arguments, request, context)
             if not isinstance(result, Response):
                 times = None  # the coroutine measures the time
                 later = self._perform_later(result, context, claimed_name(context))
@@ -171,7 +172,7 @@ class Pipeline:
         assert plan.declaration is not None, "and a handler"
         token = self._authorize(plan, request, view, audit)
         context = RequestContext(plan, request, view, token, self.caches, self.runtime)
-        result = _call(plan.engine, plan.declaration, plan.arguments, request, context)
+        result = self.call_handler(plan.engine, plan.declaration, plan.arguments, request, context)
         if not isinstance(result, Response):
             result.close()
             raise NeedsLeader
@@ -242,7 +243,7 @@ class Pipeline:
     def perform_sealed(self, match: Match, request: Request, now_ns: int) -> Response | Later:
         """Run an operation that sealed nodes support. It has no token and no audit record."""
         context = NodeContext(request, now_ns, self.runtime)
-        result = _call(self.engines[SYSTEM_ENGINE], match.declaration, match.arguments, request, context)
+        result = self.call_handler(self.engines[SYSTEM_ENGINE], match.declaration, match.arguments, request, context)
         return (
             _warned(result, context.warnings)
             if isinstance(result, Response)

@@ -59,7 +59,7 @@ class SlowLog:
         mount, pattern, operation = place
         level = logging.WARNING if seconds >= HARMFUL_SECONDS else logging.INFO
         fields = {"mount": mount, "pattern": pattern, "operation": operation, "milliseconds": round(seconds * 1e3, 1)}
-        log.log(level, "a request held up the event loop", extra=fields)
+        log.log(level, "a request held up the event loop", extra={**fields, "request_id": request.id})
 
     async def watch(self, work: Coroutine[Any, Any, T], request: Request) -> T:
         """Run a coroutine, and measure each of its steps."""

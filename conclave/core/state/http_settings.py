@@ -16,6 +16,8 @@ MFA_HEADER: Final = "x-vault-mfa"
 AUTHORIZATION_HEADER: Final = "authorization"
 OWN_HEADERS: Final = frozenset({MFA_HEADER, AUTHORIZATION_HEADER})
 """Always passed on, for logins and for clients of the OpenID Connect provider."""
+TRACE_HEADER: Final = "traceparent"
+"""Passed on by a node with traces."""
 
 
 class CorsRules(Struct, frozen=True):

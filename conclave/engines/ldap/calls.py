@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, TypeVar
 
 from conclave.sdk import InternalError, InvalidRequest, MountContext, Unavailable
+from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, DirectorySettings, connected, hidden
 
 T = TypeVar("T")
@@ -26,7 +27,8 @@ async def call_directory(
             return work(directory)
 
     try:
-        return await ctx.call(run)
+        async with external_call("ldap", "session"):
+            return await ctx.call(run)
     except DirectoryRejection as rejection:
         text = hidden(str(rejection), (*secrets, *settings.passwords))
         raise Unavailable(text) if rejection.is_login else InvalidRequest(text) from None

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from conclave.methods.ldap.messages import Codec, Kind, Message, Search
 from conclave.sdk import Unavailable
+from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.connectors.http_client import cause_of
 from conclave.sdk.connectors.ldap_client import (
     CALL_SECONDS_MAX,
@@ -55,6 +56,7 @@ class Connector:
         self._slots = asyncio.Semaphore(CONNECTIONS_MAX)
         self._loaded: tuple[Codec, ssl.SSLContext | None] | None = None
 
+    @external_call("ldap", "session")
     async def run(self, work: Callable[["Connection"], Awaitable[T]]) -> T:
         """Run `work` on a new connection; if that fails, on a connection to the next address.
 

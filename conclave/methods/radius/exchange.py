@@ -13,6 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.sdk import TokenParameters, Unavailable
+from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.connectors.http_client import cause_of
 
 CALL_SECONDS_MAX: Final = 9.0
@@ -51,6 +52,7 @@ class RadiusClient:
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
         self._packets: Any = None
 
+    @external_call("radius", "authenticate")
     async def accepts(self, name: str, password: str) -> bool:
         """Return whether the server accepts the credentials. A challenge counts as a rejection.
 

@@ -29,6 +29,7 @@ from msgspec import Struct, structs
 from conclave.crypto.critical_extensions import tolerate
 from conclave.formats.pem import as_file, authorities
 from conclave.formats.redaction import redacted, shown_address
+from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 
 if TYPE_CHECKING:
@@ -49,6 +50,7 @@ _ORIGIN: Final = re.compile(r"https?://[^/?#\s]+", re.IGNORECASE)
 _CUT_LOGIN: Final = re.compile(r"//[^\[:]*:(?!\d+\Z)[^@]*\Z")
 """An origin that may be the start of a login, whose password has a `/`, `?` or `#`."""
 _INVALID_ADDRESS: Final = "the address is not valid; percent-encode special characters in a password"
+_METHODS: Final = frozenset({"DELETE", "GET", "HEAD", "PATCH", "POST", "PUT"})
 _COMPRESSED: Final = frozenset({"gzip", "x-gzip", "deflate"})
 _GZIP_OR_ZLIB: Final = zlib.MAX_WBITS | 32
 _LOOPBACK: Final = ("all://localhost", "all://127.0.0.1", "all://[::1]")
@@ -180,12 +182,14 @@ class HttpClient:
         tls = {"sni_hostname": self._settings.server_name or None}
         try:
             async with (
+                external_call("http", method if method in _METHODS else "other") as call,
                 asyncio.timeout(CALL_SECONDS_MAX),
                 self._places,
                 client.stream(
                     method, self._address + path, content=content, data=form, headers=sent, extensions=tls
                 ) as reply,
             ):
+                call.http_status = reply.status_code
                 return Reply(reply.status_code, reply.reason_phrase, await self._body(reply), dict(reply.headers))
         except (TimeoutError, httpx.TimeoutException):
             raise Unavailable(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None

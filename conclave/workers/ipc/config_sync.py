@@ -16,6 +16,7 @@ from typing import TypeVar
 from msgspec import Struct
 
 from conclave.api.listener import ListenerState
+from conclave.config.schema import Traces
 from conclave.core.audit.broker import AuditDevice
 from conclave.core.node.vault import Vault
 from conclave.core.quotas.rate_limits import RateLimit
@@ -52,6 +53,7 @@ class WorkerConfig(Struct, frozen=True):
     state_directory: Path
     log_level: int
     plugins: Sequence[EntryPoint] = ()
+    traces: tuple[Traces, str] | None = None  # with the node's id
 
     def __repr__(self) -> str:
         return "WorkerConfig()"

@@ -16,6 +16,7 @@ from conclave import plugins
 from conclave.api.listener import DRAIN_SECONDS_MAX, Listeners
 from conclave.api.listener_context import render_metrics
 from conclave.cluster.timing import boot_ns
+from conclave.config.schema import Traces
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
 from conclave.formats.pem import memory_file
@@ -68,6 +69,7 @@ class Pool:
         self._children: list[Child] = []
         self._keepers: list[asyncio.Task[None]] = []
         self._config: config_sync.WorkerConfig | None = None
+        self.traces: tuple[Traces, str] | None = None
         self._next_worker = 0
         self._is_stopping = False
         self._memory = memory_file("conclave-feed")
@@ -104,7 +106,7 @@ class Pool:
         """Send keys and settings to all workers, if they have changed."""
         rules, level = config_sync.rules_of(self._vault), logging.getLogger().level
         current = config_sync.WorkerConfig(
-            rules, self._listeners.states(), self._state.directory, level, plugins.added()
+            rules, self._listeners.states(), self._state.directory, level, plugins.added(), self.traces
         )
         if current != self._config:
             self._config = current

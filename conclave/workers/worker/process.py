@@ -11,6 +11,7 @@ import os
 import select
 import signal
 import socket
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 import msgspec
@@ -74,7 +75,8 @@ class Worker:
         pipeline = Pipeline(ENGINES, METHODS, runtime)
         pipeline.install_system(PolicyOperations())
         self._local = LocalState(mirror, pipeline, boot_ns, self._await_config)
-        serving = Serving(self._local, self._channel, runtime)
+        self._traces = first.traces
+        serving = self._serving = Serving(self._local, self._channel, runtime)
         self._channel.handlers = {
             messages.Poll: self._report,
             messages.Pull: lambda message, reply: serving.uploads.pull(message.stream, reply),
@@ -89,6 +91,7 @@ class Worker:
         signal.signal(signal.SIGUSR2, lambda _number, frame: log_stacks(frame))
         transport, _ = await loop.connect_accepted_socket(lambda: self._channel, self._socket)
         logging.getLogger().handlers = [LogSender(self._channel)]
+        stop_traces = self._start_traces()
         self._listeners.start_as_worker(self._local.status, self._metrics_page)
         loop.add_reader(self._config_sync.fileno(), self._config_arrived)
         loop.add_reader(self._connections.fileno(), self._adopt, stopping)
@@ -99,6 +102,8 @@ class Worker:
         loop.remove_reader(self._connections.fileno())
         self._connections.close()
         await self._listeners.stop()
+        if stop_traces is not None:
+            await stop_traces()
         loop.remove_reader(self._config_sync.fileno())
         self._config_sync.close()
         transport.close()
@@ -106,6 +111,17 @@ class Worker:
             task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await task
+
+    def _start_traces(self) -> Callable[[], Awaitable[None]] | None:
+        if self._traces is None:
+            return None
+        from conclave.workers.worker.tracing import trace  # noqa: PLC0415  (it needs an extra)
+
+        try:
+            return trace(*self._traces, self._serving, self._local.pipeline, self._channel).stop
+        except ValueError as error:  # A file has changed since the start of the node.
+            log.warning("cannot export traces", extra={"reason": str(error)})
+            return None
 
     def _adopt(self, stopping: asyncio.Event) -> None:
         try:

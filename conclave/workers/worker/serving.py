@@ -79,9 +79,9 @@ class Serving:
         if _is_for_main(request):
             self._relay(request, done)
         else:
-            self._attempt(self._dispatch, request, done)
+            self.attempt(self._dispatch, request, done)
 
-    def _attempt(self, step: Callable[[Request, Done], Outcome | None], request: Request, done: Done) -> None:
+    def attempt(self, step: Callable[[Request, Done], Outcome | None], request: Request, done: Done) -> None:
         """Run a step, which returns the outcome or arranges for `done` to be called. If it raises, relay the request."""
         began = self._slow_log.now()
         try:
@@ -103,7 +103,7 @@ class Serving:
         if isinstance(error, StorageError) and not isinstance(error, LimitExceeded):
             self._local.mirror.close()
         elif not isinstance(error, (NeedsLeader, RequestError, LimitExceeded)):
-            log.error("a request failed in a worker", exc_info=error)
+            log.error("a request failed in a worker", exc_info=error, extra={"request_id": request.id})
         self._relay(request, done)
 
     def _dispatch(self, request: Request, done: Done, *, is_confirmed: bool = False) -> Outcome | None:
@@ -122,7 +122,7 @@ class Serving:
         elif plan.writes and self._pacer.admit(is_costly=plan.is_costly):
             self._write(plan, request, done)
         elif plan.writes:
-            write = partial(self._attempt, partial(self._write, plan), request, done)
+            write = partial(self.attempt, partial(self._write, plan), request, done)
             self._pacer.defer(write, is_costly=plan.is_costly)
         elif local.has_read_lease or is_confirmed:
             return self._read(plan, routed, view, request, done)
@@ -143,7 +143,7 @@ class Serving:
             done(outcome)
         else:
             request.is_counted = True
-            self._attempt(self._dispatch, request, with_headers(done, outcome.headers))
+            self.attempt(self._dispatch, request, with_headers(done, outcome.headers))
 
     # -- reads --
 
@@ -163,7 +163,7 @@ class Serving:
         dispatch = partial(self._dispatch, is_confirmed=True)
         for request, done in waiting:
             if reply.verdict is Verdict.DONE:
-                self._attempt(dispatch, request, done)
+                self.attempt(dispatch, request, done)
             else:
                 done(outcomes.decode(reply.data))
 
@@ -204,7 +204,7 @@ class Serving:
             self._give_up(read.request, read.done, error if read.version == self._version else NeedsLeader())
             return
         self._local.status()
-        self._attempt(lambda *_: self._release(read, outcome), read.request, read.done)
+        self.attempt(lambda *_: self._release(read, outcome), read.request, read.done)
 
     def _release(self, read: _Read, outcome: Outcome) -> Outcome | None:
         """Return the outcome of a read, or have it recorded first."""

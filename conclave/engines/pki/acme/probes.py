@@ -29,6 +29,7 @@ from conclave.engines.pki.acme import jws
 from conclave.engines.pki.acme.identifiers import Identifier, alternative_names, of_text
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.settings import Settings, resolver_address
+from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
 
 T = TypeVar("T")
@@ -94,6 +95,7 @@ class Prober:
                 return
         raise Problem("connection", f"{first} has more than {REDIRECTS_MAX} redirects")
 
+    @external_call("http", "GET")
     async def _get(self, url: httpx.URL) -> httpx.Response:
         if url.scheme not in PORTS or url.port not in (None, *PORTS.values()):
             raise Problem("connection", "a redirect must lead to http or https, on port 80 or 443")

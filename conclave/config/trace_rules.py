@@ -1,0 +1,105 @@
+"""Completes a `traces` block from OpenTelemetry's variables, and checks it. Pure.
+
+Keys override variables, as in OpenTelemetry's libraries. Messages quote no header and no endpoint: both may hold credentials.
+
+Source: OpenTelemetry's specification, "Environment Variable Specification" and "OpenTelemetry Protocol Exporter".
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+from urllib.parse import unquote, urlsplit
+
+from msgspec import structs
+
+from conclave.config.schema import Traces
+from conclave.config.values import WrongValue, number
+from conclave.formats.text import clean_value, variable
+
+_PATH: Final = "/v1/traces"
+_HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_FOLLOWING: Final = "parentbased_"
+_RATIOS: Final = {"always_on": 1.0, "always_off": 0.0, "traceidratio": None}
+
+
+def complete_traces(block: Traces, environment: Mapping[str, str]) -> Traces | None:
+    """Return the settings in effect; None if a variable turns traces off.
+
+    Raises:
+        WrongValue: a key or a variable is invalid.
+    """
+    is_disabled = variable(environment, "OTEL_SDK_DISABLED")[1].lower() == "true"
+    if is_disabled or variable(environment, "OTEL_TRACES_EXPORTER")[1].lower() == "none":
+        return None
+    name, protocol = _exporter_variable(environment, "PROTOCOL")
+    if protocol.lower() not in ("", "http/protobuf") and not block.endpoint:
+        raise WrongValue(f"{name}: only http/protobuf is supported; collectors usually take it on port 4318")
+    if block.sample_ratio is not None and not 0 <= block.sample_ratio <= 1:
+        raise WrongValue(f"sample_ratio: {block.sample_ratio} is not between 0 and 1")
+    ratio, follows_clients = _sampler(environment)
+    settings = structs.replace(
+        block,
+        endpoint=_endpoint(block.endpoint, environment),
+        headers=_headers(block.headers, environment),
+        sample_ratio=ratio if block.sample_ratio is None else block.sample_ratio,
+        follow_clients=follows_clients if block.follow_clients is None else block.follow_clients,
+        tls_ca_file=block.tls_ca_file or _exporter_variable(environment, "CERTIFICATE")[1],
+        tls_cert_file=block.tls_cert_file or _exporter_variable(environment, "CLIENT_CERTIFICATE")[1],
+        tls_key_file=block.tls_key_file or _exporter_variable(environment, "CLIENT_KEY")[1],
+    )
+    if settings.tls_key_file and not settings.tls_cert_file:
+        raise WrongValue("tls_key_file needs tls_cert_file")
+    if (block.tls_ca_file or block.tls_cert_file) and urlsplit(settings.endpoint).scheme != "https":
+        raise WrongValue("tls_ca_file and tls_cert_file need an endpoint with https")
+    return settings
+
+
+def _exporter_variable(environment: Mapping[str, str], name: str) -> tuple[str, str]:
+    return variable(environment, f"OTEL_EXPORTER_OTLP_TRACES_{name}", f"OTEL_EXPORTER_OTLP_{name}")
+
+
+def _endpoint(given: str, environment: Mapping[str, str]) -> str:
+    name, url = ("endpoint", given) if given else _exporter_variable(environment, "ENDPOINT")
+    if not url:
+        raise WrongValue("set endpoint, or OTEL_EXPORTER_OTLP_ENDPOINT")
+    try:
+        parts = urlsplit(url)
+        is_valid = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and len(url.split()) == 1
+    except ValueError:
+        is_valid = False
+    if not is_valid:
+        raise WrongValue(f"{name}: expected a URL like https://collector:4318")
+    is_base = name == "OTEL_EXPORTER_OTLP_ENDPOINT" or (bool(given) and not parts.path.strip("/"))
+    return parts._replace(path=parts.path.rstrip("/") + _PATH).geturl() if is_base else url
+
+
+def _headers(given: Mapping[str, str], environment: Mapping[str, str]) -> dict[str, str]:
+    source, text = _exporter_variable(environment, "HEADERS")
+    pairs = [pair.partition("=") for pair in text.split(",") if pair.strip()]
+    if not all(separator for _, separator, _ in pairs):
+        raise WrongValue(f"{source}: expected name=value, separated by commas")
+    return _checked(source, {unquote(name): unquote(value) for name, _, value in pairs}) | _checked("headers", given)
+
+
+def _checked(source: str, given: Mapping[str, str]) -> dict[str, str]:
+    headers = {clean_value(name).lower(): clean_value(value) for name, value in given.items()}
+    for name, value in headers.items():
+        if not (_HEADER_NAME.fullmatch(name) and value.isascii() and value.isprintable()):
+            raise WrongValue(f"{source}: a name or a value has characters that HTTP does not allow")
+    return headers
+
+
+def _sampler(environment: Mapping[str, str]) -> tuple[float, bool]:
+    """Return the ratio that the variables choose, and whether clients override it."""
+    sampler = variable(environment, "OTEL_TRACES_SAMPLER")[1].lower() or f"{_FOLLOWING}always_on"
+    if sampler.removeprefix(_FOLLOWING) not in _RATIOS:
+        raise WrongValue(f"OTEL_TRACES_SAMPLER: expected one of {', '.join(_RATIOS)}, with or without {_FOLLOWING}")
+    ratio = _RATIOS[sampler.removeprefix(_FOLLOWING)]
+    if ratio is None:
+        try:
+            ratio = number(variable(environment, "OTEL_TRACES_SAMPLER_ARG")[1] or 1)
+        except WrongValue as error:
+            raise WrongValue(f"OTEL_TRACES_SAMPLER_ARG: {error}") from error
+        if not 0 <= ratio <= 1:
+            raise WrongValue(f"OTEL_TRACES_SAMPLER_ARG: {ratio} is not between 0 and 1")
+    return ratio, sampler.startswith(_FOLLOWING)

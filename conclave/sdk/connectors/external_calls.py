@@ -1,0 +1,33 @@
+"""Marks calls to external systems, which become spans on a node with traces.
+
+    async with external_call("ldap", "search"):
+        ...
+
+It also works as the decorator of a coroutine function. Both names go to the collector, so they must be constants of the
+program: never an address, a path, a statement or a user's name. `HttpClient` marks its own calls.
+"""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+
+from msgspec import Struct
+
+
+class ExternalCall(Struct):
+    """One call. The caller sets `http_status` if it gets one."""
+
+    system: str
+    operation: str
+    http_status: int = 0
+
+
+observers: list[Callable[[ExternalCall], AbstractContextManager[None]]] = []
+"""Empty without traces. The last one is entered for each call of this process."""
+
+
+@asynccontextmanager
+async def external_call(system: str, operation: str) -> AsyncIterator[ExternalCall]:
+    """Mark the enclosed code as one call."""
+    call = ExternalCall(system, operation)
+    with observers[-1](call) if observers else nullcontext():
+        yield call

@@ -1,0 +1,37 @@
+"""Starts the traces of a node. Their code and OpenTelemetry are imported only if it has a `traces` block."""
+
+import importlib
+from collections.abc import Awaitable, Callable
+
+from conclave.config.schema import Traces
+from conclave.core.node.vault import Vault
+from conclave.server.options import StartFailed
+
+
+def load() -> None:
+    """Import the libraries. Before a fork, that lets the workers share their memory.
+
+    Raises:
+        StartFailed: the extra is missing.
+    """
+    try:
+        importlib.import_module("conclave.core.node.tracing")
+    except ImportError as error:
+        raise StartFailed(f"traces need OpenTelemetry: pip install 'conclave-vault[traces]' ({error})") from error
+
+
+def start(settings: Traces, node_id: str, vault: Vault) -> Callable[[], Awaitable[None]]:
+    """Trace the requests of a node; return the function that stops the export.
+
+    Raises:
+        StartFailed: the extra is missing, or a TLS file or a variable cannot be used.
+    """
+    load()
+    from conclave.core.node.tracing import Tracing  # noqa: PLC0415
+
+    try:
+        tracing = Tracing(settings, node_id)
+    except ValueError as error:
+        raise StartFailed(f"traces: {error}") from error
+    tracing.wrap_node(vault)
+    return tracing.stop

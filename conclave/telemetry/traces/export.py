@@ -1,0 +1,157 @@
+"""Sends spans to a collector, with OTLP over HTTP.
+
+Spans wait in a bounded queue for a thread, so a slow or dead collector costs spans and nothing else. The log has one line
+when exports begin to fail, and one when they work again. The library's own lines are dropped: they repeat for each attempt.
+"""
+
+import asyncio
+import ipaddress
+import logging
+import os
+import ssl
+import threading
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+import requests
+from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk.resources import OTELResourceDetector, Resource
+from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
+from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, SpanExportResult
+from opentelemetry.sdk.trace.sampling import Sampler
+from typing_extensions import override
+
+log = logging.getLogger(__name__)
+
+QUEUED_SPANS_MAX: Final = 8192
+"""About 15 MB; beyond it, the oldest spans are dropped."""
+BATCH_MILLISECONDS: Final = 1000
+"""How long spans wait for others."""
+STOP_SECONDS_MAX: Final = 0.5
+"""How long a stopping process waits for its last spans, unless exports are failing."""
+REASON_CHARACTERS_MAX: Final = 400
+
+
+class Collector(NamedTuple):
+    """The receiver of spans; `config.schema.Traces` describes the fields."""
+
+    endpoint: str
+    headers: Mapping[str, str]
+    ca_file: str = ""
+    cert_file: str = ""
+    key_file: str = ""
+
+    def __repr__(self) -> str:
+        return "Collector()"
+
+
+class Export:
+    """The export of one process.
+
+    Args:
+        service_name: overrides the variables, unless it is empty.
+        defaults: attributes of this process, which the variables override.
+
+    Raises:
+        ValueError: a TLS file cannot be used, or an `OTEL_` variable is invalid.
+    """
+
+    def __init__(
+        self, collector: Collector, sampler: Sampler, service_name: str, defaults: Mapping[str, str | int]
+    ) -> None:
+        _check_files(collector)
+        self._exporter = _Exporter(collector)
+        resource = Resource(defaults).merge(OTELResourceDetector().detect())
+        resource = resource.merge(Resource({"service.name": service_name} if service_name else {}))
+        self._provider = TracerProvider(sampler, resource, shutdown_on_exit=False)  # at exit, it would wait for 30 s
+        self._provider.add_span_processor(_batches(self._exporter))
+        self.tracer = self._provider.get_tracer("conclave")
+
+    async def stop(self) -> None:
+        """Send the remaining spans, if the collector takes them at once."""
+        last = threading.Thread(target=self._provider.shutdown, name="last spans", daemon=True)
+        last.start()
+        if not self._exporter.is_failing:
+            await asyncio.to_thread(last.join, STOP_SECONDS_MAX)
+
+
+class _Exporter(SpanExporter):
+    """The library's exporter, with a log of its changes between success and failure."""
+
+    def __init__(self, collector: Collector) -> None:
+        self.is_failing = False
+        self._complaints = _Complaints()
+        library = logging.getLogger("opentelemetry")
+        library.handlers, library.propagate = [self._complaints], False
+        session = requests.Session()
+        session.max_redirects = 0  # The headers would go to an address that nobody configured.
+        session.trust_env = not _is_loopback(collector.endpoint)  # as for the proxies of other calls
+        self._inner = OTLPSpanExporter(
+            endpoint=collector.endpoint,
+            certificate_file=collector.ca_file or None,
+            client_key_file=collector.key_file or None,
+            client_certificate_file=collector.cert_file or None,
+            headers=dict(collector.headers),
+            session=session,
+        )
+
+    @override
+    def export(self, spans: Sequence[ReadableSpan]) -> SpanExportResult:
+        self._complaints.first = ""
+        try:
+            result = self._inner.export(spans)
+        except OSError as error:  # such as a TLS file that is gone
+            result, self._complaints.first = SpanExportResult.FAILURE, str(error)
+        was_failing, self.is_failing = self.is_failing, result is not SpanExportResult.SUCCESS
+        if self.is_failing and not was_failing:
+            log.warning("cannot export traces", extra={"reason": self._complaints.first[:REASON_CHARACTERS_MAX]})
+        elif was_failing and not self.is_failing:
+            log.info("exporting traces again")
+        return result
+
+    @override
+    def shutdown(self) -> None:
+        self._inner.shutdown()  # type: ignore[no-untyped-call]  # the library lacks this annotation
+
+
+class _Complaints(logging.Handler):
+    """Keeps the first warning of the library's exporter, which has the cause of a failure."""
+
+    first = ""
+
+    @override
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.levelno >= logging.WARNING and record.name.startswith("opentelemetry.exporter"):
+            self.first = self.first or record.getMessage()
+
+
+def _batches(exporter: SpanExporter) -> BatchSpanProcessor:
+    """Return the queue. The library reads its variables for the arguments that are None."""
+    return BatchSpanProcessor(
+        exporter,
+        max_queue_size=None if os.environ.get("OTEL_BSP_MAX_QUEUE_SIZE") else QUEUED_SPANS_MAX,
+        schedule_delay_millis=None if os.environ.get("OTEL_BSP_SCHEDULE_DELAY") else BATCH_MILLISECONDS,
+    )
+
+
+def _check_files(collector: Collector) -> None:
+    context, name = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), collector.ca_file
+    try:
+        if collector.ca_file:
+            context.load_verify_locations(collector.ca_file)
+        if name := collector.cert_file:
+            context.load_cert_chain(name, collector.key_file or None, password="")
+    except ssl.SSLError:
+        raise ValueError(f"{name}: expected PEM; a client certificate needs its own key, without a password") from None
+    except OSError as error:
+        has_key = name == collector.cert_file and collector.key_file
+        raise ValueError(f"{name}{f' or {collector.key_file}' if has_key else ''}: {error.strerror}") from None
+
+
+def _is_loopback(endpoint: str) -> bool:
+    host = urlsplit(endpoint).hostname or ""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -334,7 +334,7 @@ injector: # the webhook that adds agents to annotated pods
   service: {annotations: {}, extraLabels: {}}
   serviceAccount: {annotations: {}}
 
-serverTelemetry: # for the Prometheus operator
+serverTelemetry: # for the Prometheus operator, Grafana and OpenTelemetry
   serviceMonitor:
     enabled: false
     selectors: {} # its labels; default: release=prometheus
@@ -353,6 +353,16 @@ serverTelemetry: # for the Prometheus operator
     enabled: false # install `rules`
     rules: []
     selectors: {}
+  grafanaDashboard: # a ConfigMap for Grafana's sidecar
+    enabled: false
+    namespace: "" # default: that of the release
+    defaultLabel: true # grafana_dashboard=1
+    extraLabel: {}
+    extraAnnotations: {}
+  traces: # see docs/guides/operate/traces.md; other settings are OTEL_ variables in server.extraEnvironmentVars
+    endpoint: "" # turns them on: http://collector.monitoring:4318
+    sampleRatio: null # from 0 to 1; default: 1
+    headersSecret: "" # a Secret whose key `headers` has name=value,name=value
 
 csi: # HashiCorp's provider for the Secrets Store CSI driver; it needs a host path, so it is not "restricted"
   enabled: false

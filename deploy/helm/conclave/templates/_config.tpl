@@ -73,6 +73,18 @@ seal "static" {
   current_key = "file:///vault/seal/key"
 }
 {{- end }}
+{{- $traces := $root.Values.serverTelemetry.traces | default dict }}
+{{- if $traces.endpoint }}
+{{- if regexMatch `(?m)^\s*traces[\s=]*\{` $text }}
+  {{- fail "serverTelemetry.traces.endpoint is set, but the configuration has a traces block already" }}
+{{- end }}
+traces {
+  endpoint = {{ quote $traces.endpoint }}
+  {{- if not (kindIs "invalid" $traces.sampleRatio) }}
+  sample_ratio = {{ quote $traces.sampleRatio }}
+  {{- end }}
+}
+{{- end }}
 {{- if not (regexMatch `\bdisable_mlock\s*=` $text) }}
 disable_mlock = true
 {{- end }}

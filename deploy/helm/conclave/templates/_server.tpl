@@ -37,6 +37,14 @@ exec vault server -dev {{ .Values.server.extraArgs }}
 {{- if eq (include "conclave.mode" .) "dev" }}
   {{- $literals = merge $literals (dict "VAULT_DEV_ROOT_TOKEN_ID" $server.dev.devRootToken "VAULT_DEV_LISTEN_ADDRESS" "[::]:8200") }}
 {{- end }}
+{{- $traces := .Values.serverTelemetry.traces | default dict }}
+{{- $readsChartHcl := and (include "conclave.hasStorage" .) (not $server.existingConfigSecret) (not (hasPrefix "{" (include "conclave.givenConfig" .))) }}
+{{- if and $traces.endpoint (not $readsChartHcl) }}
+  {{- fail "serverTelemetry.traces.endpoint needs the chart's configuration in HCL; put a traces block into your own instead" }}
+{{- end }}
+{{- with $traces.headersSecret }}
+- {name: OTEL_EXPORTER_OTLP_TRACES_HEADERS, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: headers}}}
+{{- end }}
 {{- $extra := include "conclave.extraEnvironment" $server }}
 {{- range fromYamlArray $extra }}{{ $_ := unset $fields .name }}{{ $_ := unset $literals .name }}{{ end }}
 {{- range $name, $path := $fields }}

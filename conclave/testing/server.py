@@ -111,8 +111,8 @@ class Server(Client):
 
         class Watched(Vault):
             @override
-            def failure(self, error: Exception) -> RequestError:
-                failures.append(shown := super().failure(error))
+            def failure(self, error: Exception, request_id: str = "") -> RequestError:
+                failures.append(shown := super().failure(error, request_id))
                 shown.__cause__ = error
                 return shown
 

@@ -40,7 +40,7 @@ class LimitedSampler(Sampler):
         parent = get_current_span(parent_context).get_span_context()
         if parent.is_valid and not parent.is_remote:
             return _RECORD if parent.trace_flags.sampled else _DROP
-        is_wanted = self._wanted.should_sample(parent_context, trace_id, name).decision.is_sampled()
+        is_wanted = self._wanted.should_sample(parent_context, trace_id, name).decision is Decision.RECORD_AND_SAMPLE
         return _RECORD if is_wanted and self._admit() else _DROP
 
     @override

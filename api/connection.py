@@ -5,7 +5,8 @@
 
 Pure functions interpret requests and build responses (`protocol/head.py`, `protocol/body.py`, `protocol/translate.py`,
 `protocol/envelope.py`). API requests are served here, on the direct path; streams, pages and preflight requests go to
-the ASGI bridge (`asgi_bridge.py`) after their head was read. This module handles the connection itself:
+the ASGI bridge (`asgi_bridge.py`) after their head was read. A subscription keeps its connection (`streaming.py`).
+This module handles the connection itself:
 
 * Bytes after the current request wait for its response; their amount is limited by pausing the reading.
 * `sweep`, called once a second, times out incomplete messages, late responses and idle connections, so requests need no
@@ -50,10 +51,11 @@ from conclave.api.protocol.translate import (
     request_of,
     take_body,
 )
+from conclave.api.streaming import Streaming
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
 from conclave.sdk.body_check import ValueCount
-from conclave.sdk.engine import Request
+from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 
 log = logging.getLogger(__name__)
@@ -84,6 +86,7 @@ class State(Enum):
     IDLE = "idle"  # or in the middle of a head
     RECEIVING = "receiving"  # collecting a body
     RESPONDING = "responding"  # on the ASGI bridge, the body may still be arriving
+    STREAMING = "streaming"  # a subscription, until the connection ends
     LINGERING = "lingering"  # rejected: further input is dropped
 
 
@@ -116,6 +119,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
         self._request: Request | None = None  # the current request
         self._bridge: AsgiBridge | None = None  # if it serves the current request
+        self._streaming: Streaming | None = None
         self._began_seconds = 0.0
         self._method = b""
         self._is_last = False
@@ -158,6 +162,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._quiet_seconds = 0
         if self._body is not None:
             self._take_piece(self._body, data)
+        elif self._streaming is not None:
+            self._streaming.data_received(data)
         elif self._state is State.LINGERING:
             return
         elif self._received:
@@ -185,12 +191,16 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._can_write = False
         if self._bridge is not None:
             self._bridge.pause_writing()
+        if self._streaming is not None:
+            self._streaming.pause_writing()
 
     @override
     def resume_writing(self) -> None:
         self._can_write = True
         if self._bridge is not None:
             self._bridge.resume_writing()
+        if self._streaming is not None:
+            self._streaming.resume_writing()
         self._advance()
 
     # -- called by the listener --
@@ -201,6 +211,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._is_last = True
             if self._bridge is not None:
                 self._bridge.shutdown()
+        elif self._streaming is not None:
+            self._streaming.shutdown()
         else:
             self._close()
 
@@ -223,6 +235,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         context = self._context
         if self._body is not None:
             self._sweep_body(self._body)
+        elif self._streaming is not None:
+            self._streaming.sweep()
         elif self._state is State.RESPONDING:
             if self._seconds > context.request_seconds_max and self._request is not None:
                 self._respond(self._request, too_late(context.request_seconds_max))
@@ -466,6 +480,9 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._context.handler.handle(parsed, lambda outcome: self._respond(parsed, outcome))
 
     def _respond(self, request: Request, outcome: Outcome) -> None:
+        if request.stream is not None and isinstance(outcome, Response) and outcome.download is not None:
+            self._begin_stream(request, outcome)
+            return
         if self._request is not request:
             return
         self._context.metrics.handle_request.observe((time.perf_counter() - self._began_seconds) * 1e3)
@@ -483,9 +500,25 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._send(response)
             self._advance()
 
+    def _begin_stream(self, request: Request, response: Response) -> None:
+        """Give the connection to a subscription, unless its client has left."""
+        assert response.download is not None, "the caller has checked that"
+        assert request.stream is not None, "and this"
+        if self._request is not request or self._known is None or self.transport.is_closing():
+            response.download.close()
+            return
+        self._request, self._received, self._state = None, b"", State.STREAMING
+        self._context.outgoing.flush()
+        self.read(wants_more=True)
+        self._streaming = Streaming(
+            self.transport, response, self._known, self._bare_head_of, is_websocket=request.stream.is_websocket
+        )
+
     def _drop_request(self, exc: Exception | None = None) -> None:
         """Drop the current request, if any."""
         self._request = None
+        if self._streaming is not None:
+            self._streaming.close()
         if self._bridge is not None:
             bridge, self._bridge = self._bridge, None
             bridge.connection_lost(exc)
@@ -503,11 +536,15 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         if self._is_last:
             self._close()
 
-    def _head_of(self, response: HttpResponse) -> bytes:
+    def _bare_head_of(self, response: HttpResponse) -> bytes:
+        """Return a head that does not say whether the connection stays open."""
         context = self._context
         if self._added:
             response = structs.replace(response, headers=(*response.headers, *self._added))
-        head = envelope.head_bytes(response, context.date_line, context.response_headers(response.status))
+        return envelope.head_bytes(response, context.date_line, context.response_headers(response.status))
+
+    def _head_of(self, response: HttpResponse) -> bytes:
+        head = self._bare_head_of(response)
         if self._is_last:
             return head + _CLOSE
         return head + _KEEP if self._known is not None and self._known.is_old else head

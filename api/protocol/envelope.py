@@ -24,6 +24,7 @@ STATUS: Final[dict[type[errors.RequestError], int]] = {
     errors.PermissionDenied: 403,
     errors.NotFound: 404,
     errors.UnsupportedOperation: 405,
+    errors.Gone: 410,
     errors.TooLarge: 413,
     errors.UnsupportedContent: 415,
     errors.TooManyRequests: 429,
@@ -78,7 +79,7 @@ def respond(request: Request, outcome: Outcome) -> HttpResponse:
         if request.path in _WITHOUT_MESSAGE and isinstance(outcome, errors.UnsupportedOperation):
             return rejection(errors.UnsupportedOperation())
         return rejection(outcome)
-    headers = _encoded(outcome.headers) if outcome.headers else ()
+    headers = encoded(outcome.headers) if outcome.headers else ()
     if outcome.raw is not None:
         return HttpResponse(outcome.status or 200, outcome.raw, outcome.content_type.encode("latin-1"), headers)
     if outcome.is_bare:
@@ -94,13 +95,14 @@ def rejection(error: errors.RequestError) -> HttpResponse:
         return HttpResponse(307, content_type=b"", headers=((b"location", error.location.encode("utf-8", "replace")),))
     fields = {"errors": error.messages, "data": dict(error.data)} if error.data else {"errors": error.messages}
     body = escape_html(_plain_encoder.encode(fields)) + b"\n"
-    headers = _encoded(error.headers)
+    headers = encoded(error.headers)
     if isinstance(error, errors.Unavailable):
         headers = (*headers, (b"retry-after", b"%d" % error.retry_after_seconds))
     return HttpResponse(STATUS[errors.kind_of(error)], body, headers=headers)
 
 
-def _encoded(headers: Mapping[str, str]) -> tuple[tuple[bytes, bytes], ...]:
+def encoded(headers: Mapping[str, str]) -> tuple[tuple[bytes, bytes], ...]:
+    """Return the additional headers of an outcome."""
     return tuple(
         (name.lower().encode("latin-1"), value.encode("latin-1", "replace")) for name, value in headers.items()
     )
@@ -147,7 +149,7 @@ def status_line(status: int) -> bytes:
 
 
 _JSON_HEAD: Final = b"".join(b"%b: %b\r\n" % header for header in headers_of(HttpResponse(204)))
-_STATUS_LINES: Final = {status: status_line(status) for status in range(200, 600)}
+_STATUS_LINES: Final = {status: status_line(status) for status in (101, *range(200, 600))}
 
 
 def head_bytes(response: HttpResponse, connection_headers: bytes, configured: HeaderList = ()) -> bytes:

@@ -7,7 +7,7 @@ Rejections are raised as request errors; `api/protocol/envelope.py` knows their 
 * The method: PUT equals POST. LIST and SCAN are methods, or a GET with `?list=true` or `?scan=true`. HEAD is only for
   `sys/health` and the nonces of ACME. A GET with `?help` reads the help of its path.
 * Headers: `X-Vault-Token` or `Authorization: Bearer`, `X-Vault-Wrap-TTL`, `X-Vault-Namespace`,
-  `X-Vault-Index` (only checked, because every read is up to date), forwarding.
+  `X-Vault-Index` (only checked, because every read is up to date), forwarding, and those that ask for a stream of events.
 * A request about a loaded snapshot (Vault Enterprise) is rejected; otherwise it would read or overwrite the live record.
 * The body: one JSON object, whatever its content type; a form is converted into one.
 
@@ -40,12 +40,15 @@ from conclave.sdk.errors import (
     unsupported_operation,
 )
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
+from conclave.sdk.messages import Stream
 
 PREFIX: Final = b"/v1/"
 UI_PREFIX: Final = b"/ui/"
 REQUEST_BYTES_MAX: Final = 32 << 20
 """The default limit of a body, as in Vault: 32 MiB."""
 QUERY_FIELDS_MAX: Final = 100
+STREAM_QUERY_FIELDS_MAX: Final = 600
+"""A subscription has a field for each pattern."""
 FORM_FIELDS_MAX: Final = 1000
 FORM_BYTES_MAX: Final = 512 << 10
 """Decoding of escaped forms is slow; policies and certificates are far smaller than this."""
@@ -106,6 +109,7 @@ class RequestHeaders(Struct, frozen=True):
     is_forwarding_rejected: bool = False
     is_for_leader: bool = False
     is_from_proxy: bool = False
+    stream: Stream | None = None
     rejection: RequestError | None = None  # for an invalid header; raised once the path is known
 
 
@@ -131,7 +135,11 @@ def request_of(
         RequestError: the request is invalid.
     """
     path = path_of(raw_path, raw_query)
-    query = query_of(raw_query) if raw_query else {}
+    stream = request_headers.stream
+    query = query_of(raw_query, STREAM_QUERY_FIELDS_MAX if stream else QUERY_FIELDS_MAX) if raw_query else {}
+    if stream is not None and "path" in query:
+        pairs = _pairs(raw_query, STREAM_QUERY_FIELDS_MAX)
+        stream = msgspec.structs.replace(stream, paths=tuple(value for name, value in pairs if name == "path"))
     operation = _operation(method, path, query)
     if operation in _SNAPSHOT_FIELDS and query.get(_SNAPSHOT_FIELDS[operation]):
         raise InvalidRequest(_NO_LOADED_SNAPSHOTS)
@@ -153,6 +161,7 @@ def request_of(
         is_forwarding_rejected=request_headers.is_forwarding_rejected,
         is_for_leader=request_headers.is_for_leader,
         is_from_proxy=request_headers.is_from_proxy,
+        stream=stream,
         namespace=namespace_routing.selected(_text(request_headers.namespace), path)
         if request_headers.namespace
         else "",
@@ -260,17 +269,20 @@ def _decode_path(raw: bytes) -> str:
 # -- method and query --
 
 
-def query_of(raw: bytes) -> dict[str, str]:
+def query_of(raw: bytes, fields_max: int = QUERY_FIELDS_MAX) -> dict[str, str]:
     """Return the fields of a query; repeated values are joined by commas.
 
     Raises:
         InvalidRequest: there are too many.
     """
+    return _joined(_pairs(raw, fields_max))
+
+
+def _pairs(raw: bytes, fields_max: int) -> list[tuple[str, str]]:
     try:
-        pairs = parse_qsl(raw.decode("utf-8", "replace"), keep_blank_values=True, max_num_fields=QUERY_FIELDS_MAX)
+        return parse_qsl(raw.decode("utf-8", "replace"), keep_blank_values=True, max_num_fields=fields_max)
     except ValueError:
-        raise InvalidRequest(f"more than {QUERY_FIELDS_MAX} query parameters") from None
-    return _joined(pairs)
+        raise InvalidRequest(f"more than {fields_max} query parameters") from None
 
 
 def _operation(method: bytes, path: str, query: dict[str, str]) -> Operation:
@@ -330,8 +342,18 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
         is_forwarding_rejected=bool(headers.get(b"x-vault-no-request-forwarding")),
         is_for_leader=headers.get(b"x-vault-forward") == b"active-node",
         is_from_proxy=b"Vault Proxy" in headers.get(b"user-agent", b""),
+        stream=_stream(headers),
         rejection=rejection,
     )
+
+
+def _stream(headers: Mapping[bytes, bytes]) -> Stream | None:
+    is_websocket = b"upgrade" in headers and b"websocket" in headers[b"upgrade"].lower()
+    if not is_websocket and b"text/event-stream" not in headers.get(b"accept", b"").lower():
+        return None
+    origin = headers.get(b"origin", b"").lower()
+    is_foreign = bool(origin) and origin.partition(b"://")[2] != headers.get(b"host", b"?").lower()
+    return Stream(is_websocket, is_websocket and is_foreign, _text(headers.get(b"last-event-id", b"")))
 
 
 def audited_headers_of(headers: Headers, is_hashed: Mapping[str, bool]) -> dict[str, AuditedHeader]:

@@ -15,6 +15,7 @@ COMMON: Final = ("read", "write", "delete", "list", "login", "server", "status",
 GROUPS: Final = {
     "audit": "Enable, disable and list audit devices",
     "auth": "Manage auth methods",
+    "events": "Follow the changes in the vault",
     "kubernetes": "Keep the keys of a Kubernetes cluster in the vault",
     "kv": "Work with the key/value engine, versioned or not",
     "kv metadata": "Read and change the metadata of secrets",
@@ -51,6 +52,7 @@ REGISTRY: Final = {
     "debug": _AT + "debug:debug",
     "delete": _AT + "generic:delete",
     "injector": _AT + "injector:injector",
+    "events subscribe": _AT + "events:subscribe",
     "kubernetes kms": _AT + "kubernetes_plugins:kms",
     "kubernetes setup": _AT + "kubernetes_setup:setup",
     "kubernetes signer": _AT + "kubernetes_plugins:signer",
@@ -167,7 +169,6 @@ ABSENT: Final = {
         "add `source <(conclave completion bash)` to ~/.bashrc; `conclave completion -h` has zsh and fish"
     ),
     "-autocomplete-uninstall": "remove the line with `conclave completion` from your shell's start file",
-    "events": "there is no event stream; follow changes with an audit device, or with templates of `conclave agent`",
     "plugin deregister": _BUILT_IN,
     "plugin register": _BUILT_IN,
     "plugin reload-status": "a reload is complete when `conclave plugin reload` returns",

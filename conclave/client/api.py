@@ -16,7 +16,15 @@ from contextlib import contextmanager, suppress
 from typing import IO, Any, Final
 from urllib.parse import quote, urlencode
 
-from conclave.client.connection import COPY_BYTES, RESPONSE_BYTES_MAX, HttpRequest, Transport, base_url, redirected
+from conclave.client.connection import (
+    COPY_BYTES,
+    RESPONSE_BYTES_MAX,
+    Exchange,
+    HttpRequest,
+    Transport,
+    base_url,
+    redirected,
+)
 from conclave.client.dry_run import curl_command, policy_for
 from conclave.client.errors import CommandError, Missing, OutputOnly, ServerError
 from conclave.client.responses import HttpReply, Secret, json_object, rejection, secret_of
@@ -150,12 +158,12 @@ class Client:
             Rejected, Unreachable: see their classes.
         """
         sent = self._build("GET", path, params, None)
-        self._reject_dry_run()
+        self._show(sent, path)
         exchange = self._transport.send(sent)
         if exchange.response.status >= http.client.BAD_REQUEST:
             with exchange as response:
                 raise rejection(HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url), "")
-        return Feed(exchange.response, exchange.sock)
+        return Feed(exchange, sent.url)
 
     def upload(self, path: str, source: IO[bytes], length_bytes: int) -> None:
         """Send a file as the body of a POST, piece by piece."""
@@ -248,9 +256,12 @@ class Client:
 class Feed:
     """A response that is read while it arrives, until `close`, which any thread may call."""
 
-    def __init__(self, response: http.client.HTTPResponse, sock: socket.socket) -> None:
-        self._response = response
-        self._socket = sock
+    def __init__(self, exchange: Exchange, url: str) -> None:
+        self.url = url
+        self.content_type = exchange.response.getheader("Content-Type") or ""
+        self._response = exchange.response
+        self._connection = exchange.connection
+        self._socket = exchange.sock
 
     def __iter__(self) -> Iterator[bytes]:
         """Yield the received pieces until either side closes the connection."""
@@ -264,6 +275,11 @@ class Feed:
         """Close it, and wake the reading thread."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
+
+    def release(self) -> None:
+        """Free the socket; only the reading thread may call this."""
+        self._response.close()
+        self._connection.close()
 
 
 def _reply_of(response: http.client.HTTPResponse, sent: HttpRequest) -> HttpReply:

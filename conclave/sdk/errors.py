@@ -60,6 +60,10 @@ class NotFound(RequestError):
     """There is no such record, mount or path."""
 
 
+class Gone(RequestError):
+    """What the request refers to is no longer kept: the events after a cursor."""
+
+
 class UnsupportedOperation(RequestError):
     """The path exists, but does not support this operation."""
 

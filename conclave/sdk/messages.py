@@ -38,6 +38,15 @@ class AuditedHeader(Struct, array_like=True, frozen=True):
     is_hashed: bool
 
 
+class Stream(Struct, frozen=True, omit_defaults=True):
+    """A client's request for a stream of events. Only subscriptions read it."""
+
+    is_websocket: bool = False  # otherwise, server-sent events
+    is_cross_origin: bool = False  # a page of another site opens the WebSocket; browsers apply no CORS to these
+    last_event_id: str = ""
+    paths: tuple[str, ...] = ()  # the values of `path` in the query, which may contain commas
+
+
 class Request(Struct, omit_defaults=True):
     """One request, as passed on by the API, or forwarded by a standby."""
 
@@ -65,6 +74,7 @@ class Request(Struct, omit_defaults=True):
     needs_token: bool = False  # its listener requires a token even for `Planner.open_paths`
     redacted: tuple[str, ...] = ()  # fields of status responses that its listener hides from clients without a token
     trace_parent: str = ""  # the span of the worker or standby that passes it on; older nodes ignore it
+    stream: Stream | None = None
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.

@@ -149,6 +149,10 @@ class UnsafeOptions(Struct, frozen=True):
         )
 
 
+def cluster_info_of(view: StateView) -> ClusterInfo | None:
+    return view.root.area(AREA_CLUSTER).recall(_INFO, ClusterInfo)
+
+
 class Lifecycle:
     """The lifecycle of one node.
 
@@ -258,7 +262,7 @@ class Lifecycle:
     def cluster_info(self) -> ClusterInfo | None:
         """Return the cluster's name and id; None while this node is sealed."""
         view = self._reading()
-        return None if view is None else view.area(AREA_CLUSTER).recall(_INFO, ClusterInfo)
+        return None if view is None else cluster_info_of(view)
 
     def _is_own_cluster(self, cluster_id: str) -> bool:
         info = self.cluster_info()

@@ -306,6 +306,9 @@ class Metrics:
         self.audit_response = Summary("audit.log_response", "Time for recording a response on all devices.")
         self.audit_request_failure = Counter("audit.log_request_failure", "Requests that a device failed to record.")
         self.audit_response_failure = Counter("audit.log_response_failure", "Responses that a device failed to record.")
+        self.event_subscribers = Gauge("events.subscribers", "Subscriptions to events on this node.")
+        self.events_sent = Counter("events.sent", "Events passed to subscribers; one for each of them.")
+        self.event_streams_ended = LabelledCounter("events.ended", "Subscriptions that this node has ended.", "reason")
         self.raft_last_contact = Summary(
             "raft.leader.lastContact", "Time since the leader's last contact with each member; measured every second."
         )

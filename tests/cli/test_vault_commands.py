@@ -14,7 +14,7 @@ from tests.cli.conftest import Shell
 PLUGINS = [{"name": "ldap", "type": "auth", "version": "v1"}, {"name": "redis", "type": "database", "version": "v2"}]
 
 
-@pytest.mark.parametrize("name", [*ABSENT, "events subscribe kv*", "server -recovery"])
+@pytest.mark.parametrize("name", [*ABSENT, "server -recovery"])
 def test_an_absent_command_says_what_to_do_instead(shell: Shell, name: str) -> None:
     run = shell(*name.split())
 

@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.core.routing.mounts import Mount
+from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.view import StateView
 from conclave.storage.state.event_rows import RECORDING_KEY
 
@@ -77,6 +78,11 @@ def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
         return None
     cipher = view.cipher
     return view, _decode_event(encoded if cipher is None else cipher.decrypt(_LOCATION, encoded))
+
+
+def namespace_of(root: StateView, stored: bytes) -> Namespace | None:
+    """Return the namespace of a stored event, without needing its key; None if it has been deleted."""
+    return root.namespaces.get(_decode_stored(stored)[0])
 
 
 def is_recording(view: StateView) -> bool:

@@ -38,6 +38,8 @@ HOLD_SECONDS_MAX: Final = 12.0
 """How long a request waits for a leader and for its outcome."""
 RESPONSE_SECONDS_MAX: Final = 11.0
 """Time limit for the leader's response; longer than the store's deadline, so that the leader reports that first."""
+DEMAND_SECONDS_MAX: Final = 3.0
+"""Time limit for a demand of events, which can be repeated."""
 RETRY_SECONDS: Final = 0.01
 """Pause before looking for a leader again."""
 FORWARDED_BYTES_MAX: Final = 34 << 20
@@ -59,6 +61,7 @@ class RpcKind(IntEnum):
     OUTCOME = 1
     UPLOAD = 2  # see uploads.py
     WRAP = 3  # requires a leader with `Peer.protocol` 1 or more
+    DEMAND = 4  # see event_demand.py; requires `Feature.EVENTS`
 
 
 class Reply(IntEnum):
@@ -134,6 +137,7 @@ class Forwarder:
     """Both sides of forwarding on one node."""
 
     uploads: Takes
+    record_demand: Callable[[], Awaitable[bool]]
 
     def __init__(
         self, peers: Peers, executor: Executor, monotonic_seconds: Callable[[], float], store_fault: Callable[[], str]
@@ -217,6 +221,11 @@ class Forwarder:
             await asyncio.sleep(RETRY_SECONDS)
         raise unavailable(UNKNOWN_OUTCOME if is_uncertain else NO_LEADER, self._store_fault())
 
+    async def demand_events(self) -> bool:
+        """Ask the leader to record events; return whether it does. Raises like `Peers.call_leader`."""
+        reply = await self._call(RpcRequest(VERSION, RpcKind.DEMAND, b""), timeout_seconds=DEMAND_SECONDS_MAX)
+        return reply.reply is Reply.RESPONSE
+
     async def _call(self, rpc: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
         body = msgspec.msgpack.encode(rpc)
         return _response.decode(await self._peers.call_leader(body, timeout_seconds=timeout_seconds))
@@ -228,6 +237,9 @@ class Forwarder:
         rpc = _rpc.decode(body)
         if rpc.kind is RpcKind.UPLOAD:
             return msgspec.msgpack.encode(await self.uploads.serve(rpc, sender))
+        if rpc.kind is RpcKind.DEMAND:
+            reply = Reply.RESPONSE if await self.record_demand() else Reply.UNKNOWN
+            return msgspec.msgpack.encode(LeaderReply(VERSION, reply))
         if rpc.kind in (RpcKind.EXECUTE, RpcKind.WRAP) and rpc.request is not None:
             rpc.request.forwarded_by = sender
             response = await self._execute(rpc, rpc.request)

@@ -1,5 +1,6 @@
 """Operations about the addressed node, such as health, seal and step-down. They are never forwarded."""
 
+import asyncio
 from functools import partial
 from typing import Final
 
@@ -9,14 +10,15 @@ from conclave.core.local_node import LocalNode
 from conclave.core.node.runner import Runner
 from conclave.core.node.writes import Writes
 from conclave.core.request.authorization import NeedsLeader
-from conclave.core.request.outcomes import Done
+from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.request_audit import RequestAudit
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Match, Request, Response
-from conclave.sdk.errors import PermissionDenied, Unavailable
+from conclave.sdk.engine import Later, Match, Request, Response
+from conclave.sdk.errors import PermissionDenied, RequestError, Unavailable
 
 CUT_OFF: Final = "this node cannot reach a majority of the cluster, and can only be sealed until it does"
+SUBSCRIPTIONS: Final = "sys/events/subscribe/"
 NOT_WITH_A_USE_LIMIT: Final = (
     "an operation on one node needs a token without a use limit, because only the leader counts uses"
 )
@@ -55,13 +57,26 @@ class LocalOperations:
         except (NoQuorum, NotLeader):
             if plan.declaration is None or plan.declaration.needs_quorum:
                 raise Unavailable(node.membership.store_fault or CUT_OFF) from None
-        view = node.view(node.serving_keys(), node.store.reading())
-        plan = node.pipeline.planner.plan(request, view)
+        plan, routed, view = self._route(request)
         try:
-            result = node.pipeline.serve(plan, request, view, audit)
+            result = node.pipeline.serve(plan, routed, view, audit)
         except NeedsLeader:
-            raise PermissionDenied(NOT_WITH_A_USE_LIMIT) from None
+            if not routed.path.startswith(SUBSCRIPTIONS):
+                raise PermissionDenied(NOT_WITH_A_USE_LIMIT) from None
+            result = await self._after_the_leader(plan, request)
         response = result if isinstance(result, Response) else await result
         if request.wrap_ttl_seconds and is_wrappable(response):
             return await self._writes.wrap(request, response)
         return response
+
+    async def _after_the_leader(self, plan: Plan, request: Request) -> Response | Later:
+        """Start a subscription whose token has a use limit. The leader authorizes and audits it, and counts the use."""
+        admitted: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._writes.start(plan, request, lambda outcome: None if admitted.done() else admitted.set_result(outcome))
+        if isinstance(outcome := await admitted, RequestError):
+            raise outcome
+        return self._node.pipeline.perform(*self._route(request), None)
+
+    def _route(self, request: Request) -> tuple[Plan, Request, StateView]:
+        node = self._node
+        return node.pipeline.planner.route(request, node.view(node.serving_keys(), node.store.reading()))

@@ -25,6 +25,7 @@ from conclave.core.background.scrubber import Scrubber
 from conclave.core.context.request_context import WRITE_IN_READ, WRITE_OUTSIDE_STEP
 from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
 from conclave.core.node.dispatch import Dispatcher
+from conclave.core.node.event_demand import EventDemand
 from conclave.core.node.execution import Execution
 from conclave.core.node.forwarding import Forwarder, unavailable
 from conclave.core.node.namespace_keys import NamespaceKeys
@@ -126,6 +127,7 @@ class Vault(LocalNode):
         self.namespace_keys = NamespaceKeys(self, self.background.wake)
         store.store_fault = lambda: membership.store_fault
         self.forwarder = Forwarder(peers, self.execution, time.monotonic, store.store_fault)
+        self.event_demand = EventDemand(self, self.forwarder)
         self.writes = Writes(self, self.runner, self.execution, self.forwarder)
         self.dispatcher = Dispatcher(self, self.runner, self.rate_limiter, self.writes)
         self.handle = self.dispatcher.handle
@@ -141,7 +143,7 @@ class Vault(LocalNode):
 
     @override
     def publish(self, event: Event) -> None:
-        for wanted, subscriber in self._subscribers:
+        for wanted, subscriber in tuple(self._subscribers):
             if wanted is event:
                 subscriber()
 

@@ -29,6 +29,7 @@ from conclave.core.policy.parameter_rules import parameters_fit
 from conclave.core.policy.policies import Policy, Rule, Scalar
 from conclave.core.policy.rule_tree import Branch, descend, rule_tree
 from conclave.core.state.doorkeeper import RepeatCache
+from conclave.formats.globs import matches_glob
 from conclave.sdk.engine import Operation
 from conclave.sdk.names import ROOT
 
@@ -63,11 +64,17 @@ class Permissions(Struct, frozen=True):
     min_wrapping_ttl_seconds: int
     max_wrapping_ttl_seconds: int
     is_plain: bool  # no conditions besides the capabilities
+    event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
 
     @property
     def is_denied(self) -> bool:
         """Whether a `deny` closes the path."""
         return "deny" in self.capabilities
+
+    @property
+    def has_events(self) -> bool:
+        """Whether events of some type are permitted."""
+        return bool(self.event_types) and "subscribe" in self.capabilities and not self.is_denied
 
 
 class Acl:
@@ -82,6 +89,7 @@ class Acl:
         "_prefixes",
         "_reach",
         "_segmented",
+        "_subscribed",
         "_tree",
         "expires_ns",
         "is_root",
@@ -103,8 +111,9 @@ class Acl:
         self._depth = max((pattern.count for _, pattern, _ in self._segmented), default=0)
         self._lengths = sorted({len(prefix) for prefix in self._prefixes}, reverse=True)
         self._cache: RepeatCache[str, Permissions | None] = RepeatCache(CACHED_PATHS_MAX)
-        self._reach: _Reach | None = None  # created on demand, as the next one
+        self._reach: _Reach | None = None  # created on demand, as the next ones
         self._tree: Branch | None = None
+        self._subscribed: list[str] | None = None
         self.is_root = is_root
         self.expires_ns = expires_ns
 
@@ -183,6 +192,23 @@ class Acl:
             return True
         given = parameters() if parameters is not None else {}
         return found.required <= given.keys() and parameters_fit(found.allowed, found.denied, given)
+
+    def may_subscribe(self, path: str, event_type: str) -> bool:
+        """Whether an event is permitted. As in Vault, `list` is not needed, and a rule's other conditions do not apply."""
+        if self.is_root:
+            return True
+        found = self._find(path)
+        return (
+            found is not None and found.has_events and any(matches_glob(each, event_type) for each in found.event_types)
+        )
+
+    @property
+    def subscribed_paths(self) -> list[str]:
+        """The paths of the rules that permit events."""
+        if self._subscribed is None:
+            rules = (*self._exact.items(), *self._patterns.items())
+            self._subscribed = ["*"] if self.is_root else [path for path, each in rules if each.has_events]
+        return self._subscribed
 
     @property
     def size(self) -> int:
@@ -428,7 +454,8 @@ def _overlaps(rule_path: str, prefix: str) -> bool:
 def _merge(before: Permissions | None, rule: Rule) -> Permissions:
     if before is None:
         before = _plain(rule.capabilities)
-    if before.is_plain and rule.is_plain:
+    event_types = before.event_types | rule.event_types if rule.event_types else before.event_types
+    if before.is_plain and rule.is_plain and not event_types:
         return before if before.capabilities >= rule.capabilities else _plain(before.capabilities | rule.capabilities)
     capabilities = before.capabilities | rule.capabilities
     allowed = _merge_parameters(before.allowed, rule.allowed_parameters or {})
@@ -437,7 +464,7 @@ def _merge(before: Permissions | None, rule: Rule) -> Permissions:
     shortest = _least(before.min_wrapping_ttl_seconds, rule.min_wrapping_ttl_seconds)
     longest = _least(before.max_wrapping_ttl_seconds, rule.max_wrapping_ttl_seconds)
     is_plain = not (allowed or denied or required or shortest or longest)
-    return Permissions(capabilities, allowed, denied, frozenset(required), shortest, longest, is_plain)
+    return Permissions(capabilities, allowed, denied, frozenset(required), shortest, longest, is_plain, event_types)
 
 
 @lru_cache(1024)

@@ -180,9 +180,11 @@ def _at_directory(acl: Acl, path: str) -> frozenset[str]:
 
 def _merged(path: str, capabilities: set[str], kept: list[Rule]) -> Rule:
     conditions = [rule for rule in kept if not rule.is_plain]
-    if not conditions:
-        return Rule(path, frozenset(capabilities))
-    return msgspec.structs.replace(conditions[0], path=path, capabilities=frozenset(capabilities), expires_ns=0)
+    event_types = frozenset(each for rule in kept for each in rule.event_types)
+    merged = conditions[0] if conditions else Rule(path, frozenset())
+    return msgspec.structs.replace(
+        merged, path=path, capabilities=frozenset(capabilities), expires_ns=0, event_types=event_types
+    )
 
 
 def _text(rule: Rule) -> str:
@@ -197,6 +199,8 @@ def _text(rule: Rule) -> str:
             lines.append(f"  {name} = {{\n{pairs}  }}")
     if rule.required_parameters:
         lines.append(f"  required_parameters = {_json(list(rule.required_parameters))}")
+    if rule.event_types:
+        lines.append(f"  subscribe_event_types = {_json(sorted(rule.event_types))}")
     wrapping = {"min_wrapping_ttl": rule.min_wrapping_ttl_seconds, "max_wrapping_ttl": rule.max_wrapping_ttl_seconds}
     lines += [f'  {name} = "{seconds}s"' for name, seconds in wrapping.items() if seconds]
     return f"path {_json(rule.path)} {{\n" + "\n".join(lines) + "\n}"

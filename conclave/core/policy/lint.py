@@ -24,6 +24,7 @@ KV_V2_DIRECTORIES: Final = (
 )
 """The first segments of all paths in a kv-v2 mount."""
 _API_PREFIX: Final = "v1/"
+_HALF_A_SUBSCRIPTION: Final = 'grants no events: that needs both the capability "subscribe" and subscribe_event_types'
 
 
 class Below(Protocol):
@@ -51,6 +52,8 @@ def warnings_for(policy: Policy, router: Router, below: Below | None = None, *, 
         for rule in policy.rules:
             if surprise := _surprise(rule.path):
                 yield Finding(rule.line, f'path "{rule.path}" {surprise}')
+            if ("subscribe" in rule.capabilities) != bool(rule.event_types) and "deny" not in rule.capabilities:
+                yield Finding(rule.line, f'path "{rule.path}" {_HALF_A_SUBSCRIPTION}')
             literal = _literal_start(rule.path)
             is_open = literal != rule.path
             place = (router, literal) if below is None else below(literal, is_open=is_open)

@@ -55,9 +55,12 @@ _JSON_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
 _NEW_JSON_SPACE: Final = re.compile(r"[\x1c-\x1f\u1680\u2028\u2029\u205f]")
 _NEW_HEREDOC: Final = re.compile(r"<<-?[ \t]*\d")
 
-CAPABILITIES: Final = frozenset({"create", "read", "update", "patch", "delete", "list", "scan", "sudo", "deny"})
-UNUSED_CAPABILITIES: Final = frozenset({"recover", "subscribe"})
-"""Vault's capabilities for loaded snapshots and for events. No request needs them here."""
+CAPABILITIES: Final = frozenset(
+    {"create", "read", "update", "patch", "delete", "list", "scan", "subscribe", "sudo", "deny"}
+)
+UNUSED_CAPABILITIES: Final = frozenset({"recover"})
+"""Vault's capability for loaded snapshots. No request needs it here."""
+_NEWER_CAPABILITIES: Final = UNUSED_CAPABILITIES | {"subscribe"}
 _RESTRICTIONS: Final = {
     "control_group": "requests cannot wait for approvals",
     "list_scan_response_keys_filter_path": "listings are not filtered",
@@ -131,7 +134,8 @@ class Rule(Struct, frozen=True):
     max_wrapping_ttl_seconds: int = 0
     expires_ns: int = 0  # its expiry; 0: none
     line: int = 0  # the first line of its block in the document
-    has_unused_words: bool = False  # of Vault's features that this server lacks
+    has_newer_words: bool = False  # which programs before `Feature.VAULT_POLICIES` reject
+    event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
 
     @property
     def is_plain(self) -> bool:
@@ -260,8 +264,9 @@ def parse_rule(block: hcl.Item) -> Rule:
     required: tuple[str, ...] = ()
     wrapping = {"min_wrapping_ttl": 0, "max_wrapping_ttl": 0}
     expires_ns = 0
+    event_types: frozenset[str] = _one_of_each(())
     items = [item for item in block.value.items if not _is_unused(path, item)]
-    has_unused_words = len(items) < len(block.value.items)
+    has_newer_words = len(items) < len(block.value.items)
     for item in items:
         match item.key:
             case "comment":
@@ -278,13 +283,15 @@ def parse_rule(block: hcl.Item) -> Rule:
                 required = tuple(_strings(path, item))
             case "min_wrapping_ttl" | "max_wrapping_ttl":
                 wrapping[item.key] = _seconds(path, item)
+            case "subscribe_event_types":
+                event_types, has_newer_words = _one_of_each((*event_types, *_strings(path, item))), True
             case "expiration":
                 expires_ns = _point_in_time(path, item)
             case _:
                 raise InvalidPolicy(f'path "{path}": {_invalid_keys([item])}', f'invalid key "{item.key}"', item.line)
     if wrapping["max_wrapping_ttl"] and wrapping["max_wrapping_ttl"] < wrapping["min_wrapping_ttl"]:
         _reject(path, block, "max_wrapping_ttl cannot be less than min_wrapping_ttl")
-    has_unused_words |= not capabilities.isdisjoint(UNUSED_CAPABILITIES)
+    has_newer_words |= not capabilities.isdisjoint(_NEWER_CAPABILITIES)
     if "deny" in capabilities:
         capabilities = frozenset({"deny"})
     return Rule(
@@ -297,15 +304,13 @@ def parse_rule(block: hcl.Item) -> Rule:
         wrapping["max_wrapping_ttl"],
         expires_ns,
         block.line,
-        has_unused_words,
+        has_newer_words,
+        event_types,
     )
 
 
 def _is_unused(path: str, item: hcl.Item) -> bool:
     """Tell whether a key of a rule changes nothing on this server; reject one that would have to restrict the rule."""
-    if item.key == "subscribe_event_types":
-        _strings(path, item)
-        return True
     if item.key not in _RESTRICTIONS:
         return False
     if item.value not in ([], "", 0):
@@ -441,9 +446,10 @@ def is_read_by_earlier_versions(policy: Policy, text: str) -> bool:
 def needs_vault_policies(policy: Policy, text: str) -> bool:
     """Whether programs before `Feature.VAULT_POLICIES` cannot parse a valid document.
 
-    They lack Vault's unused words, heredoc marks that start with a digit, and some of Unicode's separators in JSON.
+    They lack Vault's words for events and its unused ones, heredoc marks that start with a digit,
+    and some of Unicode's separators in JSON.
     """
-    if any(rule.has_unused_words for rule in policy.rules):
+    if any(rule.has_newer_words for rule in policy.rules):
         return True
     if text.lstrip("\ufeff").lstrip().startswith("{"):
         return bool(_NEW_JSON_SPACE.search(text) and _NEW_JSON_SPACE.search(_JSON_STRING.sub("", text)))

@@ -489,6 +489,19 @@ def is_valid(storage: Storage, record: TokenRecord, now_ns: int) -> bool:
     return False
 
 
+def valid_until_ns(storage: Storage, record: TokenRecord) -> int:
+    """Return when a valid token or one of its ancestors expires; 0 if none does."""
+    expiries = [record.expires_ns]
+    while record.parent:
+        storage = _owner(storage, record.parent)
+        parent = storage.recall(record.parent, TokenRecord)
+        if parent is None or parent.is_released:
+            break
+        record = parent
+        expiries.append(record.expires_ns)
+    return min(filter(None, expiries), default=0)
+
+
 def with_default(policies: Sequence[str], *, no_default: bool) -> list[str]:
     """Return the policies of a new token: lower case, sorted, without duplicates, with `default` unless it is unwanted.
 

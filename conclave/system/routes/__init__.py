@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from conclave.system.backup.snapshots import Snapshots
+from conclave.system.events.operations import EventOperations
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.activity import ActivityOperations
@@ -79,6 +80,7 @@ class System(
     NamespaceSealOperations,
     NamespaceLockOperations,
     SearchOperations,
+    EventOperations,
     ImportOperations,
 ):
     """The engine of `sys/`.
@@ -96,6 +98,7 @@ class System(
         "auth",
         "billing/",
         "capabilities",
+        "events/subscribe",
         "experiments",
         "generate-root",
         "ha-status",

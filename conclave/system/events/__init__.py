@@ -1,0 +1,14 @@
+"""Subscriptions to the event log (`core/events`), on any node.
+
+Each row imports only lower ones:
+
+    operations.py   the paths below `sys/events/`; it imports the rest at the first subscription
+    hub.py          one reader of the log for all subscribers of a node
+    subscriber.py   the stream of one subscriber
+    access.py       what a token may see, and the records that decide it
+    formats.py      an event as JSON, and as a frame of server-sent events; `binary.py` has Vault's protobuf form
+    index.py        finds the subscribers of a path
+    selection.py    patterns of types, paths and namespaces; `filters.py` has the expressions
+
+`api/streaming.py` has the transport.
+"""

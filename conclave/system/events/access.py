@@ -1,0 +1,135 @@
+"""What a subscriber's token may see, and the records that decide it.
+
+A check authorizes the subscription's request again, and notes each record that it reads: the token and its ancestors, entity,
+groups, policies, namespaces. Its result holds until one of these changes, or something expires. So an idle subscriber costs
+nothing, and yet each change applies to the next event.
+"""
+
+from collections.abc import Collection
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from typing_extensions import override
+
+from conclave.core.context.caches import Caches
+from conclave.core.context.plans import Plan
+from conclave.core.local_node import LocalNode
+from conclave.core.policy.acl import Acl
+from conclave.core.request.authorization import Authorizer
+from conclave.core.request.namespace_routing import NOT_FOUND, check_open
+from conclave.core.state.view import AREA_TOKENS
+from conclave.core.tokens.store import valid_until_ns
+from conclave.sdk.engine import Request
+from conclave.sdk.errors import NotFound
+from conclave.storage.state.overlay import PREFIX_BYTES, Overlay
+from conclave.storage.state.transaction import Transaction
+from conclave.storage.state.writeset import WriteSet
+
+T = TypeVar("T")
+
+NEVER_NS: Final = 1 << 63
+
+
+class Access(NamedTuple):
+    """The result of a check.
+
+    Attributes:
+        acl: for paths from `home` on.
+        home: the path of the token's namespace.
+        until_ns: when the token, an ancestor or a rule expires.
+        read: the storage keys of the records that the check has read, and the ids of the directories that it has listed.
+    """
+
+    acl: Acl
+    home: str
+    until_ns: int
+    read: set[bytes]
+
+    def permits(self, full_path: str, event_type: str) -> bool:
+        """Whether the token may get an event; `full_path` starts with the path of its namespace."""
+        return full_path.startswith(self.home) and self.acl.may_subscribe(full_path[len(self.home) :], event_type)
+
+    def paths(self) -> list[str]:
+        """Return patterns that cover all full paths with permitted events."""
+        return [self.home + path for path in self.acl.subscribed_paths]
+
+
+class Checker:
+    """Checks the subscriptions of one node."""
+
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
+        self._caches = Caches()  # They do not follow the feed, so they cache no records: only compiled policies.
+        self._authorizer = Authorizer(self._caches, node.pipeline.runtime)
+
+    def check(self, plan: Plan, request: Request) -> Access:
+        """Return what the token of a subscription may see now.
+
+        Raises:
+            RequestError: the request would be rejected now.
+        """
+        transaction = _NotingTransaction(self._node.store.overlay)
+        view = self._node.view(self._node.serving_keys(), transaction).of(plan.location.namespace.id)
+        if view is None:
+            raise NotFound(NOT_FOUND)
+        check_open(view)
+        record = self._authorizer.reauthorize(plan, request, view, None)
+        assert record is not None, "a subscription needs a token"
+        home = view.above(record.namespace_id)
+        acl = self._caches.acl(home, record)
+        until_ns = min(valid_until_ns(home.area(AREA_TOKENS), record) or NEVER_NS, acl.expires_ns or NEVER_NS)
+        return Access(acl, home.namespace.path, until_ns, transaction.read)
+
+
+class Dependents(Generic[T]):
+    """Who depends on which records."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[bytes, set[T]] = {}
+
+    def add(self, member: T, keys: Collection[bytes]) -> None:
+        for key in keys:
+            self._by_key.setdefault(key, set()).add(member)
+
+    def remove(self, member: T, keys: Collection[bytes]) -> None:
+        for key in keys:
+            self._by_key[key].remove(member)
+            if not self._by_key[key]:
+                del self._by_key[key]
+
+    def of(self, write_set: WriteSet) -> set[T]:
+        """Return those whose records an entry has changed."""
+        by_key = self._by_key
+        found: set[T] = set()
+        for key in [key for key, _ in write_set.puts] + write_set.deletes:
+            if key in by_key or key[:PREFIX_BYTES] in by_key:
+                found.update(by_key.get(key, ()), by_key.get(key[:PREFIX_BYTES], ()))
+        return found
+
+
+class _NotingTransaction(Transaction):
+    """Reads the committed state, and notes what it reads."""
+
+    __slots__ = ("read",)
+
+    def __init__(self, overlay: Overlay) -> None:
+        super().__init__(overlay, uncommitted=False)
+        self.read: set[bytes] = set()
+
+    @override
+    def get(self, key: bytes) -> bytes | None:
+        self.read.add(key)
+        return super().get(key)
+
+    @override
+    def keys(self, prefix: bytes, start: bytes = b"", limit: int | None = None) -> list[bytes]:
+        self.read.add(prefix)
+        return super().keys(prefix, start, limit)
+
+    @override
+    def has_records(self, prefix: bytes) -> bool:
+        self.read.add(prefix)
+        return super().has_records(prefix)
+
+    @override
+    def journal(self, prefix: bytes) -> None:
+        """Offer none, because a cache that follows it would skip reads."""

@@ -1,0 +1,151 @@
+"""Filter expressions of subscriptions: `data_path == secret/data/app and operation != "data-write"`. Pure.
+
+Source: Vault's page "events" of its command line, and Boundary's "Filter expressions". `matches` takes only the regular
+expressions that are also globs, because a client must not be able to make the server backtrack.
+"""
+
+import re
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import Final, NoReturn, TypeAlias
+
+import msgspec
+
+from conclave.formats.globs import matches_glob
+from conclave.sdk.errors import InvalidRequest
+
+FILTER_CHARACTERS_MAX: Final = 2048
+DEPTH_MAX: Final = 16
+SELECTORS: Final = ("data_path", "event_type", "namespace", "operation", "source_plugin_mount")
+
+Filter: TypeAlias = Callable[[Mapping[str, str]], bool]
+"""Takes the value of each selector."""
+
+_WORD: Final = re.compile(r'==|!=|[()]|"(?:[^"\\]|\\.)*"|`[^`]*`|[^\s()"`=!]+|\S')
+_REGEX_PART: Final = re.compile(r"\.\*|\\.|.", re.DOTALL)
+_SIGNS: Final = frozenset({"==", "!=", "(", ")", "=", "!", '"', "`"})
+
+
+def parse_filter(text: str) -> Filter:
+    """Return the test that an expression describes, or raise `InvalidRequest`."""
+    if len(text) > FILTER_CHARACTERS_MAX:
+        _reject(f"it has more than {FILTER_CHARACTERS_MAX} characters")
+    parser = _Parser(_WORD.findall(text))
+    test = parser.any_of(0)
+    if parser.words:
+        _reject(f'expected "and" or "or" before {parser.words[0]}')
+    return test
+
+
+class _Parser:
+    """Recursive descent: `not` binds before `and`, and that before `or`."""
+
+    def __init__(self, words: list[str]) -> None:
+        self.words = deque(words)
+
+    def any_of(self, depth: int) -> Filter:
+        tests = [self._all_of(depth)]
+        while self._takes("or"):
+            tests.append(self._all_of(depth))
+        return lambda fields: any(test(fields) for test in tests)
+
+    def _all_of(self, depth: int) -> Filter:
+        tests = [self._term(depth)]
+        while self._takes("and"):
+            tests.append(self._term(depth))
+        return lambda fields: all(test(fields) for test in tests)
+
+    def _term(self, depth: int) -> Filter:
+        if depth > DEPTH_MAX:
+            _reject(f"it is nested more than {DEPTH_MAX} deep")
+        if self._takes("not"):
+            return _negated(self._term(depth + 1))
+        if not self._takes("("):
+            return self._comparison()
+        test = self.any_of(depth + 1)
+        if not self._takes(")"):
+            _reject('a ")" is missing')
+        return test
+
+    def _comparison(self) -> Filter:
+        left = self._operand()
+        is_about_emptiness = self._takes("is")
+        is_negated = self._takes("not")
+        if is_about_emptiness and self._takes("empty"):
+            test = _equal(_selector(left), "")
+        elif is_about_emptiness:
+            _reject('"is" must be followed by "empty" or "not empty"')
+        elif not is_negated and self._takes("=="):
+            test = _equal(_selector(left), self._operand())
+        elif not is_negated and self._takes("!="):
+            test = _negated(_equal(_selector(left), self._operand()))
+        elif self._takes("in"):
+            test = _containing(_selector(self._operand()), left)
+        elif self._takes("contains"):
+            test = _containing(_selector(left), self._operand())
+        elif self._takes("matches"):
+            test = _matching(_selector(left), self._operand())
+        else:
+            _reject(f"expected ==, !=, in, contains, matches or is empty after {left}")
+        return _negated(test) if is_negated else test
+
+    def _operand(self) -> str:
+        if not self.words or self.words[0] in _SIGNS:
+            _reject(f"expected a selector or a value {f'before {self.words[0]}' if self.words else 'at its end'}")
+        word = self.words.popleft()
+        if not word.startswith('"'):
+            return word.strip("`")
+        try:
+            return msgspec.json.decode(word, type=str)
+        except msgspec.DecodeError:
+            _reject(f"{word} has an invalid escape; use backquotes for text with backslashes")
+
+    def _takes(self, word: str) -> bool:
+        if not self.words or self.words[0] != word:
+            return False
+        self.words.popleft()
+        return True
+
+
+def _selector(word: str) -> str:
+    name = word.removeprefix("/")  # the form of a JSON pointer
+    if name not in SELECTORS:
+        _reject(f'unknown selector "{word}"; there are {", ".join(SELECTORS)}')
+    return name
+
+
+def _negated(test: Filter) -> Filter:
+    return lambda fields: not test(fields)
+
+
+def _equal(selector: str, value: str) -> Filter:
+    return lambda fields: fields[selector] == value
+
+
+def _containing(selector: str, value: str) -> Filter:
+    return lambda fields: value in fields[selector]
+
+
+def _matching(selector: str, expression: str) -> Filter:
+    globs = [_glob_of(each) for each in expression.split("|")]
+    return lambda fields: any(matches_glob(glob, fields[selector]) for glob in globs)
+
+
+def _glob_of(expression: str) -> str:
+    parts = _REGEX_PART.findall(expression)
+    start = "" if parts[:1] == ["^"] else "*"
+    end = "" if parts[-1:] == ["$"] else "*"
+    return start + "".join(map(_glob_part, parts[0 if start else 1 : None if end else -1])) + end
+
+
+def _glob_part(part: str) -> str:
+    if part == ".*":
+        return "*"
+    is_escaped = len(part) > 1
+    if part[-1] == "*" or (part[-1].isalnum() if is_escaped else part in "\\.+?()[]{}^$"):
+        _reject(f'"matches" supports only text, "^", "$", ".*" and "|", not "{part}"')
+    return part[-1]
+
+
+def _reject(reason: str) -> NoReturn:
+    raise InvalidRequest(f"invalid filter: {reason}")

@@ -1,0 +1,380 @@
+"""The subscribers of one node, and the tasks that serve them. Without subscribers, nothing runs.
+
+* *Live* subscribers share one reader, which the feed wakes. It decodes each event once, and finds them by an index.
+* Subscribers that are *behind* share a second reader. It pauses between pieces of the log, and waits for their connections.
+* Two timers run every second: one confirms that this node has a majority and keeps the recording on; one starts heartbeats.
+
+Both readers work in short steps. Before each event, they check each subscriber whose records have changed (`access.py`).
+"""
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from time import perf_counter
+from typing import Any, Final
+
+from typing_extensions import override
+
+from conclave.cluster.errors import ClusterError
+from conclave.core.events.emitting import namespace_of, opened
+from conclave.core.events.log import Cursor, CursorExpired, EventLog
+from conclave.core.local_node import VAULT_IS_SEALED, Event
+from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.node.runner import STOPPING
+from conclave.core.node.vault import Vault
+from conclave.core.state.view import AREA_UNSEALED, StateView
+from conclave.sdk.errors import Gone, RequestError, Sealed, TooManyRequests, Unavailable, forget_frames, kind_of
+from conclave.storage.state.event_rows import EVENT_TABLE, time_of
+from conclave.storage.state.writeset import WriteSet
+from conclave.system.events.access import NEVER_NS, Checker, Dependents
+from conclave.system.events.formats import source_of
+from conclave.system.events.index import PatternIndex
+from conclave.system.events.subscriber import WAITING_MAX, Notice, Owner, Subscriber, Wish
+
+log = logging.getLogger(__name__)
+
+SUBSCRIBERS_MAX: Final = 6000
+"""Of one node; fewer than a listener's connections, so that requests still get through."""
+HEARTBEAT_SECONDS: Final = 10
+TICK_SECONDS: Final = 1.0
+UNREAD_ROWS_MAX: Final = 8192
+"""If the live reader lags by more, its subscribers catch up from the log."""
+PIECE_EVENTS: Final = 128
+"""Events that are read at once for subscribers that are behind."""
+STEPS_AT_ONCE: Final = 128
+SECONDS_AT_ONCE: Final = 0.002
+PAUSE_SECONDS_MAX: Final = 0.05
+"""After a piece, the second reader pauses as long as it has worked, but at most this long."""
+
+TOO_SLOW: Final = "this subscriber is too slow; subscribe again with the last cursor"
+LACKS_KEY: Final = "this node lacks the key of a namespace; subscribe again with the last cursor"
+_REASONS: Final = {
+    Gone: "cursor_too_old",
+    TooManyRequests: "too_slow",
+    Sealed: "unavailable",
+    Unavailable: "unavailable",
+}
+_BEFORE_ALL: Final = Cursor(0, 0)
+
+
+class Hub(Owner):
+    """The subscriptions of one node."""
+
+    def __init__(self, node: Vault) -> None:
+        self._node = node
+        self._metrics = node.pipeline.metrics
+        self._checker = Checker(node)
+        self._subscribers: dict[Subscriber, int] = {}  # with the tick of their heartbeats
+        self._index: PatternIndex[Subscriber] = PatternIndex()
+        self._dependents: Dependents[Subscriber] = Dependents()
+        self._stale: set[Subscriber] = set()  # their access must be checked again
+        self._next_expiry_ns = NEVER_NS
+        self._behind: set[Subscriber] = set()
+        self._hungry: dict[Subscriber, None] = {}  # those that are behind and have room, the longest waiting first
+        self._beating: set[Subscriber] = set()  # their heartbeat is due
+        self._tick = 0
+
+        self._source = ""
+        self._position = _BEFORE_ALL  # of the last event that the live reader has begun to deliver
+        self._unread: deque[bytes] = deque()  # keys of rows
+        self._newest_ns = 0  # the time of the last row
+        self._has_lost_track = False
+        self._has_work, self._has_hungry = asyncio.Event(), asyncio.Event()
+        self._stops: list[Callable[[], object]] = []
+
+    # -- subscribers --
+
+    async def subscribe(self, wish: Wish) -> Subscriber:
+        """Start a subscription. The caller has passed a read barrier, so this node has each cursor that a client can have.
+
+        Raises:
+            RequestError: the cursor is too old, there are too many subscribers, or the recording cannot be started.
+        """
+        if wish.cursor is not None:
+            self._events_after(wish.cursor, 0)
+        elif self._head() is None or self._node.event_demand.is_due():
+            await self._node.event_demand.renew()
+        if len(self._subscribers) >= SUBSCRIBERS_MAX:
+            raise TooManyRequests(f"this node already has {SUBSCRIBERS_MAX} subscribers; try another one")
+        access, start = self._checker.check(wish.plan, wish.request), wish.cursor or self._head()
+        if start is None or self._node.is_stopping:
+            raise Unavailable(STOPPING if start else "the recording of events has been interrupted; try again")
+        if not self._subscribers:
+            self._start()
+        subscriber = Subscriber(self, wish, access, start)
+        self._subscribers[subscriber] = (self._tick + len(self._subscribers)) % HEARTBEAT_SECONDS
+        self._metrics.event_subscribers.set(len(self._subscribers))
+        self._file(subscriber)
+        if start < self._position:
+            self._fall_behind(subscriber)
+        return subscriber
+
+    @override
+    def leave(self, subscriber: Subscriber) -> None:
+        if self._subscribers.pop(subscriber, None) is None:
+            return
+        self._index.discard(subscriber)
+        self._dependents.remove(subscriber, subscriber.access.read)
+        self._hungry.pop(subscriber, None)
+        for group in (self._stale, self._behind, self._beating):
+            group.discard(subscriber)
+        self._metrics.event_subscribers.set(len(self._subscribers))
+        if not self._subscribers:
+            self._stop()
+
+    @override
+    def has_taken(self, subscriber: Subscriber) -> None:
+        if subscriber in self._behind:
+            self._hungry[subscriber] = None
+            self._has_hungry.set()
+
+    def _end(self, subscribers: Iterable[Subscriber], reason: RequestError) -> None:
+        forget_frames(reason)
+        for subscriber in [each for each in subscribers if each in self._subscribers]:
+            self._metrics.event_streams_ended.add(_REASONS.get(kind_of(reason), "denied"))
+            subscriber.end(reason)
+            self.leave(subscriber)
+
+    def _file(self, subscriber: Subscriber) -> None:
+        self._index.put(subscriber, subscriber.paths(), subscriber.wish.selection.types)
+        self._dependents.add(subscriber, subscriber.access.read)
+        self._next_expiry_ns = min(self._next_expiry_ns, subscriber.access.until_ns)
+
+    def _fall_behind(self, subscriber: Subscriber) -> None:
+        self._behind.add(subscriber)
+        if not subscriber.waiting:
+            self.has_taken(subscriber)
+
+    # -- following the node --
+
+    def _start(self) -> None:
+        node, overlay = self._node, self._node.store.overlay
+        self._source = source_of(self._view())
+        self._start_at_head()
+        self._stops = [
+            overlay.subscribe(EVENT_TABLE, self._row_changed),
+            overlay.subscribe(None, self._entry_applied),
+            node.subscribe(Event.STATE_REPLACED, self._state_replaced),
+            node.subscribe(Event.SEAL_CHANGED, lambda: self._end(self._subscribers, Sealed(VAULT_IS_SEALED))),
+        ]
+        for work in (self._follow, self._catch_up, self._watch, self._keep_time):
+            self._stops.append(node.spawn(self._guarded(work)).cancel)
+
+    def _stop(self) -> None:
+        while self._stops:
+            self._stops.pop()()
+        self._checker = Checker(self._node)  # drops the compiled policies
+
+    async def _guarded(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Run a task. If it cannot go on, all streams end, so that their clients move to another node."""
+        try:
+            await work()
+        except ClusterError:
+            self._end(self._subscribers, self._node.unavailable(NO_LEADER))
+        except Exception as error:  # noqa: BLE001  # the edge of a task
+            reason = error if isinstance(error, RequestError) else self._node.failure(error)
+            self._end(self._subscribers, Unavailable(*reason.messages))
+
+    def _start_at_head(self) -> None:
+        self._position = EventLog(self._view()).head() or _BEFORE_ALL
+        self._newest_ns, self._has_lost_track = self._position.time_ns, False
+        self._unread = deque()
+
+    def _row_changed(self, _index: int, key: bytes) -> None:
+        time_ns = time_of(key)
+        if time_ns < self._newest_ns:  # trimmed
+            return
+        if time_ns == self._newest_ns or len(self._unread) >= UNREAD_ROWS_MAX:  # the first: the recording has stopped
+            self._has_lost_track = True
+        else:
+            self._newest_ns = time_ns
+            self._unread.append(key)
+        self._has_work.set()
+
+    def _entry_applied(self, _index: int, write_set: WriteSet) -> None:
+        if affected := self._dependents.of(write_set):
+            self._stale |= affected
+            self._has_work.set()
+
+    def _state_replaced(self) -> None:
+        self._stale.update(self._subscribers)
+        self._has_lost_track = True
+        self._has_work.set()
+
+    async def _watch(self) -> None:
+        node = self._node
+        while True:
+            if node.event_demand.is_due():
+                await node.event_demand.renew()
+            await asyncio.sleep(TICK_SECONDS)
+            if not node.replica.has_read_lease():
+                await node.replica.read_barrier()
+
+    async def _keep_time(self) -> None:
+        while True:
+            await asyncio.sleep(TICK_SECONDS)
+            self._tick = (self._tick + 1) % HEARTBEAT_SECONDS
+            self._beating.update(each for each, tick in self._subscribers.items() if tick == self._tick)
+            self._has_work.set()
+
+    # -- the live reader --
+
+    async def _follow(self) -> None:
+        while True:
+            await self._has_work.wait()
+            self._has_work.clear()
+            await _run(self._live_steps())
+
+    def _live_steps(self) -> Iterator[None]:
+        while self._unread and not self._has_lost_track:
+            yield from self._read_row(self._unread[0])
+            self._unread.popleft()
+            if self._beating:
+                yield from self._beat()
+        if self._has_lost_track:
+            self._find_track()
+        yield from self._check_access()
+        yield from self._beat()
+
+    def _read_row(self, key: bytes) -> Iterator[None]:
+        view = self._view()
+        events = EventLog(view).at(key)
+        if not events and view.transaction.get(key) is None:
+            self._has_lost_track = True
+        for cursor, stored in events:
+            self._position = cursor
+            yield from self._deliver(view, cursor, stored, lambda subscriber: subscriber not in self._behind)
+
+    def _find_track(self) -> None:
+        """Let all subscribers catch up from the log, which also tells whether their cursors are still valid."""
+        for subscriber in self._subscribers:
+            self._advance(subscriber)
+            self._fall_behind(subscriber)
+        self._start_at_head()
+
+    def _beat(self) -> Iterator[None]:
+        while self._beating:
+            subscriber = self._beating.pop()
+            self._advance(subscriber)
+            subscriber.beat()
+            yield
+
+    def _advance(self, subscriber: Subscriber) -> None:
+        """Move the cursor of a live subscriber past the events that were not for it; only between two events."""
+        if subscriber not in self._behind:
+            subscriber.cursor = max(subscriber.cursor, self._position)
+
+    # -- the reader for those that are behind --
+
+    async def _catch_up(self) -> None:
+        """Serve the oldest cursor and the longest wait in turns: the first merges subscribers, the second starves nobody."""
+        takes_oldest = False
+        while True:
+            while not self._hungry:
+                self._has_hungry.clear()
+                await self._has_hungry.wait()
+            began, takes_oldest = perf_counter(), not takes_oldest
+            start = min(each.cursor for each in self._hungry) if takes_oldest else next(iter(self._hungry)).cursor
+            await _run(self._piece_steps(start))
+            await asyncio.sleep(min(perf_counter() - began, PAUSE_SECONDS_MAX))
+
+    def _piece_steps(self, start: Cursor) -> Iterator[None]:
+        try:
+            events = self._events_after(start, PIECE_EVENTS)
+        except Gone as error:
+            self._end([each for each in self._hungry if each.cursor == start], error)
+            return
+        end, view = events[-1][0] if events else start, self._view()
+        served = {each for each in self._hungry if start <= each.cursor <= end}
+        for cursor, stored in events:
+            yield from self._deliver(view, cursor, stored, served.__contains__)
+        for subscriber in served & self._behind:
+            subscriber.cursor = end
+            self._hungry.pop(subscriber, None)
+            if end >= self._position and not self._has_lost_track:
+                self._behind.remove(subscriber)
+            else:
+                self._fall_behind(subscriber)
+
+    def _events_after(self, cursor: Cursor, count: int) -> list[tuple[Cursor, bytes]]:
+        try:
+            return EventLog(self._view()).after(cursor, count)[:count]
+        except CursorExpired as error:
+            raise Gone(*error.messages) from None
+
+    # -- both readers --
+
+    def _deliver(
+        self, root: StateView, cursor: Cursor, stored: bytes, is_served: Callable[[Subscriber], bool]
+    ) -> Iterator[None]:
+        yield from self._check_access()
+        notice = self._notice(root, cursor, stored, is_served)
+        if notice is not None:
+            for subscriber in self._index.find(notice.full_path, notice.event.type):
+                if subscriber in self._stale:
+                    self._check(subscriber)
+                if subscriber in self._subscribers and is_served(subscriber) and subscriber.wants(notice):
+                    self._push(subscriber, notice)
+                yield
+        yield
+
+    def _push(self, subscriber: Subscriber, notice: Notice) -> None:
+        if len(subscriber.waiting) >= WAITING_MAX:
+            log.warning("disconnected a subscriber that reads too slowly")
+            self._end([subscriber], TooManyRequests(TOO_SLOW))
+        else:
+            subscriber.push(notice)
+            self._metrics.events_sent.add()
+
+    def _notice(
+        self, root: StateView, cursor: Cursor, stored: bytes, is_served: Callable[[Subscriber], bool]
+    ) -> Notice | None:
+        """Decode an event; None if its namespace is deleted or sealed."""
+        try:
+            found = opened(root, stored)
+        except Sealed:
+            namespace = namespace_of(root, stored)
+            if namespace is not None and all(map(root.area(AREA_UNSEALED).exists, namespace.seal_ids)):
+                waiting = (each for each in self._subscribers if is_served(each) and each.cursor < cursor)
+                self._end((each for each in waiting if each.follows(namespace)), Unavailable(LACKS_KEY))
+            return None
+        return None if found is None else Notice(cursor, found[0].namespace, found[1], self._source)
+
+    def _check_access(self) -> Iterator[None]:
+        now_ns = self._node.store.now_ns()
+        if now_ns >= self._next_expiry_ns:
+            expiries = {each: each.access.until_ns for each in self._subscribers}
+            self._stale.update(each for each, until_ns in expiries.items() if until_ns <= now_ns)
+            self._next_expiry_ns = min((each for each in expiries.values() if each > now_ns), default=NEVER_NS)
+        while self._stale:
+            self._check(self._stale.pop())
+            yield
+
+    def _check(self, subscriber: Subscriber) -> None:
+        self._stale.discard(subscriber)
+        try:
+            access = self._checker.check(subscriber.wish.plan, subscriber.wish.request)
+        except RequestError as error:
+            self._end([subscriber], error)
+            return
+        self._dependents.remove(subscriber, subscriber.access.read)
+        subscriber.access = access
+        self._file(subscriber)
+
+    def _head(self) -> Cursor | None:
+        is_current = self._subscribers and not (self._unread or self._has_lost_track) and self._position != _BEFORE_ALL
+        return self._position if is_current else EventLog(self._view()).head()
+
+    def _view(self) -> StateView:
+        return self._node.view(self._node.serving_keys(), self._node.store.reading())
+
+
+async def _run(steps: Iterable[None]) -> None:
+    """Take all steps. Connections and requests run in between, so a burst does not fill the queue of a quick subscriber."""
+    until, count = perf_counter() + SECONDS_AT_ONCE, 0
+    for _ in steps:
+        count += 1
+        if count >= STEPS_AT_ONCE or perf_counter() >= until:
+            await asyncio.sleep(0)
+            until, count = perf_counter() + SECONDS_AT_ONCE, 0

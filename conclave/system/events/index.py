@@ -1,0 +1,109 @@
+"""Finds those who may want an event, without looking at the others. Pure.
+
+The index is a tree of path segments. It takes a pattern only up to its first `*`, and ignores where a pattern ends. So it may
+find too many, but never too few.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Hashable
+from typing import Final, Generic, TypeVar
+
+from conclave.system.events.selection import has_type
+
+T = TypeVar("T", bound=Hashable)
+
+SEGMENTS_MAX: Final = 16
+"""The depth of the tree; the rest of a pattern is ignored."""
+
+
+class _Branch(Generic[T]):
+    """The patterns that start with the same segments.
+
+    Attributes:
+        below: by the next segment, or by `+`.
+        members: by the start of the next segment, and by their patterns of types.
+        lengths: of those starts.
+    """
+
+    __slots__ = ("below", "lengths", "members")
+
+    def __init__(self) -> None:
+        self.below: dict[str, _Branch[T]] = {}
+        self.members: dict[str, dict[tuple[str, ...], set[T]]] = {}
+        self.lengths: Counter[int] = Counter()
+
+    def add(self, place: tuple[str, ...], types: tuple[str, ...], member: T) -> None:
+        name = place[0]
+        if len(place) > 1:
+            if name not in self.below:
+                self.below[name] = _Branch()
+            self.below[name].add(place[1:], types, member)
+            return
+        if name not in self.members:
+            self.lengths[len(name)] += 1
+        self.members.setdefault(name, {}).setdefault(types, set()).add(member)
+
+    def remove(self, place: tuple[str, ...], types: tuple[str, ...], member: T) -> None:
+        name = place[0]
+        if len(place) > 1:
+            branch = self.below[name]
+            branch.remove(place[1:], types, member)
+            if not (branch.below or branch.members):
+                del self.below[name]
+            return
+        by_types = self.members[name]
+        by_types[types].remove(member)
+        if not by_types[types]:
+            del by_types[types]
+        if not by_types:
+            del self.members[name]
+            self.lengths -= Counter([len(name)])
+
+
+class PatternIndex(Generic[T]):
+    """Members with patterns of paths and of event types."""
+
+    def __init__(self) -> None:
+        self._root: _Branch[T] = _Branch()
+        self._entries: dict[T, tuple[set[tuple[str, ...]], tuple[str, ...]]] = {}
+
+    def put(self, member: T, paths: Collection[str], types: tuple[str, ...]) -> None:
+        """Add a member, or replace its patterns."""
+        entry = {_place_of(path) for path in paths}, types
+        if self._entries.get(member) != entry:
+            self.discard(member)
+            self._entries[member] = entry
+            for place in entry[0]:
+                self._root.add(place, types, member)
+
+    def discard(self, member: T) -> None:
+        places, types = self._entries.pop(member, ((), ()))
+        for place in places:
+            self._root.remove(place, types, member)
+
+    def find(self, path: str, event_type: str) -> set[T]:
+        """Return the members whose patterns may match."""
+        found: set[T] = set()
+        branches = [self._root]
+        for segment in path.split("/", SEGMENTS_MAX):
+            deeper = []
+            for branch in branches:
+                for length in branch.lengths:
+                    if length <= len(segment) and (by_types := branch.members.get(segment[:length])):
+                        found.update(*(members for types, members in by_types.items() if has_type(types, event_type)))
+                deeper += [branch.below[name] for name in {segment, "+"} if name in branch.below]
+            if not deeper:
+                break
+            branches = deeper
+        return found
+
+
+def narrowness(paths: Collection[str]) -> float:
+    """Estimate how few paths a set of patterns finds: the literal characters of the widest one."""
+    return min((len("".join(_place_of(path)).replace("+", "")) for path in paths), default=float("inf"))
+
+
+def _place_of(pattern: str) -> tuple[str, ...]:
+    """Return the complete segments of a pattern, followed by the start of the next one."""
+    *segments, start = pattern.partition("*")[0].split("/", SEGMENTS_MAX)[:SEGMENTS_MAX]
+    return (*segments, "" if start == "+" else start)

@@ -1,0 +1,132 @@
+"""sys/events: subscriptions, and the settings of the event log.
+
+Source: Vault's page "Event notifications". Vault has no paths, cursors, server-sent events or settings.
+"""
+
+import asyncio
+import importlib
+from typing import TYPE_CHECKING, Annotated, Final
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from conclave.core.context.request_context import RequestContext
+from conclave.core.events.demand import LogSettings, configure_log, log_settings
+from conclave.core.events.emitting import is_recording
+from conclave.core.events.log import Cursor
+from conclave.formats.duration_fields import Seconds
+from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from conclave.sdk.hints import hints
+from conclave.sdk.messages import Stream
+from conclave.system.lifecycle import Lifecycle
+
+if TYPE_CHECKING:
+    from conclave.system.events.hub import Hub
+    from conclave.system.events.subscriber import Wish
+
+CURSOR_HEADER: Final = "X-Conclave-Cursor"
+NO_STREAM: Final = 'a subscription needs a WebSocket, or the header "Accept: text/event-stream"'
+LAST_USE: Final = "this was the last use of the token, and a subscription needs one that stays valid"
+
+
+class SubscribeFields(Struct):
+    """The events of a subscription, and their form."""
+
+    path: Annotated[str, Meta(description="Only events whose path matches this pattern. Can be repeated.")] = ""
+    namespaces: Annotated[
+        list[str], Meta(description="Patterns of child namespaces whose events are included. Can be repeated.")
+    ] = []
+    filter: Annotated[str, Meta(description="Only events for which this expression holds.")] = ""
+    cursor: Annotated[str, Meta(description="Start after this event. The header `Last-Event-ID` has precedence.")] = ""
+    json: Annotated[bool, Meta(description="Send JSON instead of protobuf over a WebSocket.")] = False
+
+
+class ConfigFields(Struct):
+    """How much the event log keeps. Omitted fields stay as they are."""
+
+    retention: Annotated[
+        Seconds | UnsetType, Meta(description="How long a cursor stays valid; one hour by default.")
+    ] = UNSET
+    max_bytes: Annotated[
+        int | UnsetType, Meta(description="The oldest events are deleted beyond this size; 32 MiB by default.")
+    ] = UNSET
+
+
+class EventOperations(Engine):
+    """The part of `sys/` for events; mixed into `System`."""
+
+    type = "system-events"
+    lifecycle: Lifecycle
+    _event_hub: "Hub | None" = None
+
+    @operation("events/subscribe/{event_type...}", read=SubscribeFields, is_local=True)
+    async def subscribe_to_events(self, ctx: RequestContext, event_type: str, body: SubscribeFields) -> Response:
+        """Stream the events of a type, over a WebSocket or as server-sent events."""
+        stream = self._checked_stream(ctx)
+        if self._event_hub is None:
+            await _load("hub")
+        wish = _wish_of(ctx, stream, event_type, body)
+        if ctx.attempt is not None:  # The leader only counts the token's use; see `LocalOperations`.
+            return Response()
+        if wish.is_binary:
+            await _load("binary")
+        from conclave.system.events.hub import Hub  # noqa: PLC0415  (imported in a thread before)
+
+        self._event_hub = self._event_hub or Hub(self.lifecycle.vault)
+        subscriber = await self._event_hub.subscribe(wish)
+        headers = {CURSOR_HEADER: str(subscriber.start)}
+        return Response(download=subscriber, content_type="text/event-stream", headers=headers)
+
+    def _checked_stream(self, ctx: RequestContext) -> Stream:
+        stream = ctx.request.stream
+        if stream is None:
+            raise InvalidRequest(NO_STREAM)
+        if ctx.request.wrap_ttl_seconds:
+            raise InvalidRequest("a subscription cannot be wrapped")
+        if (
+            stream.is_cross_origin and self.lifecycle.vault.http_rules.cors is None
+        ):  # otherwise, the listener has checked
+            raise PermissionDenied("origin not allowed")
+        if ctx.token_record is not None and ctx.token_record.num_uses < 0:
+            raise PermissionDenied(LAST_USE)
+        ctx.require(Feature.EVENTS)
+        return stream
+
+    @operation("events/config", read=True)
+    @hints(title="Event log")
+    def read_events_config(self, ctx: RequestContext) -> Response:
+        """Read the settings of the event log, and whether events are being recorded."""
+        settings = log_settings(ctx.view)
+        return Response(
+            {
+                "max_bytes": settings.size_bytes_max,
+                "recording": is_recording(ctx.view),
+                "retention": settings.retention_seconds,
+            }
+        )
+
+    @operation("events/config", update=ConfigFields)
+    def write_events_config(self, ctx: RequestContext, body: ConfigFields) -> Response:
+        """Change the settings of the event log."""
+        ctx.require(Feature.EVENTS)
+        before = log_settings(ctx.view)
+        retention_seconds = before.retention_seconds if body.retention is UNSET else body.retention
+        size_bytes_max = before.size_bytes_max if body.max_bytes is UNSET else body.max_bytes
+        configure_log(ctx.view, LogSettings(retention_seconds, size_bytes_max))
+        return Response()
+
+
+async def _load(name: str) -> None:
+    """Import a module of this package in a thread."""
+    await asyncio.to_thread(importlib.import_module, f"{__package__}.{name}")
+
+
+def _wish_of(ctx: RequestContext, stream: Stream, event_type: str, body: SubscribeFields) -> "Wish":
+    from conclave.system.events.selection import Selection  # noqa: PLC0415  (imported in a thread before)
+    from conclave.system.events.subscriber import Wish  # noqa: PLC0415  (imported in a thread before)
+
+    paths = stream.paths or ((body.path,) if body.path else ())
+    selection = Selection(event_type.split(",") if event_type else (), paths, body.namespaces, body.filter)
+    text = stream.last_event_id or body.cursor
+    cursor = Cursor.parse(text) if text else None
+    return Wish(ctx.plan, ctx.request, selection, cursor, stream.is_websocket, stream.is_websocket and not body.json)

@@ -1,0 +1,101 @@
+"""The events that a subscriber or a webhook asks for: by type, path, namespace and expression. Pure.
+
+In all patterns, `*` matches any characters. In a path, a segment `+` before the first `*` matches one segment.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from conclave.core.events.emitting import Event
+from conclave.formats.globs import matches_glob
+from conclave.formats.text import clean_value
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.events.filters import parse_filter
+
+PATTERNS_MAX: Final = 256
+"""Of each kind."""
+PATTERN_CHARACTERS_MAX: Final = 1024
+
+
+class Selection:
+    """Valid patterns. An event must match one of each kind.
+
+    Args:
+        types: at least one.
+        paths: within the event's namespace; none selects all.
+        namespaces: those below the subscriber's, relative to it. Its own is always selected.
+        expression: see `filters.py`.
+
+    Raises:
+        InvalidRequest: a pattern or the expression is invalid, or there are too many.
+    """
+
+    __slots__ = ("_exact_paths", "_filter", "_wild_paths", "namespaces", "paths", "types")
+
+    def __init__(
+        self, types: Sequence[str], paths: Sequence[str] = (), namespaces: Sequence[str] = (), expression: str = ""
+    ) -> None:
+        self.types = _checked("event type", map(clean_value, types))
+        self.paths = _checked("path", (clean_value(each).lstrip("/") for each in paths))
+        self.namespaces = _checked("namespace", filter(None, (clean_value(each).strip("/") for each in namespaces)))
+        if not self.types:
+            raise InvalidRequest("did not specify eventType to subscribe to")
+        if any("+" in each.partition("*")[2].split("/")[1:] for each in self.paths):
+            raise InvalidRequest('in a path pattern, "+" cannot follow "*"')
+        self._wild_paths = [each for each in self.paths if "*" in each or "+" in each]
+        self._exact_paths = frozenset(self.paths)
+        self._filter = parse_filter(expression) if expression.strip() else None
+
+    def matches(self, event: Event, namespace_below: str = "", own_namespace: str = "") -> bool:
+        """Whether an event is selected.
+
+        Args:
+            namespace_below: the path of its namespace, relative to the subscriber's: "team/app/".
+            own_namespace: the path of the subscriber's, for expressions.
+        """
+        if not (
+            self.has_namespace(namespace_below) and has_type(self.types, event.type) and self._has_path(event.path)
+        ):
+            return False
+        return self._filter is None or self._filter(
+            {
+                "data_path": event.path,
+                "event_type": event.type,
+                "namespace": own_namespace + namespace_below,
+                "operation": event.full_metadata()["operation"],
+                "source_plugin_mount": event.mount_path,
+            }
+        )
+
+    def has_namespace(self, namespace_below: str) -> bool:
+        return not namespace_below or any(matches_glob(each, namespace_below.rstrip("/")) for each in self.namespaces)
+
+    def _has_path(self, path: str) -> bool:
+        return (
+            not self.paths or path in self._exact_paths or any(_matches_path(each, path) for each in self._wild_paths)
+        )
+
+
+def has_type(patterns: Iterable[str], event_type: str) -> bool:
+    return any(matches_glob(each, event_type) for each in patterns)
+
+
+def _matches_path(pattern: str, path: str) -> bool:
+    while "+" in pattern:
+        wanted, slash, pattern_rest = pattern.partition("/")
+        if "*" in wanted:
+            break
+        segment, path_slash, path = path.partition("/")
+        if wanted not in ("+", segment) or slash != path_slash:
+            return False
+        pattern = pattern_rest
+    return matches_glob(pattern, path)
+
+
+def _checked(kind: str, patterns: Iterable[str]) -> tuple[str, ...]:
+    found = tuple(dict.fromkeys(patterns))
+    if len(found) > PATTERNS_MAX:
+        raise InvalidRequest(f"there are more than {PATTERNS_MAX} {kind} patterns")
+    if not all(0 < len(each) <= PATTERN_CHARACTERS_MAX for each in found):
+        raise InvalidRequest(f"each {kind} pattern has 1 to {PATTERN_CHARACTERS_MAX} characters")
+    return found

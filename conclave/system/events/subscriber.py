@@ -1,0 +1,171 @@
+"""The stream of one subscriber: a bounded queue that the hub fills, and its connection empties.
+
+As server-sent events, its pieces are the bytes of the response. For a WebSocket, each piece is a MessagePack list of
+messages, in which an empty one stands for a ping; the reason for the end is raised.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from functools import cached_property
+from typing import Final, NamedTuple, Protocol
+
+import msgspec
+
+from conclave.core.context.plans import Plan
+from conclave.core.events.emitting import Event
+from conclave.core.events.log import Cursor
+from conclave.core.routing.namespaces import Namespace
+from conclave.sdk.engine import Request
+from conclave.sdk.errors import RequestError
+from conclave.system.events import formats
+from conclave.system.events.access import Access
+from conclave.system.events.index import narrowness
+from conclave.system.events.selection import Selection
+
+WAITING_MAX: Final = 1024
+"""Events that may wait for one subscriber. All subscribers share the bytes of an event."""
+
+
+class Notice:
+    """A decoded event. Each form is encoded once for all subscribers."""
+
+    def __init__(self, cursor: Cursor, namespace: Namespace, event: Event, source: str) -> None:
+        self.cursor = cursor
+        self.namespace = namespace
+        self.event = event
+        self.full_path = namespace.path + event.path
+        self._source = source
+
+    @cached_property
+    def frame(self) -> bytes:
+        return formats.event_frame(self.cursor, self._json())
+
+    @cached_property
+    def line(self) -> bytes:
+        """With a line end, because Vault's command line prints messages as they are."""
+        return self._json() + b"\n"
+
+    @cached_property
+    def protobuf(self) -> bytes:
+        from conclave.system.events.binary import to_protobuf  # noqa: PLC0415  (imported in a thread before)
+
+        return to_protobuf(self.cursor, self.namespace.path, self.event)
+
+    def _json(self) -> bytes:
+        return formats.to_json(self.cursor, self.namespace.path, self.event, self._source)
+
+
+class Wish(NamedTuple):
+    """A request for a subscription.
+
+    Attributes:
+        cursor: None starts with the next event.
+        is_binary: whether a WebSocket's messages are in protobuf.
+    """
+
+    plan: Plan
+    request: Request
+    selection: Selection
+    cursor: Cursor | None
+    is_websocket: bool
+    is_binary: bool
+
+
+class Owner(Protocol):
+    """The hub, as a subscriber sees it."""
+
+    def has_taken(self, subscriber: "Subscriber") -> None:
+        """Note that a subscriber's queue is empty again."""
+
+    def leave(self, subscriber: "Subscriber") -> None:
+        """Forget a subscriber, unless that has happened."""
+
+
+class Subscriber:
+    """One subscription; an SDK `Download`.
+
+    Attributes:
+        start: the cursor at its beginning.
+        cursor: it needs no event up to this one.
+        waiting: the encoded events and heartbeats that its connection has not taken.
+    """
+
+    def __init__(self, owner: Owner, wish: Wish, access: Access, start: Cursor) -> None:
+        self.wish = wish
+        self.access = access
+        self.start = self.cursor = start
+        self.waiting: list[bytes] = []
+        self._owner = owner
+        self._namespace = wish.plan.location.namespace
+        self._arrived = asyncio.Event()
+        self._end: RequestError | None = None
+        self._is_closed = False
+
+    # -- for the hub --
+
+    def paths(self) -> list[str]:
+        """Return patterns that cover the full paths of its events: the narrower of its own and its policies'."""
+        selection = self.wish.selection
+        own = ("*",) if selection.namespaces or not selection.paths else selection.paths
+        return max([self._namespace.path + each for each in own], self.access.paths(), key=narrowness)
+
+    def follows(self, namespace: Namespace) -> bool:
+        """Whether it asks for events of a namespace."""
+        below = namespace.path.removeprefix(self._namespace.path)
+        return namespace.is_within(self._namespace.id) and self.wish.selection.has_namespace(below)
+
+    def wants(self, notice: Notice) -> bool:
+        """Whether it still needs an event, asks for it, and may see it."""
+        own = self._namespace
+        return (
+            notice.cursor > self.cursor
+            and notice.namespace.is_within(own.id)
+            and self.access.permits(notice.full_path, notice.event.type)
+            and self.wish.selection.matches(notice.event, notice.namespace.path[len(own.path) :], own.path)
+        )
+
+    def push(self, notice: Notice) -> None:
+        wish = self.wish
+        self.cursor = notice.cursor
+        self._add(notice.frame if not wish.is_websocket else notice.protobuf if wish.is_binary else notice.line)
+
+    def beat(self) -> None:
+        """Send a heartbeat, unless its connection has something to send anyway."""
+        if not self.waiting:
+            self._add(b"" if self.wish.is_websocket else formats.checkpoint_frame(self.cursor))
+
+    def end(self, reason: RequestError) -> None:
+        """End the stream. Waiting events are dropped; the client's cursor precedes them."""
+        self._end = reason
+        self.waiting = []
+        self._arrived.set()
+
+    def _add(self, encoded: bytes) -> None:
+        self.waiting.append(encoded)
+        self._arrived.set()
+
+    # -- for its connection --
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        """Yield the pieces of the stream."""
+        is_websocket = self.wish.is_websocket
+        join: Callable[[list[bytes]], bytes] = msgspec.msgpack.encode if is_websocket else b"".join
+        if not is_websocket:
+            yield formats.RETRY + formats.checkpoint_frame(self.start)
+        while True:
+            await self._arrived.wait()
+            if self._end is not None or self._is_closed:
+                break
+            self._arrived.clear()
+            taken, self.waiting = self.waiting, []
+            self._owner.has_taken(self)
+            yield join(taken)
+        if self._end is not None:
+            if is_websocket:
+                raise self._end
+            yield formats.end_frame(self._end)
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._arrived.set()
+        self._owner.leave(self)

@@ -95,6 +95,7 @@ nav:
           - Keys: guides/operate/keys.md
           - Automatic unseal: guides/operate/auto-unseal.md
           - Use all cores: guides/operate/workers.md
+          - Stale and expiring secrets: guides/operate/reports.md
           - Quotas: guides/operate/quotas.md
           - Run on Kubernetes: guides/operate/kubernetes.md
           - Encrypt Kubernetes Secrets: guides/operate/kubernetes-secret-encryption.md
@@ -201,3 +202,4 @@ nav:
           - "0027: a log and checkpoints in an external store": internals/adr/0027-external-stores.md
           - "0028: plugins are Python packages in the server's process": internals/adr/0028-plugins.md
           - "0029: events are rows in the replicated state": internals/adr/0029-event-log.md
+          - "0030: read times are notes in memory": internals/adr/0030-read-times.md

@@ -18,6 +18,7 @@ from bench.reporting.tables import Row, Table
 BASE_PORT: Final = 25_400
 FIGURES: Final[tuple[str, ...]] = (
     # One module on each line.
+    "read_times",
 )
 HEADS: Final = ("figure", "baseline", "measured", "ratio", "95 % interval", "range of the rounds", "limit")
 

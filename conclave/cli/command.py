@@ -60,6 +60,7 @@ class Command(NamedTuple):
         arguments: minimum and maximum of their number.
         passes_arguments: whether they are for another program, so that none of them is read as a flag.
         usage_exit_code: the exit code for wrong usage.
+        own_formats: the values of -format that only this command has.
     """
 
     usage: str
@@ -70,6 +71,7 @@ class Command(NamedTuple):
     run: "Callable[[Call], int]"
     passes_arguments: bool = False
     usage_exit_code: int = EXIT_LOCAL
+    own_formats: tuple[str, ...] = ()
 
     @property
     def synopsis(self) -> str:
@@ -88,6 +90,7 @@ def command(
     is_http: bool = True,
     passes_arguments: bool = False,
     usage_exit_code: int = EXIT_LOCAL,
+    own_formats: tuple[str, ...] = (),
 ) -> "Callable[[Callable[[Call], int]], Command]":
     """Turn a function into a command; its docstring becomes the help."""
 
@@ -95,7 +98,7 @@ def command(
         lines = (function.__doc__ or "").strip().split("\n")
         indentation = "    " if sys.version_info < (3, 13) else ""  # later versions remove it when they compile
         text = "\n".join(line.removeprefix(indentation) for line in lines)
-        return Command(usage, text, flags, arguments, is_http, function, passes_arguments, usage_exit_code)
+        return Command(usage, text, flags, arguments, is_http, function, passes_arguments, usage_exit_code, own_formats)
 
     return declare
 
@@ -209,7 +212,8 @@ def run(declared: Command, words: Sequence[str], environment: Mapping[str, str] 
         stdout=sys.stdout,
         stderr=sys.stderr,
     )
-    if any(flag.name == "format" for flag in declared.flags):
+    has_format = any(flag.name == "format" for flag in declared.flags)
+    if has_format and call.flags.text("format").lower() not in declared.own_formats:
         _ = call.format
     if parsed.overlooked:
         late = " ".join(parsed.overlooked)

@@ -140,6 +140,7 @@ REGISTRY: Final = {
     "print token": _AT + "status:print_token",
     "proxy": _AT + "agent:proxy",
     "read": _AT + "generic:read",
+    "report": _AT + "report:report",
     "scan": _AT + "generic:scan",
     "secrets disable": _AT + "secrets_engines:disable",
     "secrets enable": _AT + "secrets_engines:enable",

@@ -1,12 +1,14 @@
 """Times in the form of Vault's API: RFC 3339 in UTC, with nanoseconds without trailing zeros."""
 
 import time
+from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Final
 
 from conclave.formats.durations import NANOSECONDS
 
 SECONDS_OF_A_DAY: Final = 86_400
+_LAST_SECOND: Final = 253_402_300_799  # of the year 9999
 _TWO_DIGITS: Final = tuple(f"{number:02d}" for number in range(60))
 
 
@@ -22,6 +24,22 @@ def rfc3339(time_ns: int) -> str:
     hours, minutes = divmod(minutes, 60)
     fraction = f".{nanoseconds:09d}".rstrip("0") if nanoseconds else ""
     return f"{_date(days)}T{_TWO_DIGITS[hours]}:{_TWO_DIGITS[minutes]}:{_TWO_DIGITS[seconds]}{fraction}Z"
+
+
+def parse_deadline(text: str) -> int:
+    """Return the seconds since 1970 of a time in RFC 3339, or of the start of a date in UTC ("2027-03-01"); 0 for "".
+
+    Raises:
+        ValueError: it has neither form, or is not after 1970.
+    """
+    if not text:
+        return 0
+    moment = datetime.fromisoformat(text.upper())
+    if len(text) == len("2027-03-01"):
+        moment = moment.replace(tzinfo=UTC)
+    if moment.tzinfo is None or not 1 <= moment.timestamp() < _LAST_SECOND + 1:
+        raise ValueError("not a date, or a time with a zone, after 1970")
+    return int(moment.timestamp())
 
 
 @lru_cache(maxsize=4096)  # eleven years: among many secrets, one that is read was written on any day, in any second

@@ -13,6 +13,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 * `databases`, `seals`: the interfaces of the database engine's plugins, and of automatic seals
 * `hints`: what the web interface cannot derive from an operation's declaration
 * `search`: the declaration of secrets that `sys/search` finds
+* `engine.reports`: the declaration of secrets, roles and certificates that reports list
 * `importing`: the translation of an engine's records from a snapshot of Vault or OpenBao
 * `names`: the names that Vault's API fixes
 * `testing`: a server in memory and a pytest fixture, for tests only

@@ -9,7 +9,7 @@ from conclave.formats.globs import matches_glob
 from conclave.formats.gotemplate import Record, Template, TemplateError
 from conclave.formats.redaction import shown_address
 from conclave.formats.text import TextError, clean_value, decode_text, one_word, read_file, variable
-from conclave.formats.timestamps import rfc3339
+from conclave.formats.timestamps import parse_deadline, rfc3339
 
 __all__ = [
     "DATA_KIND",
@@ -32,6 +32,7 @@ __all__ = [
     "libpq",
     "matches_glob",
     "one_word",
+    "parse_deadline",
     "parse_duration_ns",
     "parse_seconds",
     "pem",

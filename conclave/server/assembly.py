@@ -199,6 +199,8 @@ class Server:
         log.info("stopped")
 
     async def _stop_parts(self) -> None:
+        if self.vault.is_active:  # If no other node takes over, this is the last chance to write.
+            await _bounded("storing read times", self.system.reporting.flush(), STEP_DOWN_SECONDS_MAX)
         if self.vault.is_active:
             self._pod_labels.freeze()
             await _bounded("handing leadership over", self.node.step_down(), STEP_DOWN_SECONDS_MAX)
@@ -206,6 +208,7 @@ class Server:
         await self._pod_labels.stop()
         draining = [part.stop() for part in (self.listeners, self._pool) if part is not None]
         await _bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
+        await _bounded("storing read times", self.system.reporting.flush(), STEP_DOWN_SECONDS_MAX)
         await _bounded("the core", self.vault.stop(), STOP_SECONDS_MAX)
         await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
         await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)

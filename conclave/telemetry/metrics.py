@@ -302,6 +302,10 @@ class Metrics:
         self.provider_last_call = LabelledGauge(
             "auth.provider.last_call_ms", "Duration of the last call to a provider.", "mount_point"
         )
+        self.findings = LabelledGauge(
+            "reports.findings", "Findings of the report in all namespaces; counted by the leader, if turned on.", "kind"
+        )
+        self.dropped_reads = Counter("reports.dropped_reads", "Reads that were not recorded for lack of memory.")
         self.audit_request = Summary("audit.log_request", "Time for recording a request on all devices.")
         self.audit_response = Summary("audit.log_response", "Time for recording a response on all devices.")
         self.audit_request_failure = Counter("audit.log_request_failure", "Requests that a device failed to record.")

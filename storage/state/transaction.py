@@ -64,6 +64,10 @@ class Transaction:
                 return own[key]
         return self._overlay.get(key, uncommitted=self.is_writable)
 
+    def is_committed(self, key: bytes) -> bool:
+        """Whether a key has a committed value. This is in no read set, so no change may depend on it."""
+        return self._overlay.get(key, uncommitted=False) is not None
+
     def keys(self, prefix: bytes, start: bytes = b"", limit: int | None = None) -> list[bytes]:
         """Return the keys under a 16-byte prefix from `start` on, in order, as this transaction sees them."""
         own = self._changes.get(prefix)

@@ -111,7 +111,12 @@ OPEN: Final = {
     "sys/wrapping/lookup",
 }
 """What takes no token; each checks for itself what its caller knows: a share, a password, a token in its body."""
-GRANTED: Final = {"read sys/internal/ui/namespaces", "read sys/search", "update sys/policies/check"}
+GRANTED: Final = {
+    "read sys/internal/ui/namespaces",
+    "read sys/reports/findings",
+    "read sys/search",
+    "update sys/policies/check",
+}
 """What every valid token may use without a rule; each shows only what the token's policies allow."""
 SAY_THAT_IT_WRAPS_NOTHING: Final = {"update sys/wrapping/rewrap", "update sys/wrapping/unwrap"}
 """These reject an unknown token in words of their own: clients tell by them that something was unwrapped before."""
@@ -176,6 +181,7 @@ def test_a_token_that_may_not_is_rejected_everywhere(mount: str, kind: str) -> N
     answered = {name for name, outcome in outcomes.items() if not isinstance(outcome, PermissionDenied)}
     assert answered <= SAY_THAT_IT_WRAPS_NOTHING | (GRANTED if kind == "without rights" else set())
     served = {name: outcome.data for name, outcome in outcomes.items() if isinstance(outcome, Response)}
+    assert not served.pop("read sys/reports/findings", {}).get("findings")
     assert served in ({}, {"read sys/internal/ui/namespaces": {}})  # the other granted ones need fields
 
 

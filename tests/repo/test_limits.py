@@ -11,6 +11,7 @@ from conclave.api.protocol import head, translate
 from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
 from conclave.api.ui.pages.kv import form as kv_form
+from conclave.api.ui.pages.reports import DOWNLOAD_BYTES_MAX
 from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.cluster.external.node import CUT_OFF_SILENCES
 from conclave.cluster.external.stores.postgresql import statements, table
@@ -26,6 +27,7 @@ from conclave.core.search.indexes import INDEX_BYTES_MAX
 from conclave.core.search.searching import PAGE_BYTES_MAX
 from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens import roles as token_roles
+from conclave.core.uses.notes import NOTES_BYTES_MAX
 from conclave.crypto import primitives
 from conclave.engines import nomad, totp
 from conclave.engines.aws import roles as aws_roles
@@ -45,6 +47,7 @@ from conclave.engines.kubernetes_signer.rules import PATTERNS_MAX
 from conclave.engines.kv import importing as kv_importing
 from conclave.engines.kv import records as kv_records
 from conclave.engines.kv import v2
+from conclave.engines.kv.reports import OWNER_CHARACTERS_MAX
 from conclave.engines.pki.acme import accounts, jws, limits, orders, validation
 from conclave.engines.pki.acme import routes as acme_routes
 from conclave.engines.pki.encoding import fields as pki_fields
@@ -101,6 +104,9 @@ from conclave.system import seals as seal_services
 from conclave.system.backup import founding
 from conclave.system.importing import imports as snapshot_imports
 from conclave.system.importing import marker
+from conclave.system.reports import survey
+from conclave.system.reports.operations import FINDINGS_MAX
+from conclave.system.reports.recording import BATCH_NOTES_MAX
 from conclave.system.routes import namespace_seals, search
 from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
@@ -169,6 +175,9 @@ FIGURES: dict[str, list[float]] = {
     "`kv export`, `kv import`": [DATA_BYTES_MAX, VERSION_NUMBER_MAX, inputs.TEXT_CHARACTERS_MAX, manifests.DEPTH_MAX],
     "search": [search.QUERY_CHARACTERS_MAX, search.WORDS_MAX, search.RESULTS_MAX, PAGE_BYTES_MAX],
     "search indexes": [INDEX_BYTES_MAX],
+    "page of a report": [FINDINGS_MAX, survey.PAGE_BYTES_MAX, survey.EXAMINED_MAX, DOWNLOAD_BYTES_MAX],
+    "notes of reads": [NOTES_BYTES_MAX, BATCH_NOTES_MAX],
+    "owner of a secret": [OWNER_CHARACTERS_MAX],
     "transit key": [keyset.VERSIONS_MAX, keyset.VERSIONS_BYTES_MAX],
     "transit batch": [batches.ITEMS_MAX],
     "ssh request": [ssh_roles.BODY_BYTES_MAX, ssh_rules.PRINCIPALS_MAX],

@@ -197,7 +197,9 @@ ENGINE_RECORDS = {
     "kv-v2: data/{path...}": Record(
         "data/a", {"data": {}}, samples={"data": {"Key": [1, "<é>", None]}}, unread={"options", "version"}
     ),
-    "kv-v2: metadata/{path...}": Record("metadata/a", {"max_versions": 1}, unread={"metadata_cas"}),
+    "kv-v2: metadata/{path...}": Record(
+        "metadata/a", {"max_versions": 1}, samples={"expire_time": "2040-01-01T00:00:00Z"}, unread={"metadata_cas"}
+    ),
     "ldap: config": Record(
         "config",
         LDAP,
@@ -663,6 +665,7 @@ SYSTEM_RECORDS = {
     "sys: internal/counters/config": setting(
         "internal/counters/config", samples={"enabled": "enable", "retention_months": 50}
     ),
+    "sys: reports/config": setting("reports/config", samples={"flush_interval": 30}),
     "sys: loggers": Record("loggers", {"level": "warn"}, **LEVEL),
     "sys: loggers/{name}": Record("loggers/sample", {"level": "warn"}, **LEVEL),
     "sys: raw/{path...}": Record("raw/logical/$secrets/a", {"value": "a"}, unread={"encoding"}),

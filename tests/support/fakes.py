@@ -136,6 +136,13 @@ class FakeContext(FeatureGates):
     def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
         """Record nothing, like a server without subscribers."""
 
+    def note_use(self, stored: object, name: str) -> None:
+        """Note nothing, like a server that does not record reads."""
+
+    def last_use_ns(self, stored: object, name: str) -> int:
+        del stored, name
+        return 0
+
     def warn(self, text: str) -> None:
         self.warnings.append(text)
 

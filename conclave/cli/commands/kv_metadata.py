@@ -15,7 +15,10 @@ _SETTINGS: Final = (
     Flag("cas-required", "Require -cas for every write.", Kind.BOOLEAN),
     Flag("custom-metadata", "A custom metadata entry, as name=value. Can be repeated.", Kind.PAIRS),
     Flag("delete-version-after", "Time after which versions are deleted.", Kind.DURATION),
+    Flag("expire-time", 'When the value stops working, for reports: 2027-03-01, or RFC 3339; "" removes it.'),
     Flag("max-versions", "Number of versions to keep; 0: the engine's setting.", Kind.INTEGER),
+    Flag("owner", 'The person or team that looks after the secret, for reports; "" removes it.'),
+    Flag("rotation-period", "Age of the newest version at which reports call it overdue; 0: never.", Kind.DURATION),
 )
 _REMOVE: Final = Flag("remove-custom-metadata", "A custom metadata entry to remove. Can be repeated.", Kind.STRINGS)
 
@@ -48,7 +51,7 @@ def get(call: Call) -> int:
 def put(call: Call) -> int:
     """Set the metadata of a secret, which may not have any versions yet.
 
-    $ conclave kv metadata put -mount=secret -max-versions=5 -custom-metadata=owner=ops app
+    $ conclave kv metadata put -mount=secret -max-versions=5 -owner=ops -rotation-period=90d app
     """
     path = versioned(call).api_path("metadata")
     with doing(f"Error writing data to {path}"):
@@ -77,6 +80,10 @@ def settings_body(flags: Values) -> dict[str, Any]:
         body["delete_version_after"] = format_duration_ns(flags.integer("delete-version-after"))
     if flags.is_given("max-versions"):
         body["max_versions"] = flags.integer("max-versions")
+    for name in filter(flags.is_given, ("expire-time", "owner")):
+        body[name.replace("-", "_")] = flags.text(name)
+    if flags.is_given("rotation-period"):
+        body["rotation_period"] = format_duration_ns(flags.integer("rotation-period"))
     removed = dict.fromkeys(flags.strings("remove-custom-metadata"))
     if flags.pairs("custom-metadata") or removed:
         body["custom_metadata"] = {**flags.pairs("custom-metadata"), **removed}

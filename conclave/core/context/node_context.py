@@ -8,6 +8,7 @@ from typing_extensions import override
 
 from conclave.core.context.request_context import Runtime
 from conclave.sdk.engine import Context, MountInfo, Request, Response, Step, Storage
+from conclave.sdk.engine.reports import Stored
 from conclave.sdk.feature_gates import FeatureGates
 
 T = TypeVar("T")
@@ -53,6 +54,14 @@ class NodeContext(FeatureGates, Context):
     @override
     def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
         raise AssertionError("an operation of sealed nodes has no events")
+
+    @override
+    def note_use(self, stored: Stored, name: str) -> None:
+        raise AssertionError("an operation of sealed nodes has no storage")
+
+    @override
+    def last_use_ns(self, stored: Stored, name: str) -> int:
+        raise AssertionError("an operation of sealed nodes has no storage")
 
     @override
     async def in_thread(self, work: Callable[[], T]) -> T:

@@ -29,6 +29,9 @@ from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, normali
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.threads.pool import NODE, Requester
 from conclave.core.tokens.store import TokenRecord
+from conclave.core.uses.notes import Notes
+from conclave.core.uses.times import NotingRecords, ReportedRecords, read_times
+from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.engine import (
     Context,
     Engine,
@@ -43,6 +46,7 @@ from conclave.sdk.engine import (
     Storage,
     TokenView,
 )
+from conclave.sdk.engine.reports import Stored
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.feature_gates import FeatureGates
 from conclave.sdk.jwt import PublicKey
@@ -72,7 +76,13 @@ class LeaderServices(Protocol):
 
 
 class Runtime(Protocol):
-    """What contexts need from their process, which is a node's main process or a worker."""
+    """What contexts need from their process, which is a node's main process or a worker.
+
+    Attributes:
+        uses: the reads of secrets and the uses of roles; None unless they are recorded.
+    """
+
+    uses: Notes | None = None
 
     @property
     def leader_services(self) -> LeaderServices:
@@ -153,7 +163,13 @@ class RequestContext(FeatureGates, MountContext):
     @override
     def storage(self) -> Storage:
         if self._storage is None:
-            self._storage = self.view.mount_storage(self.mount.uuid)
+            view, engine, uuid = self.view, self.plan.engine, self.mount.uuid
+            if not view.transaction.is_writable or engine is None or not engine.reported:
+                self._storage = view.mount_storage(uuid)
+            elif self.runtime.uses is None:
+                self._storage = ReportedRecords(view.mount_storage(uuid), engine.reported)
+            else:
+                self._storage = NotingRecords(view, uuid, engine.reported, self.runtime.uses)
         return self._storage
 
     @property
@@ -220,6 +236,19 @@ class RequestContext(FeatureGates, MountContext):
         info = self.mount
         if is_recording(self.view):
             emit(self.view, event_type, info.path + path, metadata, self.view.router.by_uuid.get(info.uuid))
+
+    @override
+    def note_use(self, stored: Stored, name: str) -> None:
+        uses = self.runtime.uses
+        if uses is not None:
+            uses.add(self.mount.uuid, stored, name, self.now_ns)
+
+    @override
+    def last_use_ns(self, stored: Stored, name: str) -> int:
+        if self.runtime.uses is None:
+            return 0
+        name = name.lower() if stored.is_lower_case else name
+        return read_times(self.view, self.mount.uuid, stored.directories, name).used_ns // NANOSECONDS * NANOSECONDS
 
     def keep_response_out_of_log(self) -> None:
         """Do not record the response for the node that has forwarded the request; it is lost if this leader fails."""

@@ -62,6 +62,7 @@ class RpcKind(IntEnum):
     UPLOAD = 2  # see uploads.py
     WRAP = 3  # requires a leader with `Peer.protocol` 1 or more
     DEMAND = 4  # see event_demand.py; requires `Feature.EVENTS`
+    USES = 5  # see system/reports/recording.py; requires `Feature.READ_TIMES`
 
 
 class Reply(IntEnum):
@@ -134,10 +135,15 @@ class Takes(Protocol):
 
 
 class Forwarder:
-    """Both sides of forwarding on one node."""
+    """Both sides of forwarding on one node.
+
+    Attributes:
+        store_uses: stores the encoded notes of another node, and tells whether that is done.
+    """
 
     uploads: Takes
     record_demand: Callable[[], Awaitable[bool]]
+    store_uses: Callable[[bytes], Awaitable[bool]]
 
     def __init__(
         self, peers: Peers, executor: Executor, monotonic_seconds: Callable[[], float], store_fault: Callable[[], str]
@@ -226,6 +232,15 @@ class Forwarder:
         reply = await self._call(RpcRequest(VERSION, RpcKind.DEMAND, b""), timeout_seconds=DEMAND_SECONDS_MAX)
         return reply.reply is Reply.RESPONSE
 
+    async def send_uses(self, notes: bytes) -> bool:
+        """Let the leader store encoded notes, which is safe to repeat; return whether it has.
+
+        Raises:
+            NotLeader, Unreachable: there was no response.
+        """
+        rpc = RpcRequest(VERSION, RpcKind.USES, b"", piece=notes)
+        return (await self._call(rpc, timeout_seconds=RESPONSE_SECONDS_MAX)).reply is Reply.RESPONSE
+
     async def _call(self, rpc: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
         body = msgspec.msgpack.encode(rpc)
         return _response.decode(await self._peers.call_leader(body, timeout_seconds=timeout_seconds))
@@ -239,6 +254,9 @@ class Forwarder:
             return msgspec.msgpack.encode(await self.uploads.serve(rpc, sender))
         if rpc.kind is RpcKind.DEMAND:
             reply = Reply.RESPONSE if await self.record_demand() else Reply.UNKNOWN
+            return msgspec.msgpack.encode(LeaderReply(VERSION, reply))
+        if rpc.kind is RpcKind.USES:
+            reply = Reply.RESPONSE if await self.store_uses(rpc.piece) else Reply.UNKNOWN
             return msgspec.msgpack.encode(LeaderReply(VERSION, reply))
         if rpc.kind in (RpcKind.EXECUTE, RpcKind.WRAP) and rpc.request is not None:
             rpc.request.forwarded_by = sender

@@ -12,6 +12,7 @@ from conclave.core.request import activity, namespace_routing, wrapping
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Auth, Feature, Login, MountInfo, Request, Response
+from conclave.sdk.engine.reports import Stored
 from conclave.sdk.names import ROOT_NAME
 from conclave.telemetry.metrics import Metrics, ttl_label
 
@@ -49,6 +50,10 @@ class Completion:
         mount, demand = plan.location.mount, None
         assert plan.info is not None, "a login comes from an auth method's mount"
         assert mount is not None, "as above"
+        if self._runtime.uses is not None and login.role and plan.engine is not None:
+            roles = next((each for each in plan.engine.reported if isinstance(each, Stored)), None)
+            if roles is not None:
+                self._runtime.uses.add(mount.uuid, roles, login.role, view.now_ns)
         if is_enforced(view):
             demand = self.second_factors.challenge(view, mount, login, request)  # this confirms it, too
         elif login.confirm is not None:

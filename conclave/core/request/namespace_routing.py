@@ -41,7 +41,7 @@ _SUFFIX: Final = re.compile(rb"\.[A-Za-z0-9]{6}\b")
 _IN_NAMESPACES: Final = re.compile(
     r"sys/(auth|capabilities(-accessor|-self)?|events/subscribe|internal/(counters|help|specs|ui)|leases|locked-users|mfa|mounts"
     r"|namespaces|plugins/(catalog|reload/backend)|policies|policy|remount|renew|revoke(-force|-prefix)?|search|tools"
-    r"|version-history|wrapping)(/|\Z)"
+    r"|reports/findings|version-history|wrapping)(/|\Z)"
 )
 """The parts of `sys/` that every namespace has. A new part exists only in the root namespace until it is added here."""
 _OF_NODES: Final = re.compile(

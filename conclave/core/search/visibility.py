@@ -100,6 +100,24 @@ class Visibility:
         """Whether the token can know no name at all."""
         return self._top.listed is Detail.NOTHING and not any(branch.granted for branch in self._top.branches)
 
+    def access(self, path: str) -> Access:
+        """Return the access to one secret."""
+        place, name = self._descend(path)
+        return self._secret_in(place, bisect_right(place.bounds, name), name) if isinstance(place, _Folder) else place
+
+    def hides(self, folder: str) -> bool:
+        """Whether it is certain that the token sees nothing below a folder ("a/b/")."""
+        return self._descend(folder)[0] == _NO_ACCESS
+
+    def _descend(self, path: str) -> tuple[_Folder | Access, str]:
+        """Return the folder of a path, or the access to all secrets in it; and the last name of the path."""
+        *folders, last = path.split("/")
+        place: _Folder | Access = self._top
+        for name in folders:
+            if isinstance(place, _Folder):
+                place = self._folder_in(place, bisect_right(place.bounds, f"{name}/"), name)
+        return place, last
+
     def runs(self, entries: list[Entry]) -> Iterator[tuple[Access, list[Entry]]]:
         """Divide sorted entries into runs with the same access."""
         start = 0

@@ -6,6 +6,8 @@
 Source: Vault's page "AWS secrets engine (API)"; the API references of IAM and STS.
 """
 
+from typing import Final
+
 import msgspec
 from typing_extensions import override
 
@@ -15,12 +17,16 @@ from conclave.engines.aws.roles import IAM_USER, Role, RoleOperations, credentia
 from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
 from conclave.sdk import Context, Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, hints, operation
 from conclave.sdk.connectors.aws import ROOT_TASK
+from conclave.sdk.engine.reports import roles_in
+
+REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
 
 class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     """Credentials for AWS: IAM users, assumed roles, federation and session tokens, and static roles."""
 
     type = "aws"
+    reported = (REPORTED_ROLES, static_roles.REPORTED_STATIC_ROLES)
     importer = "conclave.engines.aws.importing:AwsImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
@@ -66,6 +72,7 @@ async def _issue(ctx: MountContext, name: str, body: Issue, *, is_sts: bool) -> 
     role = ctx.storage.get(f"role/{name}", Role)
     if role is None:
         raise InvalidRequest(f'Role "{name}" not found')
+    ctx.note_use(REPORTED_ROLES, name)
     kind = credential_type(role, is_sts=is_sts)
     warn_of_unused(ctx, body, kind)
     return await (users.issue(ctx, name, role) if kind == IAM_USER else issue_session(ctx, name, role, kind, body))

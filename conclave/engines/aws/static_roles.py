@@ -40,6 +40,7 @@ from conclave.sdk.connectors.aws.access_keys import (
 from conclave.sdk.connectors.aws.root_key import TARGET
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import hash_text
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
 
 T = TypeVar("T")
@@ -50,6 +51,7 @@ PERIOD_SECONDS_MAX: Final = 100 * 365 * 24 * 3600
 _ATTEMPTS: Final = "static-attempt/"
 _OWNERS: Final = "static-user/"
 _SUBJECT: Final = "the static role"
+REPORTED_STATIC_ROLES: Final = roles_in(ROLES, area="static-roles/")
 
 
 class StaticRole(Struct, frozen=True, array_like=True):
@@ -166,6 +168,7 @@ class StaticRoleOperations(Engine):
         role = ctx.storage.get(ROLES + name, StaticRole)
         if role is None or role.key is None:
             raise NotFound
+        ctx.note_use(REPORTED_STATIC_ROLES, name)
         return Response(
             {"access_key": role.key.access_key, "expiration": rfc3339(role.due_ns), "secret_key": role.key.secret_key}
         )

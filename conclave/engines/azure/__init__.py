@@ -51,11 +51,13 @@ from conclave.sdk.connectors.azure.resource_ids import check_guid
 from conclave.sdk.connectors.azure.rotation import finish_rotation, retried_alone, rotate_root
 from conclave.sdk.connectors.azure.session import Session
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS
 
 TARGET: Final = "azure"
 PASSWORD_SECONDS: Final = 10 * 365 * 86_400
 """The lifetime of a password in Azure without `explicit_max_ttl`, as in Vault; its lease removes it earlier."""
+REPORTED_ROLES: Final = roles_in("roles/", is_lower_case=True)
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -87,6 +89,7 @@ class Azure(Engine):
     """Service principals of Azure."""
 
     type = "azure"
+    reported = (REPORTED_ROLES,)
     importer = "conclave.engines.azure.importing:AzureImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
@@ -184,6 +187,7 @@ class Azure(Engine):
         role = ctx.storage.get(role_path(name), Role)
         if role is None:
             raise InvalidRequest(f"role '{name.lower()}' does not exist")
+        ctx.note_use(REPORTED_ROLES, name)
         azure, expires_ns = _session(ctx), ctx.now_ns + (role.explicit_max_ttl or PASSWORD_SECONDS) * NANOSECONDS
         held = Credential(name.lower(), f"vault-{new_uuid(ctx.random)}", bool(role.application_object_id), expires_ns)
         lease = await ctx.begin_lease(held, ttl_seconds=role.ttl, max_ttl_seconds=role.lease_max_ttl, target=TARGET)

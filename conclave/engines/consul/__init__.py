@@ -37,6 +37,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.connectors.acl_client import BOOTSTRAP_PATH, Access, AclClient, Id, bootstrap, checked_access
 from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import clean_value, shown_address
 
 HEADER: Final = "X-Consul-Token"
@@ -45,6 +46,7 @@ TARGET: Final = "consul"
 _NO_SUCH_TOKEN: Final = (b"Cannot find token", b"Consul Enterprise feature")
 """In responses to a deletion. "ACL not found" is not among them: it is about the engine's own token."""
 _REMOVED_API: Final = frozenset({404, 405, 410})
+REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -105,6 +107,7 @@ class Consul(Engine):
     """ACL tokens of Consul."""
 
     type = "consul"
+    reported = (REPORTED_ROLES,)
     importer = "conclave.engines.consul.importing:ConsulImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
@@ -164,6 +167,7 @@ class Consul(Engine):
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
             raise InvalidRequest(f'role "{name}" not found')
+        ctx.note_use(REPORTED_ROLES, name)
         _config(ctx)
         token = Token(name, new_uuid(ctx.random), role.is_legacy, role.namespace, role.partition)
         description = f"Vault {name} {ctx.token.display_name if ctx.token else ''} {ctx.now_ns}"

@@ -50,18 +50,22 @@ from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.databases import NameTaken, Plugin, scanned
 from conclave.sdk.databases.pool import OPEN_MAX
 from conclave.sdk.databases.statements import has_statements, plain_name, takes_any_name
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cron import is_new_form
 from conclave.sdk.formats import NANOSECONDS
 
 UNIQUE = "Role and Static Role names must be unique"
 PREEXISTING_SECONDS: Final = 30 * 86_400
 """How long a `PreexistingAccount` record stays. It is needed for seconds, unless the cluster stops just then."""
+REPORTED_ROLES: Final = roles_in("role/", area="roles/")
+REPORTED_STATIC_ROLES: Final = roles_in("static-role/", area="static-roles/")
 
 
 class Database(Engine):
     """Accounts in PostgreSQL, MySQL, MariaDB, MongoDB, Redis and Valkey."""
 
     type = "database"
+    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES)
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     swept = "spared/"
@@ -193,6 +197,7 @@ class Database(Engine):
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
+        ctx.note_use(REPORTED_ROLES, name)
         connection = rotation.connection_of(ctx, role.db_name, name)
         if role.credential_type != "password":
             raise InvalidRequest(f'unsupported credential_type: "{role.credential_type}"')
@@ -294,6 +299,7 @@ class Database(Engine):
         role = ctx.storage.get(static_path(name), StaticRole)
         if role is None or not role.rotated_ns:
             raise InvalidRequest(f"unknown role: {name}")
+        ctx.note_use(REPORTED_STATIC_ROLES, name)
         return Response(rotation.shown_credentials(role, ctx.now_ns))
 
     @operation("rotate-role/{name}", update=True)

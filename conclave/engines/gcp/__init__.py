@@ -18,9 +18,9 @@ Source: Vault's API page "Google Cloud secrets engine".
 from typing_extensions import override
 
 from conclave.engines.gcp.cleanups import CLEANUP_TASK, clean_up
-from conclave.engines.gcp.impersonated import IMPERSONATED, ImpersonatedOperations
+from conclave.engines.gcp.impersonated import IMPERSONATED, REPORTED_IMPERSONATED, ImpersonatedOperations
 from conclave.engines.gcp.issuing import IssuingOperations
-from conclave.engines.gcp.records import ROLESET, STATIC
+from conclave.engines.gcp.records import REPORTED, ROLESET, STATIC
 from conclave.engines.gcp.rolesets import RolesetOperations
 from conclave.engines.gcp.settings import ConfigOperations
 from conclave.engines.gcp.static_accounts import StaticAccountOperations
@@ -31,6 +31,7 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
     """Access tokens and keys of Google Cloud's service accounts."""
 
     type = "gcp"
+    reported = (*REPORTED.values(), REPORTED_IMPERSONATED)
     importer = "conclave.engines.gcp.importing:GcpImporter"
     unlisted = ("token/", "key/", "rolesets", "static-accounts", "impersonated-accounts")
 

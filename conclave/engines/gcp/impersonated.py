@@ -30,12 +30,14 @@ from conclave.sdk import (
 from conclave.sdk.connectors.google.api import Bearer, result
 from conclave.sdk.connectors.google.credentials import account_name
 from conclave.sdk.connectors.google.mounts import google_of
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import Seconds
 
 IMPERSONATED: Final = "impersonated-account"
 TOKEN_SECONDS: Final = 3600
 TOKEN_SECONDS_MAX: Final = 12 * 3600
 """Google's limit; more than an hour needs an organization policy."""
+REPORTED_IMPERSONATED: Final = roles_in(f"{IMPERSONATED}/")
 
 
 class Impersonated(Struct, frozen=True, array_like=True):
@@ -117,6 +119,7 @@ class ImpersonatedOperations(Engine):
         account, config = ctx.storage.get(f"{IMPERSONATED}/{name}", Impersonated), config_of(ctx)
         if account is None:
             raise accounts.missing(f"{IMPERSONATED}/{name}")
+        ctx.note_use(REPORTED_IMPERSONATED, name)
         seconds = min(account.ttl or config.ttl or TOKEN_SECONDS, TOKEN_SECONDS_MAX)
         if 0 < config.max_ttl < seconds:
             seconds = config.max_ttl

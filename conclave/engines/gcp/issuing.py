@@ -13,7 +13,7 @@ from msgspec import Meta, Struct, structs
 from typing_extensions import override
 
 from conclave.engines.gcp.accounts import missing
-from conclave.engines.gcp.records import KEYS, ROLESET, STATIC, TOKENS, Account
+from conclave.engines.gcp.records import KEYS, REPORTED, ROLESET, STATIC, TOKENS, Account
 from conclave.engines.gcp.settings import config_of
 from conclave.sdk import (
     NOT_SECRET,
@@ -120,6 +120,8 @@ def _account(ctx: Context, path: str, secret_type: str) -> Account:
     if account.secret_type != secret_type:
         secrets = "access tokens" if secret_type == TOKENS else "service account keys"
         raise InvalidRequest(f"{path} cannot generate {secrets} (has secret type {account.secret_type})")
+    kind, _, name = path.partition("/")
+    ctx.note_use(REPORTED[kind], name)
     return account
 
 

@@ -16,11 +16,13 @@ from conclave.sdk.connectors.google.api import ServiceAccount
 from conclave.sdk.connectors.google.credentials import Credentials
 from conclave.sdk.connectors.google.keys import Key
 from conclave.sdk.crypto import hash_text
+from conclave.sdk.engine.reports import roles_in
 
 ROLESET: Final = "roleset"
 STATIC: Final = "static-account"
 TOKENS: Final = "access_token"
 KEYS: Final = "service_account_key"
+REPORTED: Final = {kind: roles_in(f"{kind}/") for kind in (ROLESET, STATIC)}
 
 
 class TokenKey(Struct, frozen=True, array_like=True):
@@ -77,6 +79,6 @@ def wanted_roles(storage: Storage, email: str) -> dict[Resource, set[str]]:
     wanted: dict[Resource, set[str]] = {}
     for name in storage.list(f"holder/{email}"):
         account = storage.get(f"{STATIC}/{name}", Account)
-        for resource, roles in by_resource(account.bindings if account else {}).items():
-            wanted.setdefault(resource, set()).update(roles)
+        for resource, granted in by_resource(account.bindings if account else {}).items():
+            wanted.setdefault(resource, set()).update(granted)
     return wanted

@@ -46,6 +46,7 @@ from conclave.sdk.connectors.kubernetes_client import (
 )
 from conclave.sdk.connectors.kubernetes_objects import stored_selector
 from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, format_duration
 
 NAME_TEMPLATE: Final = (
@@ -57,6 +58,8 @@ UIDS_KEPT_SECONDS: Final = 3600
 _NO_HOST: Final = (
     "1 error occurred:\n\t* kubernetes_host was unset and could not be determined from environment variables\n\n"
 )
+
+REPORTED_ROLES: Final = roles_in("role/", area="roles/", is_lower_case=True)
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -111,6 +114,7 @@ class Kubernetes(Engine):
     """Tokens of service accounts, and accounts with roles and bindings that are deleted with their lease."""
 
     type = "kubernetes"
+    reported = (REPORTED_ROLES,)
     importer = "conclave.engines.kubernetes.importing:KubernetesImporter"
     calls_outside = True
     swept = "created/"
@@ -210,6 +214,7 @@ class Kubernetes(Engine):
         role = ctx.storage.get(role_path(name), Role)
         if role is None:
             raise InvalidRequest(f"role '{name.lower()}' does not exist")
+        ctx.note_use(REPORTED_ROLES, name)
         namespace = body.kubernetes_namespace or role.only_namespace
         if not namespace:
             raise InvalidRequest("'kubernetes_namespace' is required unless the role allows exactly one namespace")

@@ -57,6 +57,14 @@ Change: TypeAlias = Callable[[Version, int], Version]
 """Returns a changed version; the number is that of the change's author."""
 
 
+class Upkeep(Struct, array_like=True, frozen=True, gc=False):
+    """Who looks after a secret, and its deadlines. They only affect reports. New fields go last, with defaults."""
+
+    owner: str = ""
+    expires_seconds: int = 0  # since 1970; 0: never
+    rotation_period_seconds: int = 0
+
+
 class Secret(Struct, array_like=True, frozen=True):
     """The metadata of a secret. New fields go last, with defaults."""
 
@@ -75,6 +83,7 @@ class Secret(Struct, array_like=True, frozen=True):
     older_data: dict[int, bytes] = {}  # the same for others, by number, oldest first
     authors: dict[int, Author] = {}
     updated_by: int = 0
+    upkeep: Upkeep | None = None
 
 
 class Config(Struct, array_like=True, frozen=True):

@@ -7,7 +7,7 @@ readers how long to use it; nothing expires here. Source: Vault's API page "KV s
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.kv import search
+from conclave.engines.kv import reports, search
 from conclave.sdk import (
     Context,
     Engine,
@@ -34,6 +34,7 @@ class KvV1(Engine):
     importer = "conclave.engines.kv.importing:KvV1Importer"
     preparable = frozenset({"write"})
     searchable = search.UNVERSIONED_ONLY
+    reported = (reports.UNVERSIONED_ONLY,)
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
@@ -49,6 +50,7 @@ class KvV1(Engine):
         data = None if not path or path.endswith("/") else ctx.storage.get(f"data/{path}")
         if data is None:
             raise NotFound
+        ctx.note_use(reports.UNVERSIONED_ONLY, path)
         return Response(
             msgspec.Raw(data), lease=Lease("", _ttl_seconds(data) or ctx.mount.default_lease_ttl_seconds, False)
         )

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct
 from typing_extensions import override
 
-from conclave.engines.kv import search, upgrade
+from conclave.engines.kv import reports, search, upgrade
 from conclave.engines.kv.authors import describe_author
 from conclave.engines.kv.records import (
     REMOVED_MAX,
@@ -138,6 +138,9 @@ class MetadataWrite(Settings):
         dict[str, str] | None, Meta(description="Free text by name; replaces the current entries.")
     ] = None
     metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
+    owner: reports.Owner = None
+    expire_time: reports.ExpireTime = None
+    rotation_period: reports.RotationPeriod = None
 
 
 class MetadataPatch(Settings):
@@ -148,6 +151,9 @@ class MetadataPatch(Settings):
     ] = None
     custom_metadata: Annotated[dict[str, Any] | None, Meta(description="Entries to set; null removes an entry.")] = None
     metadata_cas: Annotated[int | None, Meta(description="The version of the metadata to replace.")] = None
+    owner: reports.Owner = None
+    expire_time: reports.ExpireTime = None
+    rotation_period: reports.RotationPeriod = None
 
 
 _METADATA_NAMES: Final = frozenset(field.encode_name for field in msgspec.structs.fields(MetadataWrite))
@@ -163,6 +169,7 @@ class Kv(Engine):
     unlisted = ("data/", "delete/", "destroy/", "detailed-metadata", "metadata", "subkeys/", "undelete/", "{path...}")
     preparable = frozenset({"write", "patch"})
     searchable = search.VERSIONED
+    reported = (reports.VERSIONED,)
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
@@ -202,6 +209,7 @@ class Kv(Engine):
         if not version.is_readable(ctx.now_ns):
             return Response(Raw(b'{"data":null,"metadata":' + about + b"}"), status=404)
         data = data_of(ctx.storage, path, secret, number)
+        ctx.note_use(reports.VERSIONED, path)
         return Response(Raw(b'{"data":' + data + b',"metadata":' + about + b"}"))
 
     @operation("data/{path...}", update=Write, body_bytes_max=SENT_BYTES_MAX)
@@ -322,7 +330,8 @@ class Kv(Engine):
         secret = load(ctx, path)
         if secret is None:
             raise NotFound
-        return Response(_describe_secret(secret))
+        read_ns = ctx.last_use_ns(reports.VERSIONED, path)
+        return Response(_describe_secret(secret) | ({"last_read_time": rfc3339(read_ns)} if read_ns else {}))
 
     @operation("metadata/{path...}", update=MetadataWrite)
     def write_metadata(self, ctx: Context, path: str, body: MetadataWrite) -> Response:
@@ -529,8 +538,10 @@ def _save_metadata(
     if body.metadata_cas is None and (secret.metadata_cas_required or config.metadata_cas_required):
         raise InvalidRequest("metadata check-and-set parameter required for this call")
     _check_custom_metadata(custom or {})
+    sent = {name: getattr(body, name) for name in _METADATA_NAMES.intersection(ctx.request.parameters())}
     changed = msgspec.structs.replace(
         secret,
+        upkeep=reports.changed_upkeep(secret.upkeep, sent),
         updated_ns=ctx.now_ns,
         custom_metadata=custom or None,
         metadata_version=secret.metadata_version + 1,
@@ -632,6 +643,7 @@ def _describe_secret(secret: Secret) -> dict[str, Any]:
             }
             for number, version in secret.versions.items()
         },
+        **reports.describe_upkeep(secret.upkeep),
     }
 
 

@@ -11,9 +11,15 @@ from typing_extensions import override
 
 from conclave.engines.ldap.accounts import run_password_task
 from conclave.engines.ldap.config import ROOT_TASK, ConfigOperations, renew_root
-from conclave.engines.ldap.dynamic_roles import DynamicLease, DynamicRoleOperations, delete_entries, renewed
-from conclave.engines.ldap.library import LibraryLease, LibraryOperations, renewed_loan, revoke_loan
-from conclave.engines.ldap.static_roles import StaticRoleOperations
+from conclave.engines.ldap.dynamic_roles import (
+    REPORTED_ROLES,
+    DynamicLease,
+    DynamicRoleOperations,
+    delete_entries,
+    renewed,
+)
+from conclave.engines.ldap.library import REPORTED_LIBRARIES, LibraryLease, LibraryOperations, renewed_loan, revoke_loan
+from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRoleOperations
 from conclave.sdk import Context, HeldLease, Lease, MountContext, Step
 
 
@@ -21,6 +27,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
 
     type = "ldap"
+    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES)
     importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
 

@@ -46,6 +46,7 @@ from conclave.sdk import (
 from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, EntryChange, dn_value
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text, new_base62
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 NAME_TEMPLATE: Final = "v_{{.DisplayName}}_{{.RoleName}}_{{random 10}}_{{unix_time}}"
@@ -57,6 +58,7 @@ GONE: Final[Mapping[str, frozenset[int]]] = {
     "rename": frozenset({32}),
 }
 """By kind of change, the result codes (RFC 4511, appendix A) that say that an earlier attempt has done it."""
+REPORTED_ROLES: Final = roles_in("role/")
 
 
 class Role(Struct, frozen=True, array_like=True):
@@ -209,6 +211,7 @@ class DynamicRoleOperations(Engine):
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
             raise NotFound
+        ctx.note_use(REPORTED_ROLES, name)
         config = configured(ctx)
         subject = _subject(ctx, role, name, _writable_password(ctx, config, role))
         lease = await ctx.begin_lease(

@@ -32,11 +32,13 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.crypto import hash_text
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import Seconds
 
 DAY_SECONDS: Final = 86_400
 ACCOUNTS_MAX: Final = 200
 """The most accounts of a library: all of them get new passwords in one request."""
+REPORTED_LIBRARIES: Final = roles_in("library/")
 
 
 class Library(Struct, frozen=True, array_like=True):
@@ -99,6 +101,7 @@ class LibraryOperations(Engine):
         """Check out an account."""
         name = checked(name)
         library = _library(ctx, name)
+        ctx.note_use(REPORTED_LIBRARIES, name)
         assert ctx.token is not None, "the path takes a token"
         for username in library.service_account_names:
             account = find(ctx.storage, username)

@@ -28,12 +28,14 @@ from conclave.sdk import (
     needs,
     operation,
 )
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 PERIOD_SECONDS_MIN: Final = 5
 DN_CHARACTERS_MAX: Final = 4_096
 NEVER: Final = "0001-01-01T00:00:00Z"
 """How Vault writes a time that has not come."""
+REPORTED_STATIC_ROLES: Final = roles_in("static-role/", is_lower_case=True)
 
 
 class StaticRole(Struct, frozen=True, array_like=True):
@@ -124,6 +126,7 @@ class StaticRoleOperations(Engine):
         account = _account(ctx, checked(name))
         if account is None:
             raise InvalidRequest(f"unknown role: {name.lower()}")
+        ctx.note_use(REPORTED_STATIC_ROLES, name)
         return Response(
             {
                 "dn": account.dn,

@@ -36,6 +36,7 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.connectors.acl_client import BOOTSTRAP_PATH, Access, AclClient, bootstrap, checked_access
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, shown_address
 
 HEADER: Final = "X-Nomad-Token"
@@ -44,6 +45,7 @@ TARGET: Final = "nomad"
 POLICIES_MAX: Final = 1_000
 REPLICATION_SECONDS: Final = 30
 """How long a region may not know a new global token, which another region has created."""
+REPORTED_ROLES: Final = roles_in("role/")
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -117,6 +119,7 @@ class Nomad(Engine):
     """ACL tokens of Nomad."""
 
     type = "nomad"
+    reported = (REPORTED_ROLES,)
     importer = "conclave.engines.nomad.importing:NomadImporter"
     feature = Feature.PROVIDERS
     calls_outside = True
@@ -217,6 +220,7 @@ class Nomad(Engine):
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
             raise InvalidRequest(f'role "{name}" not found')
+        ctx.note_use(REPORTED_ROLES, name)
         token = Token(_token_name(ctx, name), role.is_global)
         times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
         lease = await ctx.begin_lease(

@@ -17,7 +17,8 @@ from typing_extensions import override
 
 from conclave.engines.pki import tidy, tidy_runs
 from conclave.engines.pki.acme import routes as acme
-from conclave.engines.pki.issuance.roles import RoleOperations
+from conclave.engines.pki.issuance.roles import REPORTED_ROLES, RoleOperations
+from conclave.engines.pki.operations import expiring
 from conclave.engines.pki.operations.authorities import AuthorityOperations
 from conclave.engines.pki.operations.config import ConfigOperations
 from conclave.engines.pki.operations.downloads import DownloadOperations
@@ -52,6 +53,7 @@ class Pki(
     """A certificate authority for X.509 certificates."""
 
     type = "pki"
+    reported = (REPORTED_ROLES, expiring.ISSUED, expiring.ISSUERS)
     unlisted = ("certs/",)
     importer = "conclave.engines.pki.importing:PkiImporter"
 

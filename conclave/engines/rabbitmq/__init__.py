@@ -30,12 +30,14 @@ from conclave.sdk import (
 )
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address, rejected
 from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
 from conclave.sdk.formats import Seconds
 
 NAME_TEMPLATE: Final = '{{ printf "%s-%s" (.DisplayName) (uuid) }}'
 RIGHTS_MAX: Final = 1_000
 """The most virtual hosts, and topics of one of them, that a role can name."""
+REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
 
 class Connection(Struct, frozen=True, array_like=True):
@@ -123,6 +125,7 @@ class RabbitMq(Engine):
     """Accounts of a RabbitMQ broker."""
 
     type = "rabbitmq"
+    reported = (REPORTED_ROLES,)
     importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
     calls_outside = True
 
@@ -203,6 +206,7 @@ class RabbitMq(Engine):
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
+        ctx.note_use(REPORTED_ROLES, name)
         connection = _connection(ctx)
         times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
         account = Account(_account_name(ctx, connection.username_template or NAME_TEMPLATE, name))

@@ -7,7 +7,7 @@ Source: the page "SSH secrets engine (API)" of OpenBao; messages and JSON measur
 
 from conclave.engines.ssh.issuers import IssuerOperations
 from conclave.engines.ssh.passwords import PasswordOperations
-from conclave.engines.ssh.roles import RoleOperations
+from conclave.engines.ssh.roles import REPORTED_ROLES, RoleOperations
 from conclave.engines.ssh.signing import SigningOperations
 
 
@@ -15,6 +15,7 @@ class Ssh(PasswordOperations, RoleOperations, IssuerOperations, SigningOperation
     """Certificates and one-time passwords for SSH."""
 
     type = "ssh"
+    reported = (REPORTED_ROLES,)
     importer = "conclave.engines.ssh.importing:SshImporter"
     unlisted = ("tidy/",)
 

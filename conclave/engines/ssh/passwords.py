@@ -10,7 +10,15 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from typing_extensions import override
 
-from conclave.engines.ssh.roles import BODY_BYTES_MAX, Role, each_role, entries, find_role, zero_address_roles
+from conclave.engines.ssh.roles import (
+    BODY_BYTES_MAX,
+    REPORTED_ROLES,
+    Role,
+    each_role,
+    entries,
+    find_role,
+    zero_address_roles,
+)
 from conclave.sdk import (
     Context,
     Engine,
@@ -72,6 +80,7 @@ class PasswordOperations(Engine):
         role = find_role(ctx, name)
         if role is None:
             raise InvalidRequest(f'Role "{name}" not found')
+        ctx.note_use(REPORTED_ROLES, name)
         if role.key_type != "otp":
             raise InvalidRequest(f'Role "{name}" signs keys and has no passwords; use sign/{name}, or -mode=ca')
         username = _username(role, body.username)

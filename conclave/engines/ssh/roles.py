@@ -24,6 +24,7 @@ from conclave.sdk import (
     list_names,
     operation,
 )
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.formats import Seconds, clean_value
 
@@ -33,6 +34,7 @@ SSH_PORT: Final = 22
 ZERO_ADDRESS_PATH: Final = "zeroaddress"
 _COMMON_FIELDS: Final = frozenset({"key_type", "default_user", "allowed_users"})
 _OTP_FIELDS: Final = frozenset({"cidr_list", "exclude_cidr_list", "port"})
+REPORTED_ROLES: Final = roles_in("roles/")
 
 
 @common("key_type", "allow_user_certificates", "allow_host_certificates", "allowed_users", "default_user", "ttl")

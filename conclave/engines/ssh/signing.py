@@ -8,7 +8,7 @@ from conclave.engines.ssh import keys, rules
 from conclave.engines.ssh.certificates import NONCE_BYTES
 from conclave.engines.ssh.issuers import issuers_of
 from conclave.engines.ssh.keys import PublicKey
-from conclave.engines.ssh.roles import BODY_BYTES_MAX, Role, find_role
+from conclave.engines.ssh.roles import BODY_BYTES_MAX, REPORTED_ROLES, Role, find_role
 from conclave.engines.ssh.rules import CertificateRequest
 from conclave.sdk import Engine, InvalidRequest, Later, MountContext, Response, common, operation
 
@@ -39,6 +39,7 @@ class SigningOperations(Engine):
         role = find_role(ctx, name)
         if role is None:
             raise InvalidRequest(f"Unknown role: {name}")
+        ctx.note_use(REPORTED_ROLES, name)
         if not body.public_key:
             raise InvalidRequest("missing public_key")
         key = keys.parse_public(body.public_key)
@@ -55,6 +56,7 @@ class SigningOperations(Engine):
         role = find_role(ctx, name)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
+        ctx.note_use(REPORTED_ROLES, name)
         kind = keys.kind_to_generate(body.key_type, body.key_bits)
         if problem := rules.key_problem(role, kind):
             raise InvalidRequest(f"provided key_type value not in allowed_user_key_types: {problem}")

@@ -43,6 +43,7 @@ from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import check_unchanged
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.crypto import hash_text, hmac_sha256, new_uuid
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX, decode_fields
 from conclave.sdk.fields.cidrs import are_within, check_cidrs, contains
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
@@ -153,6 +154,7 @@ class AppRole(Engine):
     """Logins of machines, with a role id and a secret id."""
 
     type = "approle"
+    reported = (roles_in("role/", is_lower_case=True),)
     importer = "conclave.methods.approle.importing:AppRoleImporter"
     unlisted = ("role/{role_name}/{field}",)
     preparable = frozenset({"login"})

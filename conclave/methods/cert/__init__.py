@@ -46,6 +46,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
 from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.x509 import Certificate
 
@@ -103,6 +104,7 @@ class Cert(RevocationListOperations):
     """Login with TLS client certificates."""
 
     type = "cert"
+    reported = (roles_in("cert/", area="certs/", is_lower_case=True),)
     importer = "conclave.methods.cert.importing:CertImporter"
     calls_outside = True
     reads_certificates = True

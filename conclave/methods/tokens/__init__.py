@@ -62,6 +62,7 @@ from conclave.sdk import (
     operation,
     unsupported_path,
 )
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, parse_seconds, rfc3339
 from conclave.sdk.names import DEFAULT, ROOT
 
@@ -82,6 +83,7 @@ _CHOSEN_ID: Final = (
 easier to guess than a random one."""
 
 _ROLE_DECIDES: Final = "'no_parent' has no effect on a token that is created by a role: the role's 'orphan' applies"
+REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
 # -- fields --
 
@@ -150,6 +152,7 @@ class TokenMethod(Engine):
     """Tokens and their roles: create, look up, renew and revoke."""
 
     type = "token"
+    reported = (REPORTED_ROLES,)
     importer = "conclave.methods.tokens.importing:TokenImporter"
     preparable = frozenset({"create", "create_orphan", "create_by_role"})
 
@@ -169,6 +172,7 @@ class TokenMethod(Engine):
         role = ctx.storage.get(f"role/{role_name}", TokenRole)
         if role is None:
             raise InvalidRequest(f"unknown role {role_name}")
+        ctx.note_use(REPORTED_ROLES, role_name)
         path = "/".join(filter(None, ("auth/token/create", role.name, role.path_suffix)))
         return _create_once_free(ctx, body, is_orphan=role.is_orphan, path=path, role=role)
 

@@ -64,7 +64,8 @@ def is_same_when_rounded(one: Raw, other: Raw) -> bool:
 
 
 def has_same_metadata(wanted: Secret, found: Secret) -> bool:
-    return (wanted.metadata or Metadata()).comparable() == (found.metadata or Metadata()).comparable()
+    mine, theirs = wanted.metadata or Metadata(), found.metadata or Metadata()
+    return mine.comparable() == theirs.comparable() and mine.upkeep().items() <= theirs.upkeep().items()
 
 
 def first_marked_version(found: Secret | None) -> int:

@@ -101,6 +101,7 @@ def _problem_of(secret: Secret) -> str:
             each.data or each.destroyed or each.deletion_time for each in versions
         ),
         "with an invalid deletion_time or delete_version_after": not _has_valid_times(secret),
+        "with an invalid expire_time or rotation_period": not _has_valid_deadlines(secret),
     }
     return next((problem for problem, applies in checks.items() if applies), "")
 
@@ -115,3 +116,11 @@ def _has_valid_times(secret: Secret) -> bool:
         return all(datetime.fromisoformat(each.deletion_time).tzinfo for each in secret.versions if each.deletion_time)
     except ValueError:
         return False
+
+
+def _has_valid_deadlines(secret: Secret) -> bool:
+    try:
+        (secret.metadata or Metadata()).upkeep()
+    except ValueError:
+        return False
+    return True

@@ -3,9 +3,10 @@
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
-from msgspec import Meta, Raw, Struct
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
 from conclave.formats.durations import parse_seconds
+from conclave.formats.timestamps import parse_deadline
 
 NO_DATA: Final = Raw(b"")
 
@@ -26,17 +27,33 @@ class Version(Struct, omit_defaults=True, forbid_unknown_fields=True):
 
 
 class Metadata(Struct, forbid_unknown_fields=True):
-    """The settings of a secret, with the names of the API."""
+    """The settings of a secret, with the names of the API. Only Conclave has the last three; unset, they stay as they are."""
 
     max_versions: Annotated[int, Meta(ge=0)] = 0
     cas_required: bool = False
     delete_version_after: str = "0s"
     metadata_cas_required: bool = False
     custom_metadata: dict[str, str] = {}
+    owner: str | UnsetType = UNSET
+    expire_time: str | UnsetType = UNSET
+    rotation_period: str | UnsetType = UNSET
 
     def comparable(self) -> tuple[Any, ...]:
         """Return what all servers show alike; Vault has no `metadata_cas_required`."""
         return self.max_versions, self.cas_required, parse_seconds(self.delete_version_after), self.custom_metadata
+
+    def upkeep(self) -> dict[str, str | int]:
+        """Return those of the owner and the deadlines that are set, in a form for comparisons.
+
+        Raises:
+            ValueError: a deadline is invalid.
+        """
+        fields = {
+            "owner": self.owner,
+            "expire_time": self.expire_time and parse_deadline(self.expire_time),
+            "rotation_period": self.rotation_period and parse_seconds(self.rotation_period),
+        }
+        return {name: value for name, value in fields.items() if value}
 
 
 class Secret(Struct, omit_defaults=True, forbid_unknown_fields=True):

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from msgspec import Raw, Struct
+from msgspec import UNSET, Raw, Struct, UnsetType
 
 from conclave.core.importing.report import Report
 from conclave.migration.kv.model import NO_DATA, Folder, Metadata, Secret, Version, is_addressable
@@ -30,7 +30,10 @@ class State(Struct):
     delete_version_after: str = "0s"
     custom_metadata: dict[str, str] | None = None
     metadata_cas_required: bool = False
-    current_metadata_version: int | None = None  # Vault has none
+    current_metadata_version: int | None = None  # Vault has none, nor the following
+    owner: str | UnsetType = UNSET
+    expire_time: str | UnsetType = UNSET
+    rotation_period: str | UnsetType = UNSET
 
 
 class _Content(Struct):
@@ -126,6 +129,9 @@ def read_secret(remote: Remote, folder: Folder, path: str) -> Secret | None:
         state.delete_version_after,
         state.metadata_cas_required,
         state.custom_metadata or {},
+        state.owner,
+        state.expire_time,
+        state.rotation_period,
     )
     return Secret(path, metadata=metadata, versions=versions)
 

@@ -47,7 +47,7 @@ class Writer(Struct):
     Attributes:
         conflict_remedy: what the operator can do about a different secret.
         mount_versions_max: the mount's `max_versions`; None if it is unknown.
-        rounds_numbers: whether the mount returns numbers as doubles.
+        is_conclave: False if the server returns numbers as doubles, and has no owners and deadlines.
     """
 
     remote: Remote
@@ -56,14 +56,14 @@ class Writer(Struct):
     existing: Existing = Existing.KEEP
     is_dry_run: bool = False
     mount_versions_max: int | None = None
-    rounds_numbers: bool = False
+    is_conclave: bool = True
 
     def read_config(self) -> None:
-        """Find out how the mount treats numbers, and how many versions it keeps, if the token may."""
+        """Find out which server has the mount, and how many versions it keeps, if the token may."""
         if self.folder.is_versioned:
             with suppress(Refused):
                 mount = self.remote.fields(f"sys/internal/ui/mounts/{self.folder.mount}") or {}
-                self.rounds_numbers = "conclave" not in str(mount.get("running_plugin_version"))
+                self.is_conclave = "conclave" in str(mount.get("running_plugin_version"))
                 self.mount_versions_max = (self.remote.fields(f"{self.folder.mount}/config") or {}).get("max_versions")
 
     def write_all(
@@ -105,7 +105,7 @@ class Writer(Struct):
         return outcome
 
     def _is_same(self, one: Raw, other: Raw) -> bool:
-        return (comparison.is_same_when_rounded if self.rounds_numbers else comparison.is_same_data)(one, other)
+        return (comparison.is_same_data if self.is_conclave else comparison.is_same_when_rounded)(one, other)
 
     # -- without history --
 
@@ -140,6 +140,10 @@ class Writer(Struct):
     # -- with history --
 
     def _write_history(self, secret: Secret, found: Secret | None, outcome: Outcome) -> None:
+        if not self.is_conclave and secret.metadata is not None and secret.metadata.upkeep():
+            outcome.note("The target does not support owner, expire_time and rotation_period.")
+            plain = msgspec.structs.replace(secret.metadata, **dict.fromkeys(secret.metadata.upkeep(), msgspec.UNSET))
+            secret = msgspec.structs.replace(secret, metadata=plain)
         relation = comparison.relation(secret, found, time.time(), self._is_same)
         if relation is Relation.SAME:
             outcome.result = "unchanged"

@@ -6,6 +6,7 @@ from msgspec import Struct
 from typing_extensions import override
 
 from conclave.sdk.engine import Context, Engine, IssuedToken, Later, Response, operation
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.listing import Page, list_names
 
@@ -17,6 +18,7 @@ class RoleMethod(Engine):
 
     role_type: ClassVar[type[Struct]]
     has_roles = True
+    reported = (roles_in("role/", is_lower_case=True),)
 
     @staticmethod
     def role_fields(role: Any) -> dict[str, Any]:

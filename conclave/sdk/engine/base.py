@@ -9,6 +9,7 @@ from typing import ClassVar
 from conclave.cluster.features import Feature
 from conclave.sdk.engine.contexts import Context, HeldLease, JobResult, MountContext
 from conclave.sdk.engine.declarations import Declaration, Match, compile_pattern, declared_on, generality
+from conclave.sdk.engine.reports import Reported
 from conclave.sdk.engine.responses import IssuedToken, Renewal
 from conclave.sdk.engine.storage import Storage
 from conclave.sdk.errors import InvalidRequest, unsupported_operation
@@ -29,6 +30,8 @@ class Engine:
     """A directory of its storage ("secret/") with records that expire; empty for none."""
     searchable: ClassVar[Searchable | None] = None
     """How `sys/search` finds its secrets; None if it does not. It then implements `summarize`."""
+    reported: ClassVar[tuple[Reported, ...]] = ()
+    """Its secrets, roles and certificates, for `sys/reports`."""
     costly: ClassVar[frozenset[str]] = frozenset()
     """The names of writing handlers that compute for much longer than a read takes; see `core/request/pacing.py`."""
     preparable: ClassVar[frozenset[str]] = frozenset()

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Struct
 
 from conclave.cluster.features import Feature
+from conclave.sdk.engine.reports import Stored
 from conclave.sdk.engine.responses import Response
 from conclave.sdk.engine.storage import Storage
 from conclave.sdk.jwt import PublicKey
@@ -115,6 +116,12 @@ class Context(Protocol):
             path: the API path of what has changed, below the mount. Only tokens that may subscribe to it get the event.
             metadata: further names and numbers.
         """
+
+    def note_use(self, stored: Stored, name: str) -> None:
+        """Note that a secret is read or a role is used, for reports. This is not a write, so any operation may call it."""
+
+    def last_use_ns(self, stored: Stored, name: str) -> int:
+        """Return the second of the last recorded use; 0 if there is none, or if uses are not being recorded."""
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run a computation that takes longer than 5 ms (key generation, password hashing); only for coroutines.

@@ -15,6 +15,8 @@ from typing import Any
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.events.operations import EventOperations
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.reports.operations import ReportOperations
+from conclave.system.reports.service import Reporting
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.audit import AuditOperations
@@ -81,6 +83,7 @@ class System(
     NamespaceLockOperations,
     SearchOperations,
     EventOperations,
+    ReportOperations,
     ImportOperations,
 ):
     """The engine of `sys/`.
@@ -118,6 +121,7 @@ class System(
         "rekey",
         "remount/",
         "renew",
+        "reports/findings",
         "revoke",
         "rotate/recovery",
         "rotate/root",
@@ -149,4 +153,5 @@ class System(
         self.watch_log: Watch = no_log
         self.watchers = 0
         self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
+        self.reporting = Reporting(lifecycle.vault)
         self.snapshots = Snapshots(lifecycle.vault, spool_directory)

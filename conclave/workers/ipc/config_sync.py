@@ -40,6 +40,7 @@ class VaultRules(Struct, frozen=True):
     http: HttpSettings
     default_lease_ttl_seconds: int
     max_lease_ttl_seconds: int
+    records_uses: bool = False
 
     def __repr__(self) -> str:
         return "VaultRules()"
@@ -71,6 +72,7 @@ def rules_of(vault: Vault) -> VaultRules:
         vault.http_rules.settings,
         pipeline.limits.default_lease_ttl_seconds,
         pipeline.limits.max_lease_ttl_seconds,
+        records_uses=pipeline.runtime.uses is not None,
     )
 
 

@@ -5,6 +5,7 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
+from conclave.core.uses.notes import Note
 from conclave.sdk.engine import Request
 from conclave.workers.ipc.read_set import ReadSet
 
@@ -101,6 +102,13 @@ class Log(_Message):
     fields: dict[str, str | int | float | bool | None]
 
 
+class Used(_Message):
+    """Take over these notes of reads."""
+
+    notes: list[Note]
+    dropped: int
+
+
 # -- to a worker --
 
 
@@ -123,4 +131,6 @@ class Drop(_Message):
     stream: int
 
 
-Message: TypeAlias = Reply | Relay | Count | Barrier | Record | Commit | Borrow | Render | Log | Poll | Pull | Drop
+Message: TypeAlias = (
+    Reply | Relay | Count | Barrier | Record | Commit | Borrow | Render | Log | Used | Poll | Pull | Drop
+)

@@ -41,6 +41,7 @@ class Host:
             messages.Count: self._count,
             messages.Barrier: self._barrier,
             messages.Record: self._record,
+            messages.Used: self._note_uses,
             messages.Borrow: self._lend,
             messages.Render: lambda message, reply: vault.spawn(self._render(message, reply)),
             messages.Pull: lambda message, reply: self.downloads.pull(message.stream, reply),
@@ -95,6 +96,12 @@ class Host:
             reply(rejection(error))
         else:
             reply(DONE)
+
+    def _note_uses(self, message: messages.Used, reply: Replied) -> None:
+        uses = self._vault.pipeline.runtime.uses
+        if uses is not None:
+            uses.merge(message.notes, message.dropped)
+        reply(DONE)
 
     def _lend(self, message: messages.Borrow, reply: Replied) -> None:
         copy = self._vault.jobs.copy_of(message.mount_uuid, message.name)

@@ -70,7 +70,7 @@ class Worker:
             mmap.mmap(descriptors.memory, 0, prot=mmap.PROT_READ), lambda: LmdbState(directory, is_guest=True)
         )
         self._channel = Channel()
-        runtime = WorkerRuntime(self._channel)
+        runtime = self._runtime = WorkerRuntime(self._channel)
         plugins.add(first.plugins)  # a fork server that was started again has none
         pipeline = Pipeline(ENGINES, METHODS, runtime)
         pipeline.install_system(PolicyOperations())
@@ -104,6 +104,8 @@ class Worker:
         await self._listeners.stop()
         if stop_traces is not None:
             await stop_traces()
+        if used := self._runtime.take_uses():
+            await self._channel.call(used)
         loop.remove_reader(self._config_sync.fileno())
         self._config_sync.close()
         transport.close()
@@ -152,10 +154,13 @@ class Worker:
 
     def _use(self, generation: int, given: config_sync.WorkerConfig) -> None:
         self._local.use(generation, given.rules)
+        self._runtime.record_uses(is_on=given.rules.records_uses)
         self._listeners.use(given.listeners)
         logging.getLogger().setLevel(given.log_level)
 
     def _report(self, _message: messages.Poll, reply: Replied) -> None:
+        if used := self._runtime.take_uses():
+            self._channel.tell(used)
         local = self._local
         timings = Timings() if local.barrier is None else local.barrier.timings
         report = take_report(local.pipeline.metrics, timings, local.http_rules)

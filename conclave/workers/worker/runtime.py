@@ -9,11 +9,12 @@ from conclave.cluster.features import PROTOCOL
 from conclave.core.context.caches import bounded_put
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.threads.pool import NODE, Requester, Threads
+from conclave.core.uses.notes import Notes
 from conclave.sdk.connectors.resources import OPEN_MAX, Copy
 from conclave.sdk.engine import MountInfo, Resource
 from conclave.workers.ipc.channel import Channel
 from conclave.workers.ipc.config_sync import from_main
-from conclave.workers.ipc.messages import Borrow, Reply, Verdict
+from conclave.workers.ipc.messages import Borrow, Reply, Used, Verdict
 
 S = TypeVar("S", bound=Struct)
 R = TypeVar("R", bound=Resource)
@@ -29,9 +30,25 @@ class WorkerRuntime:
 
     def __init__(self, channel: Channel) -> None:
         self.borrowed: list[tuple[str, str, bytes]] | None = None
+        self.uses: Notes | None = None
+        self._dropped_uses = 0
         self._channel = channel
         self._copies: dict[tuple[str, str], Copy] = {}
         self._threads = Threads()
+
+    def record_uses(self, *, is_on: bool) -> None:
+        """Start or stop to note the reads of secrets."""
+        self.uses = (self.uses or Notes(lambda: None, self._count_dropped)) if is_on else None
+
+    def _count_dropped(self, count: int) -> None:
+        self._dropped_uses += count
+
+    def take_uses(self) -> Used | None:
+        """Return the message with the notes since the last call; None if there are none."""
+        if self.uses is None or not (taken := self.uses.take()):
+            return None
+        dropped, self._dropped_uses = self._dropped_uses, 0
+        return Used(list(taken.items()), dropped)
 
     @property
     def leader_services(self) -> "WorkerRuntime":

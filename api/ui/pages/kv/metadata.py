@@ -17,7 +17,15 @@ from conclave.api.ui.routing import action, page
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import NotFound
 
-_SETTINGS: Final = ("max_versions", "delete_version_after", "cas_required", "metadata_cas_required")
+_SETTINGS: Final = (
+    "owner",
+    "expire_time",
+    "rotation_period",
+    "max_versions",
+    "delete_version_after",
+    "cas_required",
+    "metadata_cas_required",
+)
 
 
 @page("metadata/{name...}", engine=VERSIONED)

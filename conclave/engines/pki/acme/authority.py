@@ -37,6 +37,7 @@ class IssuancePolicy(NamedTuple):
     issuer: Issuer
     max_ttl_seconds: int
     keeps_usages: bool  # those of the role, instead of only ServerAuth
+    role_name: str = ""
 
 
 def mount_url(ctx: Context) -> str:

@@ -10,6 +10,7 @@ from conclave.engines.pki.acme.records import ORDERS, SERIALS, Order, Status
 from conclave.engines.pki.encoding.formats import serial_text, written_der
 from conclave.engines.pki.issuance import leaves
 from conclave.engines.pki.issuance.drafts import Issued
+from conclave.engines.pki.issuance.roles import REPORTED_ROLES
 from conclave.engines.pki.operations import revocation
 from conclave.engines.pki.store.catalog import catalog_of
 from conclave.engines.pki.store.inventory import REVOCATIONS, find_certificate
@@ -43,6 +44,8 @@ def _keep(call: Call, order_id: str, certificate: Issued) -> Response:
     order = _with_status(call, order_id, Status.READY)  # Another request may have finalized it in the meantime.
     with reported_as("malformed"):
         leaves.keep(ctx, catalog_of(ctx.storage), policy.issuer, policy.role, certificate)
+    if policy.role_name:
+        ctx.note_use(REPORTED_ROLES, policy.role_name)
     order.serial, order.issuer_id = serial_text(certificate.serial), policy.issuer.id
     order.certificate_expires_seconds = certificate.not_after
     order.save(ctx.storage)

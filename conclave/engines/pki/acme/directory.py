@@ -63,7 +63,7 @@ def find(ctx: Context, issuer_ref: str, role_name: str) -> Directory:
     allowed_ids = (authority.issuer_id(ctx, each) for each in settings.allowed_issuers)
     if issuer_ref and settings.allowed_issuers != ALL and issuer.id not in allowed_ids:
         raise _closed("specified issuer")
-    policy = authority.IssuancePolicy(role, issuer, settings.max_ttl, settings.allow_role_ext_key_usage)
+    policy = authority.IssuancePolicy(role, issuer, settings.max_ttl, settings.allow_role_ext_key_usage, name)
     return Directory(path_of(issuer_ref, role_name), url, settings, policy)
 
 

@@ -30,6 +30,7 @@ from conclave.sdk import (
     list_names,
     operation,
 )
+from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.formats import Seconds, clean_value
 
@@ -37,6 +38,7 @@ DOMAINS_MAX: Final = 4096
 """Entries of `allowed_domains`; plain domains are looked up in a set."""
 PATTERNS_MAX: Final = 128
 """Globs and templates among them; each name is compared with each of these."""
+REPORTED_ROLES: Final = roles_in("roles/")
 
 
 class Domains(Struct, frozen=True):

@@ -15,7 +15,7 @@ from conclave.engines.pki.encoding.formats import SigningRequest, parse_csr
 from conclave.engines.pki.encoding.new_keys import KeySpec, NewKey, new_keys
 from conclave.engines.pki.issuance.drafts import Draft, Issued, add_keystore, add_written_key, certificate_data
 from conclave.engines.pki.issuance.leaves import draft_leaf, draft_verbatim, keep
-from conclave.engines.pki.issuance.roles import Role, role_of
+from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, role_of
 from conclave.engines.pki.operations.revocation import LeasedCertificate
 from conclave.engines.pki.store.catalog import Catalog, Issuer, catalog_of
 from conclave.sdk import HIDDEN, Context, Engine, InvalidRequest, MountContext, Response, Step, common, operation
@@ -70,7 +70,7 @@ class IssuingOperations(Engine):
     @operation("issue/{role}", update=Issue)
     def issue(self, ctx: MountContext, role: str, body: Issue, issuer_ref: str = "") -> Result:
         """Generate a private key and its certificate under a role; the key is not stored."""
-        rules = role_of(ctx.storage, role)
+        rules = _used_role(ctx, role)
         body.check_formats()
         catalog = catalog_of(ctx.storage)
         issuer = _issuer_for(ctx, catalog, issuer_ref or rules.issuer_ref, body)
@@ -85,7 +85,7 @@ class IssuingOperations(Engine):
     @operation("sign/{role}", update=Sign)
     def sign(self, ctx: MountContext, role: str, body: Sign, issuer_ref: str = "") -> Result:
         """Issue a certificate for the key of a signing request, under a role."""
-        return _sign(ctx, role_of(ctx.storage, role), body, issuer_ref, draft_leaf)
+        return _sign(ctx, _used_role(ctx, role), body, issuer_ref, draft_leaf)
 
     @operation("issuer/{issuer_ref}/sign-verbatim/{role}", update=SignVerbatim)
     @operation("issuer/{issuer_ref}/sign-verbatim", update=SignVerbatim)
@@ -94,12 +94,18 @@ class IssuingOperations(Engine):
     def sign_verbatim(self, ctx: MountContext, body: SignVerbatim, role: str = "", issuer_ref: str = "") -> Result:
         """Issue a certificate with the subject and extensions of a signing request, without checking its names."""
         role = role or body.role
-        base = role_of(ctx.storage, role) if role else Role(issuer_ref=body.issuer_ref or "default")
+        base = _used_role(ctx, role) if role else Role(issuer_ref=body.issuer_ref or "default")
         if ignored := [name for name in _NAME_FIELDS if getattr(body, name)]:
             ctx.warn(f"sign-verbatim takes all names from the CSR, and ignores {', '.join(ignored)}")
         for warning in usage_warnings(body.key_usage, body.ext_key_usage):
             ctx.warn(warning)
         return _sign(ctx, _verbatim_role(base, body), body, issuer_ref, draft_verbatim)
+
+
+def _used_role(ctx: Context, name: str) -> Role:
+    role = role_of(ctx.storage, name)
+    ctx.note_use(REPORTED_ROLES, name)
+    return role
 
 
 def _verbatim_role(base: Role, body: SignVerbatim) -> Role:

@@ -1,0 +1,7 @@
+"""When secrets were last read, and roles last used. `system/reports` moves the notes into the state, and reports on them.
+
+* `notes.py`: the uses that one process has seen, in memory
+* `times.py`: their stored form, which is deleted with its secret or role
+
+The reasons are in docs/internals/adr/0030-read-times.md.
+"""

@@ -1,0 +1,111 @@
+"""The stored times of use: one small record for each secret or role, at `last-used/<hash>` in its mount's storage.
+
+No handler that writes reads these records, so they conflict with no prepared write. They are deleted in the step that deletes
+their object, and with their mount. They hold only times, and do not use the key of a sealable namespace; so a node can still
+store its notes after that namespace is sealed.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct, structs
+from typing_extensions import override
+
+from conclave.core.state.view import StateView
+from conclave.core.uses.notes import Note, Notes
+from conclave.crypto.primitives import hash_text
+from conclave.sdk.engine.reports import USE_TIMES, Reported, Stored
+from conclave.sdk.records import Records
+
+
+class UseTimes(Struct, array_like=True, frozen=True, gc=False):
+    """The times of one object; 0: unknown. New fields go last, with defaults.
+
+    Attributes:
+        used_ns: the last recorded use.
+        until_ns: further uses before this time were not recorded.
+        created_ns: only for objects whose records have no such time.
+    """
+
+    used_ns: int = 0
+    until_ns: int = 0
+    created_ns: int = 0
+
+
+_NONE: Final = UseTimes()
+
+
+def read_times(view: StateView, mount_uuid: str, directories: Sequence[str], name: str) -> UseTimes:
+    """Return the times of an object."""
+    return view.root.mount_storage(mount_uuid).get(_path(directories, name), UseTimes) or _NONE
+
+
+def changed_times(view: StateView, note: Note, resolution_ns: int) -> UseTimes | None:
+    """Return the times of an object after a note; None if they are precise enough without it."""
+    (mount_uuid, directories, name, is_created), time_ns = note
+    times = read_times(view, mount_uuid, directories, name)
+    if is_created:
+        return structs.replace(times, created_ns=time_ns) if time_ns > times.created_ns else None
+    if time_ns < min(times.until_ns, times.used_ns + resolution_ns):
+        return None
+    return UseTimes(time_ns, time_ns + resolution_ns, times.created_ns)
+
+
+def store_note(view: StateView, note: Note, resolution_ns: int) -> None:
+    """Store a note, unless its object has been deleted."""
+    mount_uuid, directories, name, _ = note[0]
+    storage = view.root.mount_storage(mount_uuid)
+    if _exists(storage, directories, name) and (times := changed_times(view, note, resolution_ns)):
+        storage.put(_path(directories, name), times)
+
+
+class ReportedRecords(Records):
+    """The storage of a mount in a step that writes. It deletes the times of an object together with its last record."""
+
+    __slots__ = ("_reported",)
+
+    def __init__(self, storage: Records, reported: Sequence[Reported]) -> None:
+        self.directory = storage.directory
+        self._reported = reported
+
+    @override
+    def delete(self, path: str) -> bool:
+        if not self.directory.delete(path):
+            return False
+        found = self._object_at(path)
+        if found is not None and not _exists(self, found[0].directories, found[1]):
+            self.directory.delete(_path(found[0].directories, found[1]))
+        return True
+
+    def _object_at(self, path: str) -> tuple[Stored, str] | None:
+        for each in self._reported:
+            if isinstance(each, Stored) and path.startswith(each.directories):
+                return each, path.removeprefix(next(filter(path.startswith, each.directories)))
+        return None
+
+
+class NotingRecords(ReportedRecords):
+    """The same while uses are recorded. It also notes new objects, so that they are not taken for old and unused ones."""
+
+    __slots__ = ("_mount_uuid", "_notes", "_view")
+
+    def __init__(self, view: StateView, mount_uuid: str, reported: Sequence[Reported], notes: Notes) -> None:
+        super().__init__(view.mount_storage(mount_uuid), reported)
+        self._view = view
+        self._mount_uuid = mount_uuid
+        self._notes = notes
+
+    @override
+    def put(self, path: str, value: bytes | Struct) -> None:
+        super().put(path, value)
+        found, view = self._object_at(path), self._view
+        if found and found[0].describe is None and not view.transaction.is_committed(self.directory.key_of(path)):
+            self._notes.add(self._mount_uuid, *found, view.now_ns, is_created=True)
+
+
+def _exists(storage: Records, directories: Sequence[str], name: str) -> bool:
+    return any(storage.exists(directory + name) for directory in reversed(directories))
+
+
+def _path(directories: Sequence[str], name: str) -> str:
+    return USE_TIMES + hash_text(directories[0] + name, "conclave-use")[:32]

@@ -1,0 +1,89 @@
+"""What `sys/reports` knows of both versions of the engine, and the owner and deadlines in the metadata of version 2.
+
+These are fields of their own, because Vault's clients replace all of `custom_metadata`. Responses have them only if they are
+set, and a write without them keeps them.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, TypeAlias
+
+import msgspec
+from msgspec import Meta
+
+from conclave.engines.kv import search
+from conclave.engines.kv.records import Secret, Upkeep
+from conclave.sdk import Feature, InvalidRequest, needs
+from conclave.sdk.engine.reports import Facts, Stored
+from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, format_duration, parse_deadline, rfc3339
+
+OWNER_CHARACTERS_MAX: Final = 256
+
+Owner: TypeAlias = Annotated[
+    str | None,
+    Meta(description="The person or team that looks after the secret, for reports."),
+    needs(Feature.SECRET_DEADLINES),
+]
+ExpireTime: TypeAlias = Annotated[
+    str | None,
+    Meta(description="When its value stops working, for reports: `2027-03-01`, or RFC 3339. It stays readable."),
+    needs(Feature.SECRET_DEADLINES),
+]
+RotationPeriod: TypeAlias = Annotated[
+    Seconds | None,
+    Meta(description="Reports call it overdue once its newest version is this old; 0: never."),
+    needs(Feature.SECRET_DEADLINES),
+]
+
+_NO_UPKEEP: Final = Upkeep()
+_decode_secret = msgspec.msgpack.Decoder(Secret).decode
+
+
+def _facts(record: bytes) -> Facts:
+    secret = _decode_secret(record)
+    upkeep, current = secret.upkeep or _NO_UPKEEP, secret.versions.get(secret.current_version)
+    written_ns = secret.created_ns if current is None else current.created_ns
+    period_ns = upkeep.rotation_period_seconds * NANOSECONDS
+    return Facts(
+        created_ns=secret.created_ns,
+        owner=upkeep.owner,
+        expires_ns=upkeep.expires_seconds * NANOSECONDS,
+        rotation_due_ns=period_ns and written_ns + period_ns,
+        deleted_ns=0 if current is None else written_ns if current.is_destroyed else current.deletion_ns,
+        has_data=current is not None,
+    )
+
+
+UNVERSIONED_ONLY: Final = Stored(search.UNVERSIONED_ONLY.directories, search.UNVERSIONED_ONLY.disclosures)
+VERSIONED: Final = Stored(search.VERSIONED.directories, search.VERSIONED.disclosures, describe=_facts)
+
+
+def changed_upkeep(before: Upkeep | None, given: Mapping[str, Any]) -> Upkeep | None:
+    """Return the owner and deadlines after a request with these decoded fields; None or an empty value removes one."""
+    changes: dict[str, Any] = {}
+    if "owner" in given:
+        owner = changes["owner"] = clean_value(given["owner"] or "")
+        if len(owner) > OWNER_CHARACTERS_MAX or not owner.isprintable():
+            raise InvalidRequest(f"owner has at most {OWNER_CHARACTERS_MAX} characters, which must be printable")
+    if "expire_time" in given:
+        try:
+            changes["expires_seconds"] = parse_deadline(clean_value(given["expire_time"] or ""))
+        except ValueError:
+            raise InvalidRequest(
+                "expire_time must be a date such as 2027-03-01, or a time such as 2027-03-01T12:00:00Z, after 1970"
+            ) from None
+    if "rotation_period" in given:
+        changes["rotation_period_seconds"] = given["rotation_period"] or 0
+    upkeep = msgspec.structs.replace(before or _NO_UPKEEP, **changes)
+    return None if upkeep == _NO_UPKEEP else upkeep
+
+
+def describe_upkeep(upkeep: Upkeep | None) -> dict[str, str]:
+    """Return the fields that are set, for a response."""
+    if upkeep is None:
+        return {}
+    fields = {
+        "expire_time": rfc3339(upkeep.expires_seconds * NANOSECONDS) if upkeep.expires_seconds else "",
+        "owner": upkeep.owner,
+        "rotation_period": format_duration(upkeep.rotation_period_seconds) if upkeep.rotation_period_seconds else "",
+    }
+    return {name: text for name, text in fields.items() if text}

@@ -1,0 +1,116 @@
+"""Moves the notes of a node into the replicated state.
+
+At each interval, the node compares its notes with its own copy of the stored times, and sends the leader those that change
+one, in small batches. So a secret that is read all the time costs one write for each period of the resolution. Storing a note
+twice does no harm, so a batch is repeated until a leader confirms it.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from conclave.cluster.errors import ClusterError
+from conclave.core.node.vault import Vault
+from conclave.core.state.state_machine import ProposalResult, result_of
+from conclave.core.uses.notes import Note, Notes, Subject
+from conclave.core.uses.times import changed_times, store_note
+from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.errors import RequestError
+from conclave.storage.errors import Corrupt, StorageError
+from conclave.system.reports.settings import ReportSettings, read_settings
+
+BATCH_NOTES_MAX: Final = 64
+"""The notes in one entry: about 3 ms on the leader."""
+RETRY_SECONDS: Final = 0.25
+ATTEMPTS_MAX: Final = 8
+"""For one batch. After that, the notes wait for the next interval."""
+
+_decode = msgspec.msgpack.Decoder(list[Note]).decode
+
+
+class Recorder:
+    """The notes of one node, while reads are recorded.
+
+    Attributes:
+        notes: those since the last flush.
+    """
+
+    def __init__(self, vault: Vault, settings: ReportSettings) -> None:
+        self._vault = vault
+        self._settings = settings
+        self._wake = asyncio.Event()
+        self._flushing = asyncio.Lock()
+        self._taken: dict[Subject, int] = {}
+        self._batch: list[Note] = []
+        self.notes = Notes(self._wake.set, vault.pipeline.metrics.dropped_reads.add)
+
+    def configure(self, settings: ReportSettings) -> None:
+        """Adopt new settings, and start a new interval."""
+        self._settings = settings
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Flush at each interval, and when the memory fills up, until cancelled."""
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self._settings.flush_interval_seconds):
+                    await self._wake.wait()
+            self._wake.clear()
+            try:
+                await self.flush()
+            except Exception as error:  # noqa: BLE001  # the edge of the loop: the next notes may be stored
+                self._vault.failure(error)
+
+    async def flush(self) -> None:
+        """Store all notes. If no leader takes them, the rest stays for the next call."""
+        async with self._flushing:
+            if await self._send_taken():
+                self._taken = self.notes.take()
+                await self._send_taken()
+
+    async def _send_taken(self) -> bool:
+        while (self._taken or self._batch) and self._vault.keys is not None:
+            await self._vault.search_indexes.slices.run(self._fill_batch())
+            if self._batch and not await self._send_batch():
+                return False
+            self._batch = []
+        return True
+
+    def _fill_batch(self) -> Iterator[None]:
+        vault, resolution_ns = self._vault, self._settings.resolution_seconds * NANOSECONDS
+        view = vault.view(vault.serving_keys(), vault.store.reading())
+        while self._taken and len(self._batch) < BATCH_NOTES_MAX:
+            note = self._taken.popitem()
+            if changed_times(view, note, resolution_ns) is not None:
+                self._batch.append(note)
+            yield
+
+    async def _send_batch(self) -> bool:
+        vault, encoded = self._vault, msgspec.msgpack.encode(self._batch)
+        for _ in range(ATTEMPTS_MAX):
+            with contextlib.suppress(ClusterError):
+                if await (store(vault, encoded) if vault.is_active else vault.forwarder.send_uses(encoded)):
+                    return True
+            await asyncio.sleep(RETRY_SECONDS)
+        return False
+
+
+async def store(vault: Vault, encoded: bytes) -> bool:
+    """Store a batch of notes as the leader; return False if it should be sent again."""
+    if vault.keys is None or not vault.is_active:
+        return False
+    view = vault.view(vault.keys, vault.store.writing())
+    try:
+        settings = read_settings(view)
+        for note in _decode(encoded) if settings.recording_since_ns else ():
+            store_note(view, note, settings.resolution_seconds * NANOSECONDS)
+        result = await result_of(lambda done: vault.store.commit(view.transaction, done))
+    except Corrupt as error:
+        vault.failure(error)
+        return False
+    except (ClusterError, StorageError, RequestError):  # no longer the leader, overloaded, or restoring a snapshot
+        return False
+    return result in (ProposalResult.COMMITTED, ProposalResult.NOTHING)

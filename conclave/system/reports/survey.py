@@ -1,0 +1,226 @@
+"""One walk through the secrets, roles, certificates and tokens of a namespace, in short steps, and the pages of its result.
+
+A token gets only the objects that it could find by listing and reading (`core/search/visibility.py`). Others influence
+neither the findings, nor where a page ends, nor the cursor. There is no index: a survey reads the committed records.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from conclave.core.leases.revocation import tokens_of
+from conclave.core.local_node import LocalNode
+from conclave.core.policy.acl import Acl
+from conclave.core.routing.mounts import TOKEN_PATH, Mount
+from conclave.core.search.visibility import Visibility
+from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.tokens.store import is_listed_accessor
+from conclave.core.uses.times import UseTimes, read_times
+from conclave.sdk.engine import Operation
+from conclave.sdk.engine.reports import Certificates, Facts, Stored
+from conclave.sdk.errors import InvalidRequest, Unavailable
+from conclave.sdk.records import Records
+from conclave.sdk.search import Detail
+from conclave.system.reports import findings
+from conclave.system.reports.findings import Criteria, Finding, Place
+from conclave.system.reports.settings import Kind
+from conclave.system.reports.walking import paths_from
+
+EXAMINED_MAX: Final = 50_000
+"""A page ends after this many objects, even without findings: about two seconds on an idle node."""
+PAGE_BYTES_MAX: Final = 1 << 20
+"""A page ends early once its findings have this much of paths and names."""
+INTERRUPTED: Final = "a seal or the whole state changed during the report; try again"
+
+_ACCESSORS: Final = "accessors/"
+_DEADLINE_KINDS: Final = frozenset({Kind.EXPIRED_SECRET, Kind.EXPIRING_SECRET, Kind.OVERDUE_SECRET})
+_RANKS: Final = {kind: rank for rank, kind in enumerate(Kind)}
+_NO_FACTS: Final = Facts()
+
+
+class Examined(NamedTuple):
+    """An object that the token may see. Positions ascend within a survey."""
+
+    position: str
+    findings: Sequence[Finding]
+
+
+Steps = Iterator[Examined | None]
+
+
+class Survey:
+    """The objects of one namespace.
+
+    Args:
+        view: of a reading transaction.
+        acl: the permissions of the token.
+        wrap_ttl_seconds: that of the request, for rules that demand response wrapping.
+
+    Attributes:
+        unusable: the paths of the mounts that were left out, because this node lacks their engines.
+    """
+
+    def __init__(
+        self, node: LocalNode, view: StateView, acl: Acl, criteria: Criteria, wrap_ttl_seconds: int | None = None
+    ) -> None:
+        self.unusable: list[str] = []
+        self._node = node
+        self._keys = node.keys
+        self._view = view
+        self._acl = acl
+        self._criteria = criteria
+        self._wrap_ttl_seconds = wrap_ttl_seconds
+        reached = (each for each in view.router.mounts if each.overlaps(criteria.prefix) and acl.reaches(each.path))
+        self._mounts = sorted(reached, key=attrgetter("path"))
+
+    async def load_engines(self) -> None:
+        """Import the engines that `steps` needs."""
+        await self._view.load_engines(self._mounts)
+
+    def steps(self, start: str = "") -> Steps:
+        """Yield the objects from a position on, and None after any other short step.
+
+        Raises:
+            Unavailable: the node was sealed, or a snapshot has replaced its state.
+        """
+        for step in self._steps(start):
+            yield step
+            if self._node.keys is not self._keys or self._view.transaction.is_outdated:
+                raise Unavailable(INTERRUPTED)
+
+    def _steps(self, start: str) -> Steps:
+        prefix = self._criteria.prefix
+        for mount in self._mounts:
+            for area, walk in sorted(self._walks(mount).items()):
+                base = mount.path + area
+                if start[: len(base)] <= base and (base.startswith(prefix) or prefix.startswith(base)):
+                    yield from walk(start[len(base) :] if start.startswith(base) else "", prefix[len(base) :])
+            yield None
+
+    def _walks(self, mount: Mount) -> dict[str, Callable[[str, str], Steps]]:
+        """Return, by area, the functions that walk a mount from a start and within a prefix."""
+        engine, kinds = self._view.engine_of(mount), self._criteria.kinds
+        if engine is None:
+            self.unusable.append(mount.path)
+            return {}
+        walks: dict[str, Callable[[str, str], Steps]] = {}
+        for each in engine.reported:
+            if isinstance(each, Stored) and not kinds.isdisjoint(_kinds_of(each)):
+                walks[each.area] = partial(self._stored, mount, each)
+            elif isinstance(each, Certificates) and Kind.EXPIRING_CERTIFICATE in kinds:
+                walks[each.area] = partial(self._certificates, mount, each)
+        if mount.path == TOKEN_PATH and Kind.ROOT_TOKEN in kinds:
+            walks[_ACCESSORS] = self._root_tokens
+        return walks
+
+    def _stored(self, mount: Mount, stored: Stored, start: str, prefix: str) -> Steps:
+        visibility = Visibility(self._acl, mount.path, stored.disclosures, prefix, self._wrap_ttl_seconds)
+        if visibility.is_blind:
+            return
+        storage = self._view.mount_storage(mount.uuid)
+        for name in paths_from(storage, stored.directories, start, prefix, lambda each: not visibility.hides(each)):
+            facts = None if name is None else _visible_facts(storage, stored, name, visibility, self._criteria.now_ns)
+            yield None if name is None or facts is None else self._examine(mount, stored, name, facts)
+
+    def _examine(self, mount: Mount, stored: Stored, name: str, facts: Facts) -> Examined:
+        criteria, place = self._criteria, Place(mount.path + stored.area + name, mount.path)
+        if criteria.owner and facts.owner.casefold() != criteria.owner:
+            return Examined(place.path, ())
+        is_recorded = criteria.recording_since_ns > 0
+        times = read_times(self._view, mount.uuid, stored.directories, name) if is_recorded else UseTimes()
+        found = findings.of_stored(criteria, place, facts, times, is_role=stored.is_role)
+        return Examined(place.path, [each for each in found if each.kind in criteria.kinds])
+
+    def _certificates(self, mount: Mount, declared: Certificates, start: str, prefix: str) -> Steps:
+        criteria, base = self._criteria, mount.path + declared.area
+        may = partial(self._acl.check, operation=Operation.LIST, wrap_ttl_seconds=self._wrap_ttl_seconds)
+        if not any(may(mount.path + path) for path in declared.listings):
+            return
+        storage = self._view.mount_storage(mount.uuid)
+        for each in declared.find(storage, start, criteria.now_ns, criteria.expires_until_ns):
+            if each is None or not each.id.startswith(prefix):
+                yield None
+            else:
+                found = findings.of_certificate(criteria, Place(base + each.id, mount.path), each)
+                yield Examined(base + each.position, [found])
+
+    def _root_tokens(self, start: str, prefix: str) -> Steps:
+        """Walk the tokens, for a client that may list their accessors and look them up."""
+        view, base = self._view, TOKEN_PATH + _ACCESSORS
+        may = partial(self._acl.check, wrap_ttl_seconds=self._wrap_ttl_seconds)
+        if not may(base, Operation.LIST, sudo_needed=True):
+            return
+        storage, tokens = view.area(AREA_TOKENS), tokens_of(view)
+        for accessor in paths_from(storage, ("accessor/", ""), start, prefix, lambda _: False):
+            if accessor is None or not is_listed_accessor(storage, accessor):
+                yield None
+                continue
+            token = tokens.lookup_accessor(storage, accessor, view.now_ns)
+            fields = {"accessor": accessor}.copy
+            if token and token.is_root and may(f"{TOKEN_PATH}lookup-accessor", Operation.UPDATE, parameters=fields):
+                yield Examined(base + accessor, [findings.of_root_token(Place(base + accessor, TOKEN_PATH), token)])
+            else:
+                yield Examined(base + accessor, ())
+
+
+def _kinds_of(stored: Stored) -> frozenset[Kind]:
+    unused = frozenset({Kind.UNUSED_ROLE if stored.is_role else Kind.UNUSED_SECRET})
+    return unused if stored.describe is None else unused | _DEADLINE_KINDS
+
+
+def _visible_facts(storage: Records, stored: Stored, name: str, visibility: Visibility, now_ns: int) -> Facts | None:
+    """Return the facts about an object that the token may see; None if it may not know the object."""
+    access = visibility.access(name)
+    if access.with_data is Detail.NOTHING:
+        return None
+    record = None if stored.describe is None else storage.get(stored.directories[-1] + name)
+    if stored.describe is None or record is None:
+        return _NO_FACTS if any(storage.exists(each + name) for each in stored.directories) else None
+    facts = stored.describe(record)
+    detail = access.with_data if facts.has_data else access.without_data
+    if detail is Detail.NAME:  # only what decides whether it is unused
+        is_deleted = 0 < facts.deleted_ns <= now_ns
+        return Facts(facts.created_ns, has_data=facts.has_data and not is_deleted)
+    return None if detail is Detail.NOTHING else facts
+
+
+class Page:
+    """One page of a report. A cursor is the rank of the next kind, a colon, and a position.
+
+    Attributes:
+        next: the cursor of the next page; empty on the last one.
+
+    Raises:
+        InvalidRequest: `after` is not a cursor.
+    """
+
+    def __init__(self, after: str, limit: int) -> None:
+        rank, colon, self._start = (after or "0:").partition(":")
+        if not colon or rank not in map(str, _RANKS.values()):
+            raise InvalidRequest("after must be the `next` of the previous page")
+        self.findings: list[Finding] = []
+        self.next = ""
+        self._first_rank = int(rank)
+        self._limit = limit
+
+    def fill(self, survey: Survey) -> Iterator[None]:
+        """Fill the page, in short steps."""
+        examined = size_bytes = 0
+        for step in survey.steps(self._start):
+            yield
+            if step is None:
+                continue
+            if examined == EXAMINED_MAX:
+                self.next = f"0:{step.position}"
+                return
+            examined += 1
+            for finding in step.findings:
+                rank = _RANKS[finding.kind]
+                if step.position == self._start and rank < self._first_rank:
+                    continue
+                if len(self.findings) == self._limit or size_bytes > PAGE_BYTES_MAX:
+                    self.next = f"{rank}:{step.position}"
+                    return
+                self.findings.append(finding)
+                size_bytes += len(finding.path) + len(finding.name) + len(finding.owner)

@@ -89,6 +89,7 @@ nav:
           - Cluster members: guides/operate/members.md
           - Run on PostgreSQL: guides/operate/postgresql.md
           - Audit: guides/operate/audit.md
+          - Verify the audit log: guides/operate/audit-chain.md
           - Backups: guides/operate/backups.md
           - Run on etcd: guides/operate/etcd.md
           - Change the storage: guides/operate/changing-storage.md

@@ -19,6 +19,7 @@ BASE_PORT: Final = 25_400
 FIGURES: Final[tuple[str, ...]] = (
     # One module on each line.
     "read_times",
+    "audit_chain",
 )
 HEADS: Final = ("figure", "baseline", "measured", "ratio", "95 % interval", "range of the rounds", "limit")
 

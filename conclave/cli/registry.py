@@ -13,7 +13,7 @@ COMMON: Final = ("read", "write", "delete", "list", "login", "server", "status",
 """The commands that help lists first."""
 
 GROUPS: Final = {
-    "audit": "Enable, disable and list audit devices",
+    "audit": "Manage audit devices, and verify their logs",
     "auth": "Manage auth methods",
     "events": "Follow the changes in the vault",
     "kubernetes": "Keep the keys of a Kubernetes cluster in the vault",
@@ -42,6 +42,7 @@ REGISTRY: Final = {
     "audit disable": _AT + "audit:disable",
     "audit enable": _AT + "audit:enable",
     "audit list": _AT + "audit:list_devices",
+    "audit verify": _AT + "audit:verify",
     "auth disable": _AT + "auth:disable",
     "auth enable": _AT + "auth:enable",
     "auth help": _AT + "auth:help_method",

@@ -95,13 +95,13 @@ def decode_text(content: bytes, source: str) -> str:
     Raises:
         TextError: the bytes have another encoding.
     """
-    return _decoded(content, *_encoding_of(content), source)
+    return _decoded(content, *encoding_of(content), source)
 
 
 def decode_pieces(pieces: Iterator[bytes], source: str) -> Iterator[str]:
     """Decode like `decode_text`, but piece by piece. The first piece must be long enough to show the encoding."""
     piece = next(pieces, b"")
-    encoding = _encoding_of(piece)[1]
+    encoding = encoding_of(piece)[1]
     decoder = codecs.getincrementaldecoder(encoding)()
     line, is_first = 1, True
     while True:
@@ -120,7 +120,7 @@ def decode_pieces(pieces: Iterator[bytes], source: str) -> Iterator[str]:
         line, is_first, piece = line + text.count("\n"), False, next(pieces, b"")
 
 
-def _encoding_of(content: bytes) -> tuple[int, str]:
+def encoding_of(content: bytes) -> tuple[int, str]:
     """Return the length of the byte-order mark, and the encoding."""
     for mark, encoding in _MARKS:
         if content.startswith(mark):

@@ -176,6 +176,7 @@ class Lifecycle:
         self._unsubscribe_rules: Callable[[], None] = lambda: None
         self.unsafe_options = unsafe_options or UnsafeOptions()
         self.seals = seals or Seals()
+        vault.node_id = node.node_id
         self.rekey = Rekey()
         self.recovery_rekey = Rekey()
         self.root_generation = RootGeneration()
@@ -554,6 +555,8 @@ class Lifecycle:
         self._unsealer.hold()
         self.reset_progress()
         self.root_key_rotation.stop_following()
+        if chains := self.vault.end_audit_runs():
+            chains.propose_now()
         self.vault.seal()
 
     # -- joining: the new node --

@@ -313,6 +313,10 @@ class Metrics:
         self.event_subscribers = Gauge("events.subscribers", "Subscriptions to events on this node.")
         self.events_sent = Counter("events.sent", "Events passed to subscribers; one for each of them.")
         self.event_streams_ended = LabelledCounter("events.ended", "Subscriptions that this node has ended.", "reason")
+        self.audit_checkpoint = Counter("audit.checkpoint", "Checkpoints of chained devices that were committed.")
+        self.audit_checkpoint_failure = Counter(
+            "audit.checkpoint_failure", "Failed attempts to commit a checkpoint; one a second while that lasts."
+        )
         self.raft_last_contact = Summary(
             "raft.leader.lastContact", "Time since the leader's last contact with each member; measured every second."
         )

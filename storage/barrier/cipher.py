@@ -44,6 +44,7 @@ DERIVED_BYTES_CACHED_MAX: Final = 32 * 1024 * 1024
 """The most bytes of encrypted records whose decoded form is cached. Decoded, they take several times that much memory."""
 NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
 _PERSON_CHILD: Final = b"conclave.child"
+_PERSON_AUDIT_CHAIN: Final = b"conclave.audit"
 _PERSON_COOKIE: Final = b"conclave.cookie"
 _PERSON_DIRECTORY: Final = b"conclave.dir"
 _PERSON_ROW: Final = b"conclave.row"
@@ -127,6 +128,10 @@ class Barrier:
     def cookie_key(self) -> bytes:
         """Return a 32-byte key for cookies. It is derived from the name key, so sessions outlast a rotation."""
         return blake2b(digest_size=32, key=self._name_key, person=_PERSON_COOKIE).digest()
+
+    def audit_chain_key(self) -> bytes:
+        """Return the 32-byte key of chained audit logs. It is the same after a rotation, and in every snapshot."""
+        return blake2b(digest_size=32, key=self._name_key, person=_PERSON_AUDIT_CHAIN).digest()
 
     def child_key(self, directory_id: bytes, name: bytes) -> bytes:
         """Return the storage key of a directory's child: the directory's id and a keyed hash of the name; 32 bytes."""

@@ -18,6 +18,11 @@ from conclave.cluster.external.stores.postgresql import statements, table
 from conclave.cluster.external.timing import StoreTiming
 from conclave.config.schema import REQUEST_SECONDS_MAX, Listener, Traces
 from conclave.core.audit import broker
+from conclave.core.audit.chain import files as chain_files
+from conclave.core.audit.chain import verdict
+from conclave.core.audit.chain.links import CLAIMS_MAX
+from conclave.core.audit.chain.scanning import INTERRUPTIONS_MAX
+from conclave.core.audit.chain.table import RUNS_MAX
 from conclave.core.identity import attributes, mfa, templates
 from conclave.core.identity.groups import GROUPS_ABOVE_MAX
 from conclave.core.policy import parameter_rules, policies
@@ -147,6 +152,8 @@ FIGURES: dict[str, list[float]] = {
     "metadata of a token": [tokens.NAMES_MAX],
     "list in a token role": [token_roles.NAMES_MAX],
     "audit devices": [broker.DEVICES_MAX],
+    "chained audit logs": [RUNS_MAX, CLAIMS_MAX],
+    "`audit verify`": [chain_files.LINE_BYTES_MAX, verdict.FINDINGS_MAX, INTERRUPTIONS_MAX],
     "quotas": [QUOTAS_MAX],
     "nesting of namespaces": [namespaces.DEPTH_MAX],
     "name of a namespace": [namespaces.NAME_CHARACTERS_MAX],

@@ -1,4 +1,4 @@
-"""Audit devices: enable, disable, list."""
+"""Audit devices: enable, disable, list; and the verification of their logs."""
 
 from conclave.cli.command import ANY_NUMBER, FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
@@ -74,3 +74,27 @@ def list_devices(call: Call) -> int:
             row += ["local" if device.get("local") else "replicated", shown]
     call.out(table(titles, rows))
     return EXIT_OK
+
+
+@command(
+    "audit verify [options] FILE...",
+    FORMAT,
+    Flag("allow-missing-end", "Accept that the newest records are missing, as in a copy or an old file.", Kind.BOOLEAN),
+    Flag("allow-missing-start", "Accept that the oldest records are missing, or have no chain.", Kind.BOOLEAN),
+    Flag("node", "Expect only the records of the node with this id; otherwise all. Can be repeated.", Kind.STRINGS),
+    arguments=(1, ANY_NUMBER),
+)
+def verify(call: Call) -> int:
+    """Verify the log of a chained audit device.
+
+    Names the first record that was changed, removed, inserted, duplicated, reordered or cut off. Give the files of all nodes
+    and all rotations, in any order, plain or gzip; "-" reads stdin. The server gets only hashes of the records.
+
+    The exit code is 0 for an intact log, 3 for findings, 1 if a file cannot be read, and 2 if the server fails.
+
+    $ conclave audit verify /var/log/conclave/audit.log*
+    $ conclave audit verify -node=vault-1 -allow-missing-start /var/log/conclave/audit.log*
+    """
+    from conclave.cli.audit_verification import verify_files
+
+    return verify_files(call)

@@ -18,13 +18,13 @@ from types import MappingProxyType
 from typing import Final, TypeAlias
 from urllib.parse import quote
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
-from conclave.core.audit.devices import Device, DeviceFailed
+from conclave.core.audit.devices import Chain, Device, DeviceFailed
 from conclave.core.audit.file_device import FileDevice
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.large_records import HashedRequests
-from conclave.core.audit.options import file_mode, is_jsonx, is_switched_on, write_seconds_max
+from conclave.core.audit.options import destination, file_mode, is_jsonx, is_switched_on, write_seconds_max
 from conclave.core.audit.records import Style, Subject, request_record, response_record
 from conclave.core.audit.socket_device import PATIENCE_SECONDS, SocketDevice
 from conclave.core.audit.syslog_device import SyslogDevice
@@ -47,6 +47,7 @@ REOPEN_SECONDS: Final = 5.0
 PROBE_SECONDS_MAX: Final = 5.0
 """Time limit for the first connection to a new device."""
 TEST_PATH: Final = "sys/audit/test"
+VERIFICATION_PATHS: Final = frozenset({"sys/audit-chain", "sys/audit-chain/verify"})
 UNKNOWN_DEVICES: Final = "this node cannot read the list of audit devices, so it rejects requests that it cannot record"
 
 
@@ -60,6 +61,11 @@ class AuditDevice(Struct, array_like=True, frozen=True):
     key: bytes  # for its hashes
     is_local: bool = False
     is_declared: bool = False  # by the configuration, which alone can change it
+
+    @property
+    def is_chained(self) -> bool:
+        """Whether its records get the field `chain`."""
+        return is_switched_on(self.options, "chain") and not is_jsonx(self.options)
 
     def style(self) -> Style:
         is_raw = is_switched_on(self.options, "log_raw")
@@ -109,8 +115,9 @@ class _Open(Struct, frozen=True):
     record: AuditDevice
     style: Style
     device: Device | None
+    chain: Chain | None
 
-    def take(self, line: bytes) -> None:
+    def take(self, line: bytes, *, is_verification: bool) -> None:
         """Write a line.
 
         Raises:
@@ -118,7 +125,10 @@ class _Open(Struct, frozen=True):
         """
         if self.device is None:
             raise DeviceFailed("it could not be opened")
-        self.device.write(line)
+        if self.chain is None:
+            self.device.write(line)
+        else:
+            self.chain.write(self.device, line, is_verification=is_verification)
 
 
 class AuditBroker:
@@ -127,7 +137,12 @@ class AuditBroker:
     Args:
         forbidden: directories where audit logs are not allowed.
         seconds: a clock that never goes back.
+
+    Attributes:
+        new_chain: returns the chain for a chained device.
     """
+
+    new_chain: Callable[[AuditDevice], Chain]
 
     def __init__(
         self, forbidden: Sequence[Path], now_ns: Callable[[], int], seconds: Callable[[], float] = time.monotonic
@@ -158,19 +173,22 @@ class AuditBroker:
         self._is_list_unknown = False
         wanted = {device.path: device for device in devices}
         for path in [path for path, opened in self._open.items() if wanted.get(path) != opened.record]:
-            closed = self._open.pop(path).device
-            if closed is not None:
-                closed.close()
+            closed = self._open.pop(path)
+            if closed.chain is not None:
+                closed.chain.end_run()
+            if closed.device is not None:
+                closed.device.close()
         for path, record in wanted.items():
             if path not in self._open:
-                self._open[path] = _Open(record, record.style(), self._try_open(record))
+                chain = self.new_chain(record) if record.is_chained else None
+                self._open[path] = _Open(record, record.style(), self._try_open(record), chain)
         self.has_devices = bool(self._open)
 
     def _opened(self, path: str) -> _Open:
         """Return a device. If it is not open, try again to open it, unless that was just tried."""
         opened = self._open[path]
         if opened.device is None and self._seconds() - self._tried_seconds.get(path, 0) >= REOPEN_SECONDS:
-            opened = self._open[path] = _Open(opened.record, opened.style, self._try_open(opened.record))
+            opened = self._open[path] = structs.replace(opened, device=self._try_open(opened.record))
         return opened
 
     def _try_open(self, record: AuditDevice) -> Device | None:
@@ -195,10 +213,16 @@ class AuditBroker:
                 continue
             surplus: Device | None = device
             if self._open.get(path) is before:  # otherwise it was removed or replaced in the meantime
-                self._open[path] = _Open(before.record, before.style, device)
+                self._open[path] = structs.replace(before, device=device)
                 surplus = before.device
             if surplus is not None:
                 surplus.close()
+
+    def end_runs(self) -> None:
+        """End the run of each chained device, so that its last record gets a checkpoint."""
+        for opened in self._open.values():
+            if opened.chain is not None:
+                opened.chain.end_run()
 
     def close(self) -> None:
         """Close every device."""
@@ -249,6 +273,7 @@ class AuditBroker:
             ),
             metrics.audit_request,
             metrics.audit_request_failure,
+            subject.request.path,
         )
 
     def response(
@@ -272,6 +297,7 @@ class AuditBroker:
             ),
             metrics.audit_response,
             metrics.audit_response_failure,
+            subject.request.path,
         )
 
     def request_lines(self, lines: Mapping[str, bytes]) -> None:
@@ -288,7 +314,9 @@ class AuditBroker:
 
         self._write(line, self.metrics.audit_response, self.metrics.audit_response_failure)
 
-    def _write(self, line: Callable[[str, Style], bytes], times: Summary, failures: Counter) -> None:
+    def _write(
+        self, line: Callable[[str, Style], bytes], times: Summary, failures: Counter, request_path: str = ""
+    ) -> None:
         if self._is_list_unknown:
             raise Unavailable(UNKNOWN_DEVICES)
         if not self._open:
@@ -298,7 +326,7 @@ class AuditBroker:
         for path in self._open:
             opened = self._opened(path)
             try:
-                opened.take(line(path, opened.style) + b"\n")
+                opened.take(line(path, opened.style) + b"\n", is_verification=request_path in VERIFICATION_PATHS)
                 has_been_taken = True
             except DeviceFailed as error:
                 failures.add()
@@ -325,7 +353,7 @@ def open_device(
     """
     prefix = options.get("prefix", "").encode()
     if kind == "file":
-        path = options.get("file_path") or options.get("path") or ""
+        path = destination(kind, options)
         if not path:
             raise InvalidRequest("file_path is required")
         return FileDevice(path, mode=file_mode(options), prefix=prefix, forbidden=forbidden)
@@ -345,8 +373,16 @@ def _look_at_directory(record: AuditDevice) -> None:
         os.listdir(Path(record.options.get("file_path", "")).parent)  # noqa: PTH208  (its names do not matter)
 
 
-def probe(record: AuditDevice, subject: Subject, forbidden: Sequence[Path], now_ns: int) -> None:
+def probe(
+    record: AuditDevice,
+    subject: Subject,
+    forbidden: Sequence[Path],
+    now_ns: int,
+    write_chained: Callable[[Device, bytes], None] | None = None,
+) -> None:
     """Open a new device and write a test record, so that wrong options are rejected at once. It may block.
+
+    `write_chained` writes that record for a chained device.
 
     Raises:
         InvalidRequest: it cannot be opened or written.
@@ -354,7 +390,11 @@ def probe(record: AuditDevice, subject: Subject, forbidden: Sequence[Path], now_
     device = open_device(record.type, record.options, forbidden, patience_seconds=PROBE_SECONDS_MAX)
     try:
         style = record.style()
-        device.write(style.line(request_record(subject, now_ns, style)) + b"\n")
+        line = style.line(request_record(subject, now_ns, style)) + b"\n"
+        if write_chained is None:
+            device.write(line)
+        else:
+            write_chained(device, line)
     except DeviceFailed as error:
         raise InvalidRequest(str(error)) from None
     finally:

@@ -7,6 +7,10 @@ class DeviceFailed(Exception):
     """A record could not be written."""
 
 
+class LineTorn(DeviceFailed):
+    """A part of the record stays in the log."""
+
+
 class Device(Protocol):
     """Receives records, one line each."""
 
@@ -19,3 +23,13 @@ class Device(Protocol):
 
     def close(self) -> None:
         """Close the device."""
+
+
+class Chain(Protocol):
+    """Links the records of one device (`chain/writer.py`)."""
+
+    def write(self, device: Device, line: bytes, *, is_verification: bool) -> None:
+        """Write a line with its link; raises like `Device.write`. `is_verification`: it is about `audit verify`."""
+
+    def end_run(self) -> None:
+        """End the present series of records."""

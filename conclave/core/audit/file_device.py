@@ -12,7 +12,7 @@ from typing import Final
 
 from typing_extensions import override
 
-from conclave.core.audit.devices import Device, DeviceFailed
+from conclave.core.audit.devices import Device, DeviceFailed, LineTorn
 from conclave.core.audit.options import FILE_MODE
 from conclave.sdk.errors import InvalidRequest
 
@@ -68,7 +68,8 @@ class FileDevice(Device):
         except OSError as error:
             if written:
                 self._take_back(written)
-            raise DeviceFailed(f"cannot write the audit log: {error.strerror}") from error
+            failure = LineTorn if written and self._is_torn else DeviceFailed
+            raise failure(f"cannot write the audit log: {error.strerror}") from error
         self._is_torn = False
 
     def _take_back(self, written: int) -> None:

@@ -12,13 +12,13 @@ from conclave.sdk.errors import InvalidRequest
 FILE_MODE: Final = 0o600
 WRITE_SECONDS_MAX: Final = 2.0
 """How long the reader of a socket may accept nothing, unless `write_timeout` sets another limit."""
-_COMMON: Final = frozenset({"elide_list_responses", "format", "hmac_accessor", "log_raw", "prefix"})
+_COMMON: Final = frozenset({"chain", "elide_list_responses", "format", "hmac_accessor", "log_raw", "prefix"})
 _BY_TYPE: Final = {
     "file": frozenset({"file_path", "mode", "path"}),
     "socket": frozenset({"address", "socket_type", "write_timeout"}),
     "syslog": frozenset({"facility", "tag"}),
 }
-_SWITCHES: Final = ("elide_list_responses", "hmac_accessor", "log_raw")
+_SWITCHES: Final = ("chain", "elide_list_responses", "hmac_accessor", "log_raw")
 _TRUE: Final = frozenset({"1", "t", "true"})
 _FALSE: Final = frozenset({"0", "f", "false"})
 
@@ -36,6 +36,11 @@ def check_options(kind: str, options: Mapping[str, str]) -> list[str]:
     for name in _SWITCHES:
         if options.get(name, "").lower() not in _TRUE | _FALSE | {""}:
             raise InvalidRequest(f"{name}: {options[name]!r} is neither true nor false")
+    if is_switched_on(options, "chain"):
+        if is_jsonx(options):
+            raise InvalidRequest("chain needs the format json, not jsonx")
+        if any(each in options.get("prefix", "") for each in "\r\n\ufeff"):
+            raise InvalidRequest("with chain, the prefix must not contain a line break or a byte-order mark")
     file_mode(options)
     write_seconds_max(options)
     return sorted(set(options) - _COMMON - _BY_TYPE[kind])
@@ -50,6 +55,13 @@ def is_switched_on(options: Mapping[str, str], name: str, *, default: bool = Fal
 def is_jsonx(options: Mapping[str, str]) -> bool:
     """Tell whether records are XML."""
     return options.get("format", "").lower() == "jsonx"
+
+
+def destination(kind: str, options: Mapping[str, str]) -> str:
+    """Return where a device's records go: its file, address or tag."""
+    if kind == "file":
+        return options.get("file_path") or options.get("path") or ""
+    return options.get("address", "") if kind == "socket" else options.get("tag", "vault")
 
 
 def file_mode(options: Mapping[str, str]) -> int:

@@ -63,6 +63,7 @@ class RpcKind(IntEnum):
     WRAP = 3  # requires a leader with `Peer.protocol` 1 or more
     DEMAND = 4  # see event_demand.py; requires `Feature.EVENTS`
     USES = 5  # see system/reports/recording.py; requires `Feature.READ_TIMES`
+    AUDIT_CHECKPOINTS = 6  # requires `Feature.AUDIT_CHAIN`
 
 
 class Reply(IntEnum):
@@ -76,7 +77,7 @@ class RpcRequest(Struct, array_like=True, frozen=True):
 
     Attributes:
         after_index: the forwarding node's applied index before the first attempt; the request's entry can only be after it.
-        piece: of an upload, where an empty one is the end; or the encoded response to wrap.
+        piece: of an upload, where an empty one is the end; or the encoded response to wrap; or audit checkpoints.
         is_aborted: the upload's client has failed. An older leader ignores this, and gives up after a silence.
     """
 
@@ -144,6 +145,7 @@ class Forwarder:
     uploads: Takes
     record_demand: Callable[[], Awaitable[bool]]
     store_uses: Callable[[bytes], Awaitable[bool]]
+    serve_checkpoints: Callable[[bytes], Awaitable[bool]]
 
     def __init__(
         self, peers: Peers, executor: Executor, monotonic_seconds: Callable[[], float], store_fault: Callable[[], str]
@@ -241,6 +243,15 @@ class Forwarder:
         rpc = RpcRequest(VERSION, RpcKind.USES, b"", piece=notes)
         return (await self._call(rpc, timeout_seconds=RESPONSE_SECONDS_MAX)).reply is Reply.RESPONSE
 
+    async def send_checkpoints(self, message: bytes) -> bool:
+        """Let the leader commit audit checkpoints, which can be repeated; return whether it has.
+
+        Raises:
+            NotLeader, Unreachable: as for `Peers.call_leader`.
+        """
+        rpc = RpcRequest(VERSION, RpcKind.AUDIT_CHECKPOINTS, b"", piece=message)
+        return (await self._call(rpc, timeout_seconds=RESPONSE_SECONDS_MAX)).reply is Reply.RESPONSE
+
     async def _call(self, rpc: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
         body = msgspec.msgpack.encode(rpc)
         return _response.decode(await self._peers.call_leader(body, timeout_seconds=timeout_seconds))
@@ -258,6 +269,9 @@ class Forwarder:
         if rpc.kind is RpcKind.USES:
             reply = Reply.RESPONSE if await self.store_uses(rpc.piece) else Reply.UNKNOWN
             return msgspec.msgpack.encode(LeaderReply(VERSION, reply))
+        if rpc.kind is RpcKind.AUDIT_CHECKPOINTS:
+            is_committed = await self.serve_checkpoints(rpc.piece)
+            return msgspec.msgpack.encode(LeaderReply(VERSION, Reply.RESPONSE if is_committed else Reply.UNKNOWN))
         if rpc.kind in (RpcKind.EXECUTE, RpcKind.WRAP) and rpc.request is not None:
             rpc.request.forwarded_by = sender
             response = await self._execute(rpc, rpc.request)

@@ -11,9 +11,9 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from typing_extensions import override
 
@@ -59,6 +59,9 @@ from conclave.sdk.registry import NotLoaded, Registry
 from conclave.storage.errors import NotWritable, StorageError, TransactionClosed, is_corruption
 from conclave.storage.state.transaction import Transaction
 
+if TYPE_CHECKING:
+    from conclave.core.audit.chain.checkpointer import Checkpointer
+
 log = logging.getLogger(__name__)
 
 REMOVED: Final = (
@@ -79,6 +82,7 @@ class Vault(LocalNode):
         forbidden_directories: directories where audit logs are not allowed.
 
     Attributes:
+        node_id: its name in the cluster; set by its lifecycle.
         handle: serves a request.
         own_headers: the request headers that the core reads.
         admitting: the number of nodes that are being admitted.
@@ -96,6 +100,7 @@ class Vault(LocalNode):
         limits: Limits | None = None,
         forbidden_directories: Sequence[Path] = (),
     ) -> None:
+        self.node_id = ""
         self.store = store
         self.replica = replica
         self.peers = peers
@@ -115,6 +120,7 @@ class Vault(LocalNode):
         self.http_rules = HttpRules()
         self.pacer = Pacer(self.http_rules.send_responses)
         self.audit_broker = AuditBroker(forbidden_directories, store.now_ns)
+        self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()
         self.threads = Threads()
         self.background = Background(self)
@@ -128,6 +134,7 @@ class Vault(LocalNode):
         store.store_fault = lambda: membership.store_fault
         self.forwarder = Forwarder(peers, self.execution, time.monotonic, store.store_fault)
         self.event_demand = EventDemand(self, self.forwarder)
+        self.forwarder.serve_checkpoints = lambda message: self.audit_chains.serve(message)  # noqa: PLW0108  (likewise)
         self.writes = Writes(self, self.runner, self.execution, self.forwarder)
         self.dispatcher = Dispatcher(self, self.runner, self.rate_limiter, self.writes)
         self.handle = self.dispatcher.handle
@@ -146,6 +153,18 @@ class Vault(LocalNode):
         for wanted, subscriber in tuple(self._subscribers):
             if wanted is event:
                 subscriber()
+
+    @cached_property
+    def audit_chains(self) -> "Checkpointer":
+        """The chains of audit devices; imported at their first use."""
+        from conclave.core.audit.chain.checkpointer import Checkpointer  # noqa: PLC0415
+
+        return Checkpointer(self, self.forwarder.send_checkpoints)
+
+    def end_audit_runs(self) -> "Checkpointer | None":
+        """End the runs of chained audit devices; return what commits their checkpoints, if this node has had any."""
+        self.audit_broker.end_runs()
+        return self.audit_chains if "audit_chains" in vars(self) else None
 
     # -- the state of this node --
 
@@ -271,6 +290,8 @@ class Vault(LocalNode):
         self.is_stopping = True
         self.pacer.start_all()
         await asyncio.sleep(0)  # A task that is cancelled before its first step would not respond to its request.
+        if chains := self.end_audit_runs():
+            await chains.flush()
         self.background.stop()
         for task in list(self._tasks):
             task.cancel()
@@ -290,6 +311,7 @@ class Vault(LocalNode):
     def _state_replaced(self) -> None:
         self.pipeline.caches.clear()
         self.search_indexes.clear()
+        self.audit_broker.end_runs()  # The new state may have older checkpoints, or another key.
         if self.keys is not None and not self.keys.refresh(self.store):
             # Nothing of the old state is left, and this node cannot open the new one. This is called while the last entry of
             # a restore is applied, so nothing else has been proposed in between.

@@ -1,12 +1,13 @@
-"""sys/audit and sys/audit-hash: the audit devices, and the hashes of values in their logs.
+"""sys/audit, sys/audit-hash and sys/audit-chain: the audit devices, the hashes of values in their logs, and their proofs.
 
 Source: Vault's API page "/sys/audit"; JSON recorded from a real server.
 """
 
 import asyncio
-from typing import Annotated, Any, Final
+import base64
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from conclave.core.audit import broker
 from conclave.core.audit.broker import AuditDevice, AuditTable
@@ -15,11 +16,15 @@ from conclave.core.audit.options import check_options, is_jsonx
 from conclave.core.audit.records import Subject
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.view import AREA_AUDIT
+from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Feature, Operation, Request, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.marks import common
 from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
+
+if TYPE_CHECKING:
+    from conclave.core.audit.chain.table import CheckpointTable
 
 CREATION_REJECTED: Final = (
     "cannot enable audit device via API; use declarative, config-based audit device management instead "
@@ -32,7 +37,7 @@ DECLARED: Final = (
 """Both start with the words that clients know."""
 
 
-@common("type", "options", "description")
+@common("type", "options", "chain", "description")
 class EnableAudit(Struct):
     """The new device."""
 
@@ -41,16 +46,28 @@ class EnableAudit(Struct):
     options: Annotated[
         dict[str, Any],
         Meta(
-            description="`file_path`, `mode`; `address`, `socket_type`; `facility`, `tag`; `format`, `log_raw`, `prefix`."
+            description="`file_path`, `mode`; `address`, `socket_type`; `facility`, `tag`; "
+            "`chain`, `format`, `log_raw`, `prefix`."
         ),
     ] = {}
     local: Annotated[
         bool, Meta(description="Stored, but without effect: there is no replication between clusters.")
     ] = False
+    chain: Annotated[
+        bool,
+        Meta(description="Sets the option `chain`, so that `conclave audit verify` can detect changes of the log."),
+    ] = False
 
 
 class HashInput(Struct):
     input: Annotated[str, Meta(description="The value.")] = ""
+
+
+class VerifyClaims(Struct):
+    claims: Annotated[
+        str,
+        Meta(description="Base64 of up to 1,000 records' SHA-256 digests, each followed by its 16-byte keyed hash."),
+    ] = ""
 
 
 class AuditOperations(Engine):
@@ -81,21 +98,28 @@ class AuditOperations(Engine):
             path=name,
             type=body.type,
             description=body.description,
-            options=broker.options_of(body.options),
+            options=broker.options_of(body.options) | ({"chain": "true"} if body.chain else {}),
             key=ctx.random(broker.KEY_BYTES),
             is_local=body.local,
         )
         ignored = check_options(device.type, device.options)
         if is_jsonx(device.options):  # an older node would write JSON
             ctx.require(Feature.VAULT_FIELDS)
+        run = None
+        if device.is_chained:
+            ctx.require(Feature.AUDIT_CHAIN)
+            run = self.lifecycle.vault.audit_chains.new_run(device)
         subject = Subject(Request(ctx.request.id, Operation.UPDATE, broker.TEST_PATH), Operation.UPDATE)
         forbidden = self.lifecycle.vault.audit_broker.forbidden
-        await asyncio.to_thread(broker.probe, device, subject, forbidden, ctx.now_ns)  # a collector may be slow
+        write = run.write if run else None
+        await asyncio.to_thread(broker.probe, device, subject, forbidden, ctx.now_ns, write)  # a collector may be slow
 
         def put(step: Context) -> Response:
             if ignored:
                 step.warn(f"options without effect: {', '.join(ignored)}")
             _table(core_context(step)).put(device)
+            if run is not None and (checkpoint := run.checkpoint(step.now_ns)):
+                _checkpoints(core_context(step)).advance(checkpoint)
             return Response()
 
         return put
@@ -121,6 +145,37 @@ class AuditOperations(Engine):
         if device is None:
             raise InvalidRequest(f'unknown audit backend "{path.strip("/")}/"')
         return Response({"hash": hasher(device.key)(body.input)}, is_doubled=True)
+
+    @operation("audit-chain", read=True)
+    @hints(title="Checkpoints of chained audit logs")
+    def read_checkpoints(self, ctx: RequestContext) -> Response:
+        """Return the last confirmed record of each run of the chained audit devices, for `conclave audit verify`."""
+        known = [*_checkpoints(ctx).all(), *self.lifecycle.vault.audit_chains.of_files()]
+        latest = {each.run: each for each in sorted(known, key=lambda each: (each.run, each.records))}
+        shown = [structs.asdict(each) | {"time": rfc3339(each.time_ns)} for each in latest.values()]
+        return Response({"checkpoints": shown})
+
+    @operation("audit-chain/verify", update=VerifyClaims, writes=False)
+    @hints(title="Compare keyed hashes of audit records", belongs_to="")
+    def verify_claims(self, ctx: RequestContext, body: VerifyClaims) -> Response:
+        """Return the positions of the records whose keyed hash is wrong, from 0. It never returns a hash."""
+        from conclave.core.audit.chain.links import CLAIM_BYTES, CLAIMS_MAX, invalid_claims  # noqa: PLC0415
+
+        if len(body.claims) * 3 > CLAIMS_MAX * CLAIM_BYTES * 4:
+            raise InvalidRequest(f"there can be at most {CLAIMS_MAX} claims in a request")
+        try:
+            claims = base64.b64decode(body.claims, validate=True)
+        except ValueError:
+            raise InvalidRequest("claims is not valid base64") from None
+        if not claims or len(claims) % CLAIM_BYTES:
+            raise InvalidRequest(f"claims must have {CLAIM_BYTES} bytes for each record")
+        return Response({"invalid": invalid_claims(ctx.view.barrier.audit_chain_key(), claims)})
+
+
+def _checkpoints(ctx: RequestContext) -> "CheckpointTable":
+    from conclave.core.audit.chain.table import CheckpointTable  # noqa: PLC0415  (only chained devices need it)
+
+    return CheckpointTable(ctx.view)
 
 
 def _table(ctx: RequestContext) -> AuditTable:

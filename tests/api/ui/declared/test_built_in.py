@@ -191,6 +191,20 @@ def test_an_audit_device_is_added_shown_and_removed(tmp_path):
         assert vault.data("sys/audit") == {}
 
 
+def test_an_audit_device_is_chained_by_a_field_of_its_form(tmp_path):
+    with client() as vault, signed_in(vault) as person:
+        fields = {
+            "item-name": "main",
+            "type": "file",
+            "options": f'{{"file_path": "{tmp_path}/a.log"}}',
+            "chain": "true",
+        }
+
+        submit(person, person.get("sys/audit/?view=new"), fields)
+
+        assert vault.data("sys/audit")["main/"]["options"]["chain"] == "true"
+
+
 def test_an_item_whose_id_the_engine_chooses_is_listed_by_its_name():
     with client() as vault, signed_in(vault) as person:
         page = person.get("identity/mfa/method/totp/?view=new")

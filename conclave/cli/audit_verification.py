@@ -1,0 +1,110 @@
+"""The input and output of `conclave audit verify`. `core/audit/chain/` has its rules."""
+
+import base64
+import io
+from collections.abc import Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from conclave.cli.command import Call, doing
+from conclave.cli.output import show_document
+from conclave.cli.table import table
+from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
+from conclave.core.audit.chain.files import LogFile
+from conclave.core.audit.chain.links import Checkpoint
+from conclave.core.audit.chain.scanning import scan
+from conclave.core.audit.chain.verdict import Finding, Scope, Verdict, judge
+from conclave.formats.text import TextError
+
+EXIT_FINDINGS: Final = 3
+FINDINGS_SHOWN_MAX: Final = 10
+
+T = TypeVar("T")
+
+
+def verify_files(call: Call) -> int:
+    """Verify the files of a command line, print the verdict, and return the exit code."""
+    flags = call.flags
+    scope = Scope(
+        tuple(flags.strings("node")), flags.boolean("allow-missing-start"), flags.boolean("allow-missing-end")
+    )
+    try:
+        with doing("Error verifying the audit log"):
+            checkpoints = _checkpoints(call)  # before the files, which must have everything that these confirm
+            _check_nodes(scope, checkpoints)
+            by_run = {each.run: each for each in checkpoints}
+            scans = [scan(file, partial(_invalid, call), by_run) for file in _files(call)]
+    except TextError as error:
+        raise CommandError(f"Error reading {error}") from None
+    verdict = judge(scans, checkpoints, scope)
+    if not show_document(call, msgspec.to_builtins(verdict)):
+        call.out("\n".join(_lines(verdict)))
+    return EXIT_OK if verdict.valid else EXIT_FINDINGS
+
+
+def _checkpoints(call: Call) -> list[Checkpoint]:
+    listed = _member(call.client.fetch("GET", "sys/audit-chain"), "checkpoints", list[dict[str, Any]])
+    return _converted([[each.get(name) for name in Checkpoint.__struct_fields__] for each in listed], list[Checkpoint])
+
+
+def _invalid(call: Call, claims: bytes) -> list[int]:
+    response = call.client.fetch("PUT", "sys/audit-chain/verify", {"claims": base64.b64encode(claims).decode()})
+    return _member(response, "invalid", list[int])
+
+
+def _member(response: dict[str, Any], name: str, kind: type[T]) -> T:
+    return _converted(_converted(response.get("data"), dict[str, Any]).get(name), kind)
+
+
+def _converted(value: Any, kind: type[T]) -> T:
+    try:
+        return msgspec.convert(value, kind)
+    except msgspec.ValidationError as error:
+        raise ServerError(f"the server's response is invalid: {error}") from None
+
+
+def _check_nodes(scope: Scope, checkpoints: Sequence[Checkpoint]) -> None:
+    known = sorted({each.node_id for each in checkpoints})
+    for node in scope.nodes:
+        if node not in known:
+            raise UsageError(f'-node: "{node}" has no checkpoint; nodes with checkpoints: {", ".join(known) or "none"}')
+
+
+def _files(call: Call) -> Iterator[LogFile]:
+    """Open each file in turn; one that overlapping patterns name twice is read once."""
+    for name in dict.fromkeys(call.arguments):
+        if name == "-":
+            stream = getattr(call.stdin, "buffer", None) or io.BytesIO(call.stdin.read().encode())
+            yield LogFile("stdin", stream)
+            continue
+        try:
+            opened = Path(name).open("rb")  # noqa: SIM115  (closed below; errors of the caller's loop are not ours)
+        except OSError as error:
+            raise TextError(name, error.strerror or type(error).__name__) from None
+        with opened:
+            yield LogFile(name, opened)
+
+
+def _lines(verdict: Verdict) -> Iterator[str]:
+    if verdict.valid:
+        yield f"Success! The audit log is intact: {verdict.records} records."
+    else:
+        yield "The audit log is NOT intact."
+        yield from map(_described, verdict.findings[:FINDINGS_SHOWN_MAX])
+        if len(verdict.findings) > FINDINGS_SHOWN_MAX:
+            yield "There are more findings; use -format=json."
+    if verdict.nodes:
+        rows = [[str(value) for value in msgspec.structs.astuple(each)] for each in verdict.nodes]
+        yield "\n" + table(["Device", "Node", "Records", "Unconfirmed", "First", "Last"], rows)
+    if verdict.unconfirmed:
+        yield f"\n{verdict.unconfirmed} records have no checkpoint yet: their removal would not be detected."
+    yield from (f"Note: {note}" for note in verdict.notes)
+
+
+def _described(finding: Finding) -> str:
+    place = f"{finding.file}:{finding.line}: " if finding.file else ""
+    request = f" (request {finding.request_id})" if finding.request_id else ""
+    return f"{place}{finding.kind}{request}: {finding.detail}"

@@ -1,0 +1,206 @@
+"""Starts the runs of one node, and commits their checkpoints: the leader itself, and a standby through the leader.
+
+A checkpoint is not a request, so it causes no audit record and no event. Without new records, there is no task.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any, Final, Protocol
+
+import msgspec
+from typing_extensions import override
+
+from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.cluster.features import Feature
+from conclave.cluster.replica import Replica
+from conclave.core.audit.broker import AuditBroker, AuditDevice
+from conclave.core.audit.chain.links import Checkpoint, log_id, run_id
+from conclave.core.audit.chain.table import CheckpointTable
+from conclave.core.audit.chain.writer import Keeper, Run, Writer
+from conclave.core.audit.options import destination
+from conclave.core.seal.keys import Keys
+from conclave.core.state.state_machine import ProposalResult, ReplicatedState, result_of
+from conclave.core.state.view import StateView
+from conclave.sdk.errors import RequestError
+from conclave.storage.errors import StorageError
+from conclave.storage.state.transaction import Transaction
+
+log = logging.getLogger(__name__)
+
+CHECKPOINT_SECONDS: Final = 1.0
+"""Pause between two checkpoints. Records of this period can be cut off unnoticed."""
+FINISH_SECONDS_MAX: Final = 2.0
+"""How long a stopping node tries to commit its last checkpoints."""
+FINISH_RETRY_SECONDS: Final = 0.05
+ENDED_MAX: Final = 64
+"""Limit of ended runs that a node remembers, also while it cannot commit their checkpoints."""
+_STORED: Final = (ProposalResult.COMMITTED, ProposalResult.NOTHING)
+_FAILURES: Final = (ClusterError, RequestError, StorageError)
+
+
+class Node(Protocol):
+    """What this module needs of `node/vault.py`; see `LocalNode`."""
+
+    node_id: str
+    store: ReplicatedState
+    replica: Replica
+    audit_broker: AuditBroker
+    keys: Keys | None
+    is_stopping: bool
+
+    @property
+    def is_active(self) -> bool:
+        """Whether it leads and is unsealed."""
+
+    def view(self, keys: Keys, transaction: Transaction) -> StateView:
+        """Return the state within a transaction."""
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run a task until the node stops."""
+
+
+class Checkpointer(Keeper):
+    """The chains of one node.
+
+    Args:
+        send: passes a message to `serve` of the leader, and returns its result.
+    """
+
+    def __init__(self, node: Node, send: Callable[[bytes], Awaitable[bool]]) -> None:
+        self.is_awake = False
+        self._node = node
+        self._node_id = node.node_id
+        self._send = send
+        self._running: dict[Run, AuditDevice] = {}
+        self._ended: list[Checkpoint] = []  # oldest first
+        self._committed: dict[str, int] = {}  # numbers of records, by run
+        self._is_failing = False
+
+    # -- runs --
+
+    def writer(self, device: AuditDevice) -> Writer:
+        """Return the chain for a device that is being opened."""
+        return Writer(self, partial(self._start, device))
+
+    def _start(self, device: AuditDevice) -> Run:
+        run = self.new_run(device)
+        self._running[run] = device
+        return run
+
+    def new_run(self, device: AuditDevice) -> Run:
+        """Return a run that follows this node's last one; the caller commits its checkpoints."""
+        node, keys = self._node, self._node.keys
+        assert keys is not None, "only an unsealed node has devices"
+        key, now_ns = keys.barrier.audit_chain_key(), node.store.now_ns()
+        name = log_id(key, device.path, device.type, destination(device.type, device.options))
+        known = [each for each in self._ended if each.log == name]
+        with contextlib.suppress(StorageError):  # A corrupt checkpoint must not stop the audit log.
+            stored = CheckpointTable(node.view(keys, node.store.reading())).latest(name, self._node_id)
+            known += [stored] if stored else []
+        previous = max(known, key=lambda each: (each.run, each.records), default=None)
+        start = Checkpoint(name, device.path, self._node_id, run_id(now_ns, os.urandom(4), previous), 0, "", now_ns)
+        return Run(key, start, previous, device.options.get("prefix", "").encode())
+
+    @override
+    def ended(self, run: Run) -> None:
+        del self._running[run]
+        final = run.checkpoint(self._node.store.now_ns(), is_final=True)
+        if final is not None:
+            self._ended = [*self._ended, final][-ENDED_MAX:]
+            if self.is_awake and not self._node.is_stopping:  # It must not wait for the end of the pause.
+                self._node.spawn(self._deliver([final]))
+            self.wake()
+
+    def of_files(self) -> list[Checkpoint]:
+        """Return the present ends of the running file devices. A file has them already, unlike a collector."""
+        now_ns = self._node.store.now_ns()
+        found = (run.checkpoint(now_ns) for run, device in self._running.items() if device.type == "file")
+        return [each for each in found if each is not None]
+
+    # -- committing --
+
+    @override
+    def wake(self) -> None:
+        if not self.is_awake and not self._node.is_stopping:
+            self.is_awake = True
+            self._node.spawn(self._work())
+
+    async def _work(self) -> None:
+        try:
+            while due := self._due():
+                await self._deliver(due)
+                await asyncio.sleep(CHECKPOINT_SECONDS)
+        finally:
+            self.is_awake = False
+
+    async def flush(self) -> None:
+        """Commit the due checkpoints now, or give up after `FINISH_SECONDS_MAX`."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(FINISH_SECONDS_MAX):
+                while (due := self._due()) and not await self._deliver(due):  # noqa: ASYNC110  (a pause between attempts)
+                    await asyncio.sleep(FINISH_RETRY_SECONDS)
+
+    def propose_now(self) -> None:
+        """Propose the due checkpoints if this node leads, without waiting: it is about to discard its keys."""
+        due = self._due()
+
+        def settled(result: ProposalResult) -> None:
+            if result in _STORED:
+                self._note_committed(due)
+
+        with contextlib.suppress(*_FAILURES):  # They stay due.
+            self._propose(due, settled)
+
+    def _note_committed(self, due: Sequence[Checkpoint]) -> None:
+        self._committed |= {each.run: each.records for each in due}
+        self._node.audit_broker.metrics.audit_checkpoint.add()
+
+    def _due(self) -> list[Checkpoint]:
+        now_ns = self._node.store.now_ns()
+        known = [*self._ended, *filter(None, (run.checkpoint(now_ns) for run in self._running))]
+        self._committed = {each.run: self._committed.get(each.run, 0) for each in known}
+        return [each for each in known if each.records > self._committed[each.run]]
+
+    async def _deliver(self, due: Sequence[Checkpoint]) -> bool:
+        try:
+            is_committed = await (self._commit(due) if self._node.is_active else self._forward(due))
+        except _FAILURES:
+            is_committed = False
+        if is_committed:
+            self._note_committed(due)
+        elif self._node.keys is not None:
+            self._node.audit_broker.metrics.audit_checkpoint_failure.add()
+            if not self._is_failing:
+                log.warning("cannot commit a checkpoint of the audit log yet")
+        self._is_failing = not is_committed
+        return is_committed
+
+    async def _forward(self, due: Sequence[Checkpoint]) -> bool:
+        leader = self._node.replica.leader
+        if leader is None or (leader.protocol or 0) < Feature.AUDIT_CHAIN.version:
+            return False
+        return await self._send(msgspec.msgpack.encode(due))
+
+    async def serve(self, message: bytes) -> bool:
+        """Commit the checkpoints of another node; return whether that succeeded."""
+        try:
+            return await self._commit(msgspec.msgpack.decode(message, type=list[Checkpoint]))
+        except _FAILURES:
+            return False
+
+    async def _commit(self, due: Sequence[Checkpoint]) -> bool:
+        return await result_of(partial(self._propose, due)) in _STORED
+
+    def _propose(self, due: Sequence[Checkpoint], done: Callable[[ProposalResult], None]) -> None:
+        node = self._node
+        if node.keys is None or not node.is_active:
+            raise NotLeader("this node is not active")
+        transaction = node.store.writing()
+        table = CheckpointTable(node.view(node.keys, transaction))
+        for checkpoint in due:
+            table.advance(checkpoint)
+        node.store.commit(transaction, done)

@@ -1,0 +1,111 @@
+"""Reads the lines of an audit log from a file or pipe, plain or gzip, and undoes what an editor may have converted."""
+
+import codecs
+import gzip
+import io
+import os
+import stat
+import zlib
+from collections.abc import Iterator
+from typing import IO, Final
+
+from typing_extensions import Buffer, override
+
+from conclave.formats.text import TextError, encoding_of
+
+LINE_BYTES_MAX: Final = 256 << 20
+"""Limit of a line: far above the record of the largest request."""
+_PIECE_BYTES: Final = 1 << 16
+_HEAD_BYTES: Final = 4
+_GZIP: Final = b"\x1f\x8b"
+_OTHER_COMPRESSIONS: Final = {b"BZh": "bzip2", b"\xfd7zX": "xz", b"\x28\xb5\x2f\xfd": "zstd", b"PK\x03\x04": "zip"}
+
+
+class _Peeked(io.RawIOBase):
+    """A stream whose first bytes are known, with an optional limit."""
+
+    def __init__(self, stream: IO[bytes] | gzip.GzipFile, bytes_max: int | None = None) -> None:
+        self.head = self._unread = stream.read(_HEAD_BYTES)
+        self._stream = stream
+        self._left = None if bytes_max is None else max(0, bytes_max - len(self.head))
+
+    @override
+    def readable(self) -> bool:
+        return True
+
+    @override
+    def readinto(self, buffer: Buffer) -> int:
+        target = memoryview(buffer)
+        piece, self._unread = self._unread[: len(target)], self._unread[len(target) :]
+        if not piece:
+            piece = self._stream.read(len(target) if self._left is None else min(len(target), self._left))
+            self._left = None if self._left is None else self._left - len(piece)
+        target[: len(piece)] = piece
+        return len(piece)
+
+
+class LogFile:
+    """One input. A file is read up to its present size, because a server may be appending to it.
+
+    Attributes:
+        conversions: the signs that a program has saved it again, each with the line of its first occurrence.
+    """
+
+    def __init__(self, name: str, stream: IO[bytes]) -> None:
+        self.name = name
+        self.conversions: dict[str, int] = {}
+        self._stream = stream
+
+    def lines(self) -> Iterator[bytes]:
+        """Yield each line as a server would have written it; only the last one may lack its line feed.
+
+        Raises:
+            TextError: the input cannot be read.
+        """
+        try:
+            yield from self._lines()
+        except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+            raise TextError(self.name, f"the gzip data is damaged or incomplete: {error}") from None
+        except OSError as error:
+            raise TextError(self.name, error.strerror or str(error)) from None
+
+    def _lines(self) -> Iterator[bytes]:
+        source = self._decompressed()
+        encoding = encoding_of(source.head)[1]
+        is_utf8 = encoding == "utf-8"
+        if not is_utf8:
+            self.conversions[f"the encoding {encoding[:6].upper()}"] = 1
+        # Latin-1 maps each byte to itself, so bytes that are not UTF-8 reach the hash unchanged.
+        text = io.TextIOWrapper(
+            io.BufferedReader(source, _PIECE_BYTES), "latin-1" if is_utf8 else encoding, "replace", newline=""
+        )
+        for number, read in enumerate(iter(lambda: text.readline(LINE_BYTES_MAX), ""), 1):
+            if len(read) == LINE_BYTES_MAX:
+                raise TextError(self.name, f"line {number} is longer than {LINE_BYTES_MAX >> 20} MiB")
+            line = read.encode("latin-1" if is_utf8 else "utf-8")
+            if line.startswith(codecs.BOM_UTF8):
+                line = line.removeprefix(codecs.BOM_UTF8)
+                if is_utf8:
+                    self.conversions.setdefault("a byte-order mark", number)
+            if line.endswith((b"}\r\n", b"}\r")):
+                self.conversions.setdefault("CRLF line endings" if line.endswith(b"\n") else "CR line endings", number)
+                line = line.rstrip(b"\r\n") + b"\n"
+            if line:
+                yield line
+
+    def _decompressed(self) -> _Peeked:
+        source = _Peeked(self._stream, _size_of(self._stream))
+        for mark, name in _OTHER_COMPRESSIONS.items():
+            if source.head.startswith(mark):
+                raise TextError(self.name, f'it is compressed with {name}; decompress it into a pipe, and read "-"')
+        if source.head.startswith(_GZIP):
+            return _Peeked(gzip.GzipFile(fileobj=io.BufferedReader(source, _PIECE_BYTES)))
+        return source
+
+
+def _size_of(stream: IO[bytes]) -> int | None:
+    try:
+        status = os.fstat(stream.fileno())
+    except io.UnsupportedOperation:
+        return None
+    return status.st_size if stat.S_ISREG(status.st_mode) else None

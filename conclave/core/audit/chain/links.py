@@ -1,0 +1,132 @@
+"""The field `chain` of an audit record, its keyed hash, and checkpoints. Pure.
+
+    {"time":…,"chain":"LOG.NODE.RUN.NUMBER.LENGTH.PREVIOUS.MAC"}
+
+    LOG       a device with its destination; starts with "s" if a syslog daemon adds headers, otherwise with "r"
+    NODE      a hash of the node's id
+    RUN       an uninterrupted series of records; the ids of a node's runs ascend
+    NUMBER    the record's position in its run, from 1
+    LENGTH    the bytes before the field, with the device's prefix
+    PREVIOUS  the MAC of the previous record; in record 1, the node's previous run and its number of records
+    MAC       keyed BLAKE2s of the SHA-256 digest of everything before it
+
+A verifier computes the digests, and the server compares the MACs. So the key and the records stay where they are.
+"""
+
+import hmac
+import re
+from hashlib import blake2s, sha256
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+DIGEST_BYTES: Final = 32
+MAC_BYTES: Final = 16
+CLAIM_BYTES: Final = DIGEST_BYTES + MAC_BYTES
+CLAIMS_MAX: Final = 1000
+"""Limit of records in one request for verification; comparing them takes about 1 ms."""
+FIELD_START: Final = b',"chain":"'
+NO_PREVIOUS: Final = b"0" * 32
+_TIME_DIGITS: Final = 12
+_RUN_DIGITS: Final = 20
+_FIELD: Final = re.compile(
+    rb',"chain":"([rs][0-9a-f]{8})\.([0-9a-f]{8})\.([0-9a-f]{20})\.([0-9]{1,14})\.([0-9]{1,10})'
+    rb'\.([0-9a-f]{32})\.([0-9a-f]{32})"\}'
+)
+
+
+class Checkpoint(Struct, array_like=True, frozen=True):
+    """The last confirmed record of a run. Stored and sent; new fields go last, with defaults."""
+
+    log: str
+    device: str  # its path
+    node_id: str
+    run: str
+    records: int
+    mac: str
+    time_ns: int
+
+
+class Link(NamedTuple):
+    """The field of one line.
+
+    Attributes:
+        start: the offset of the hashed text in the line.
+        claim: its digest and its MAC, for `invalid_claims`.
+    """
+
+    log: str
+    node: str
+    run: str
+    number: int
+    previous: str
+    mac: str
+    start: int
+    claim: bytes
+
+    @property
+    def has_header(self) -> bool:
+        """Whether a syslog daemon has put text before the record."""
+        return self.log.startswith("s")
+
+    @property
+    def previous_run(self) -> tuple[str, int] | None:
+        """The node's previous run and its number of records, if this record starts a run after another."""
+        if self.number != 1 or self.previous.encode() == NO_PREVIOUS:
+            return None
+        return self.previous[:_RUN_DIGITS], int(self.previous[_RUN_DIGITS:], 16)
+
+
+def link_of(line: bytes) -> Link | None:
+    """Return the field at the end of a line without its line break; None if it has none."""
+    at = line.rfind(FIELD_START)
+    found = _FIELD.fullmatch(line, at) if at >= 0 else None
+    if found is None:
+        return None
+    log, node, run, number, length, previous, mac = map(bytes.decode, found.groups())
+    start = max(0, at - int(length))
+    digest = sha256(memoryview(line)[start : found.start(7)]).digest()
+    return Link(log, node, run, int(number), previous, mac, start, digest + bytes.fromhex(mac))
+
+
+def invalid_claims(key: bytes, claims: bytes) -> list[int]:
+    """Return the positions of the claims, `CLAIM_BYTES` each, whose MAC is not that of their digest."""
+    keyed, invalid = keyed_hash(key), []
+    for position, at in enumerate(range(0, len(claims), CLAIM_BYTES)):
+        mac = keyed.copy()
+        mac.update(claims[at : at + DIGEST_BYTES])
+        if not hmac.compare_digest(mac.digest(), claims[at + DIGEST_BYTES : at + CLAIM_BYTES]):
+            invalid.append(position)
+    return invalid
+
+
+def keyed_hash(key: bytes) -> blake2s:
+    """Return the state whose copies turn digests into MACs."""
+    return blake2s(key=key, digest_size=MAC_BYTES)
+
+
+def log_id(key: bytes, path: str, kind: str, destination: str) -> str:
+    """Return the id of a device's log. It differs between clusters, and stays if the device is enabled again."""
+    named = f"{path}\0{kind}\0{destination}".encode(errors="replace")
+    return ("s" if kind == "syslog" else "r") + blake2s(named, key=key, digest_size=4, person=b"log").hexdigest()
+
+
+def node_tag(node_id: str) -> str:
+    """Return the name of a node in its records."""
+    return sha256(node_id.encode(errors="replace")).hexdigest()[:8]
+
+
+def run_id(now_ns: int, random: bytes, previous: Checkpoint | None) -> str:
+    """Return the id of a new run: its time in milliseconds, but after that of the previous run, and 4 random bytes."""
+    earliest_ms = int(previous.run[:_TIME_DIGITS], 16) + 1 if previous else 0
+    return f"{max(now_ns // 10**6, earliest_ms):012x}{random.hex()}"
+
+
+def started_ns(run: str) -> int:
+    """Return the time of a run's first record."""
+    return int(run[:_TIME_DIGITS], 16) * 10**6
+
+
+def link_to(previous: Checkpoint | None) -> bytes:
+    """Return the part PREVIOUS of a run's first record."""
+    return f"{previous.run}{previous.records:012x}".encode() if previous else NO_PREVIOUS

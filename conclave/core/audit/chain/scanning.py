@@ -1,0 +1,238 @@
+"""Sorts the lines of one file into segments of consecutive authentic records, and faults.
+
+Memory grows with the number of runs and interruptions, not with that of records. A torn line, as a killed node leaves it, is
+accepted at the end of the file and before the start of a run. It must start like a record, and contain no complete one.
+"""
+
+import json
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from msgspec import Struct
+
+from conclave.core.audit.chain.files import LogFile
+from conclave.core.audit.chain.links import CLAIMS_MAX, Checkpoint, Link, link_of
+
+Check: TypeAlias = Callable[[bytes], Collection[int]]
+"""Returns the positions of the invalid ones among some claims, like `links.invalid_claims`."""
+
+BATCH_BYTES_MAX: Final = 8 << 20
+"""Limit of the lines that wait for the server's response."""
+INTERRUPTIONS_MAX: Final = 1000
+"""After this many faults and breaks, the rest of a file is not read."""
+_RECORD_START: Final = b'{"time":"'
+_TIME: Final = re.compile(rb'\{"time":"([0-9T:.Z-]{20,30})"')
+_REQUEST_ID: Final = re.compile(rb'"request":\{.{0,4096}?"id":"([0-9A-Za-z-]{1,64})"')
+_PLAIN_ID: Final = re.compile(r"[0-9A-Za-z-]{1,64}")
+
+
+class Place(NamedTuple):
+    """A line, with the request id and time of its record where they are legible."""
+
+    line: int
+    request_id: str = ""
+    time: str = ""
+
+
+class Segment(Struct):
+    """Consecutive records of one run in one file; records of other nodes may lie between them."""
+
+    first: Link
+    start: Place
+    last: Link
+    end: Place
+
+
+class Fault(Struct):
+    """Adjacent lines that are not authentic records; `link` and `problem` describe the first."""
+
+    start: Place
+    link: Link | None
+    problem: str
+    lines: int = 1
+
+
+class Scan(Struct, eq=False):
+    """The content of one file.
+
+    Attributes:
+        torn: the numbers of torn lines.
+        unchained: the number of records without the field at its start.
+        contradicted: authentic records that differ from their checkpoint.
+        is_complete: False if it has too many interruptions.
+    """
+
+    name: str
+    conversions: dict[str, int]
+    segments: list[Segment] = []
+    faults: list[Fault] = []
+    torn: list[int] = []
+    unchained: int = 0
+    contradicted: list[Place] = []
+    is_complete: bool = True
+
+
+class _Line(NamedTuple):
+    number: int
+    text: bytes
+    link: Link | None
+    is_ended: bool
+
+    def place(self) -> Place:
+        time = _TIME.search(self.text)
+        return Place(self.number, _request_id(self.text), time[1].decode() if time else "")
+
+
+def scan(file: LogFile, check: Check, checkpoints: Mapping[str, Checkpoint]) -> Scan:
+    """Read a file; `checkpoints` are by run.
+
+    Raises:
+        TextError: it cannot be read.
+    """
+    scanner = _Scanner(Scan(file.name, file.conversions), checkpoints)
+    for line, is_authentic in _checked(file.lines(), check):
+        scanner.take(line, line.link if is_authentic else None)
+        if scanner.interruptions >= INTERRUPTIONS_MAX:
+            scanner.result.is_complete = False
+            break
+    return scanner.finish()
+
+
+def _checked(lines: Iterable[bytes], check: Check) -> Iterator[tuple[_Line, bool]]:
+    for batch in _batches(lines):
+        linked = [(line.number, line.link.claim) for line in batch if line.link is not None]
+        invalid = {linked[at][0] for at in check(b"".join(claim for _, claim in linked))} if linked else set()
+        for line in batch:
+            yield line, line.number not in invalid
+
+
+def _batches(lines: Iterable[bytes]) -> Iterator[list[_Line]]:
+    batch, size = [], 0
+    for number, read in enumerate(lines, 1):
+        text = read.removesuffix(b"\n")
+        batch.append(_Line(number, text, link_of(text), read.endswith((b"\n", b"\r"))))
+        size += len(text)
+        if len(batch) == CLAIMS_MAX or size >= BATCH_BYTES_MAX:
+            yield batch
+            batch, size = [], 0
+    yield batch
+
+
+class _Scanner:
+    def __init__(self, result: Scan, checkpoints: Mapping[str, Checkpoint]) -> None:
+        self.result = result
+        self.interruptions = 0
+        self._checkpoints = checkpoints
+        self._open: dict[tuple[str, str], tuple[Segment, _Line]] = {}  # with its last line, by log and node
+        self._doubtful: _Line | None = None  # torn or a fault, depending on the next line
+        self._last: _Line | None = None  # the last authentic one
+
+    def take(self, line: _Line, link: Link | None) -> None:
+        """Add the next line; `link` is None unless it is authentic."""
+        doubtful, self._doubtful = self._doubtful, None
+        if doubtful is not None:
+            self._settle(doubtful, is_torn=link is not None and link.number == 1 and self._is_torn(doubtful, line))
+        if link is None:
+            self._doubtful = line
+            return
+        if link.start and not link.has_header:
+            # In a shared file, the record of another node continues a torn line.
+            lead = line.text[: link.start]
+            if not lead.startswith(_opening(line)) or _has_record(lead):
+                self._add_fault(line, "text was put before the record")
+                return
+            self._settle(line, is_torn=True)
+        self._add_record(line, link)
+
+    def finish(self) -> Scan:
+        """Return the result after the last line."""
+        line = self._doubtful
+        if line is not None:
+            self._settle(line, is_torn=not line.is_ended and self._is_torn(line, self._last))
+        for segment, last in self._open.values():
+            segment.end = last.place()
+        return self.result
+
+    def _is_torn(self, line: _Line, model: _Line | None) -> bool:
+        if not line.text:  # Each node that shares a file ends a torn line itself.
+            return bool(self.result.torn)
+        if line.link is not None or _has_record(line.text):
+            return False
+        if model is None or (model.link is not None and model.link.has_header):
+            return not line.is_ended
+        opening = _opening(model)
+        return line.text.startswith(opening) or opening.startswith(line.text)
+
+    def _settle(self, line: _Line, *, is_torn: bool) -> None:
+        if not is_torn:
+            self._add_fault(line, _problem_of(line))
+        elif len(self.result.torn) < INTERRUPTIONS_MAX:
+            self.result.torn.append(line.number)
+
+    def _add_fault(self, line: _Line, problem: str) -> None:
+        result = self.result
+        if line.link is None and line.number == result.unchained + 1 and _RECORD_START in line.text:
+            result.unchained += 1
+        if result.faults and result.faults[-1].start.line + result.faults[-1].lines == line.number:
+            result.faults[-1].lines += 1
+        else:
+            result.faults.append(Fault(line.place(), line.link, problem))
+            self.interruptions += 1
+
+    def _add_record(self, line: _Line, link: Link) -> None:
+        self._last = line
+        checkpoint = self._checkpoints.get(link.run)
+        if checkpoint is not None and checkpoint.records == link.number and checkpoint.mac != link.mac:
+            self.result.contradicted.append(line.place())
+            self.interruptions += 1
+        segment, last = self._open.get((link.log, link.node), (None, line))
+        if segment is not None and segment.last.mac == link.previous:
+            segment.last = link
+        else:
+            if segment is not None:
+                segment.end = last.place()
+                self.interruptions += link.number != 1 or link.run <= segment.last.run
+            place = line.place()
+            segment = Segment(link, place, link, place)
+            self.result.segments.append(segment)
+        self._open[link.log, link.node] = (segment, line)
+
+
+def _opening(line: _Line) -> bytes:
+    """Return the first bytes of each record of an authentic line's device."""
+    start = line.link.start if line.link is not None else 0
+    return line.text[start : line.text.find(_RECORD_START, start) + len(_RECORD_START)]
+
+
+def _record_in(text: bytes) -> Any:
+    """Return the first record in a line; None if there is no complete one."""
+    start = text.find(_RECORD_START)
+    try:
+        record, _ = json.JSONDecoder().raw_decode(text[max(start, 0) :].decode(errors="replace"))
+    except (ValueError, RecursionError):
+        return None
+    return record
+
+
+def _has_record(text: bytes) -> bool:
+    return _record_in(text) is not None
+
+
+def _request_id(text: bytes) -> str:
+    match _record_in(text):
+        case {"request": {"id": str(found)}} if _PLAIN_ID.fullmatch(found):
+            return found
+        case _:
+            legible = _REQUEST_ID.search(text)
+            return legible[1].decode() if legible else ""
+
+
+def _problem_of(line: _Line) -> str:
+    try:
+        line.text.decode()
+    except UnicodeDecodeError:
+        return "the line is not UTF-8; the file may have been saved in another encoding"
+    if line.link is not None:
+        return "the record does not match its keyed hash"
+    return "the line has no valid chain field" if line.text.strip() else "the line is empty"

@@ -1,0 +1,43 @@
+"""The checkpoints in the replicated state: the latest one of each run. They outlast their device.
+
+Area `audit-chain`: `<log>-<node>-<run>`.
+"""
+
+from typing import Final
+
+from conclave.core.audit.chain.links import Checkpoint, node_tag
+from conclave.core.state.view import AREA_AUDIT_CHAIN, StateView
+
+RUNS_MAX: Final = 512
+"""Limit of runs with a checkpoint, so that one response has them all. The least recent one is dropped."""
+
+
+class CheckpointTable:
+    """The checkpoints of all nodes and devices."""
+
+    def __init__(self, view: StateView) -> None:
+        self._records = view.area(AREA_AUDIT_CHAIN)
+
+    def all(self) -> list[Checkpoint]:
+        """Return every checkpoint."""
+        found = (self._records.get(name, Checkpoint) for name in self._records.list())
+        return [each for each in found if each is not None]
+
+    def latest(self, log: str, node_id: str) -> Checkpoint | None:
+        """Return the checkpoint of a node's last run."""
+        start = f"{log}-{node_tag(node_id)}-"
+        names = [name for name in self._records.list() if name.startswith(start)]
+        return self._records.get(max(names), Checkpoint) if names else None
+
+    def advance(self, checkpoint: Checkpoint) -> None:
+        """Store a checkpoint, unless its run has a later one."""
+        stored = self._records.get(_name(checkpoint), Checkpoint)
+        if stored is not None and stored.records >= checkpoint.records:
+            return
+        if stored is None and self._records.directory.count(limit=RUNS_MAX) >= RUNS_MAX:
+            self._records.delete(_name(min(self.all(), key=lambda each: each.time_ns)))
+        self._records.put(_name(checkpoint), checkpoint)
+
+
+def _name(checkpoint: Checkpoint) -> str:
+    return f"{checkpoint.log}-{node_tag(checkpoint.node_id)}-{checkpoint.run}"

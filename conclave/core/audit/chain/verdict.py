@@ -1,0 +1,310 @@
+"""Compares the segments of all files with each other and with the checkpoints, and names what is wrong. Pure.
+
+The records of one device on one node have one order: by run, then by number. Files may come in any order, but each must hold
+an uninterrupted part of it. A finding is at the first line that differs from what the node wrote.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from enum import StrEnum
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from conclave.core.audit.chain.links import Checkpoint, node_tag, started_ns
+from conclave.core.audit.chain.scanning import Fault, Place, Scan, Segment
+from conclave.formats.timestamps import rfc3339
+
+FINDINGS_MAX: Final = 100
+"""Limit of the findings in a verdict."""
+_SECOND_CHARACTERS: Final = len("2000-01-01T00:00:00")
+
+
+class Kind(StrEnum):
+    CHANGED = "changed"
+    REMOVED = "removed"
+    INSERTED = "inserted"
+    DUPLICATED = "duplicated"
+    REORDERED = "reordered"
+    CUT_OFF = "cut off"
+    CONVERTED = "converted"
+    FOREIGN = "foreign"
+
+
+class Scope(Struct, frozen=True):
+    """The part of a log that the files are meant to be; `nodes` is empty for all."""
+
+    nodes: tuple[str, ...] = ()
+    may_lack_start: bool = False
+    may_lack_end: bool = False
+
+
+class Finding(Struct, frozen=True):
+    """One difference from what was written. It has no file if nothing of its node is left."""
+
+    kind: Kind
+    detail: str
+    file: str = ""
+    line: int = 0
+    request_id: str = ""
+
+
+class NodeSummary(Struct, frozen=True):
+    """The authentic records of one device on one node; the `unconfirmed` ones follow the checkpoints of their runs."""
+
+    device: str
+    node: str
+    records: int
+    unconfirmed: int
+    first_time: str
+    last_time: str
+
+
+class Verdict(Struct, frozen=True):
+    """The result; `findings` are in the order of the log, and `notes` name what was accepted without proof."""
+
+    valid: bool
+    records: int
+    unconfirmed: int
+    findings: list[Finding]
+    nodes: list[NodeSummary]
+    notes: list[str]
+
+
+class _Part(NamedTuple):
+    scan: Scan
+    segment: Segment
+
+    @property
+    def position(self) -> tuple[str, int]:
+        return self.segment.first.run, self.segment.first.number
+
+
+class _Gap(NamedTuple):
+    """Missing records of a run, and the parts around them."""
+
+    run: str
+    first: int
+    last: int
+    before: _Part | None
+    after: _Part | None
+
+
+def judge(scans: Sequence[Scan], checkpoints: Sequence[Checkpoint], scope: Scope) -> Verdict:
+    """Return the verdict on these files. Only the devices whose records they contain are expected."""
+    return _Judge(sorted(scans, key=_age), checkpoints, scope).verdict()
+
+
+def _age(scan: Scan) -> tuple[str, str, int]:
+    if not scan.segments:
+        return "", "", 0
+    segment = scan.segments[0]
+    return segment.start.time[:_SECOND_CHARACTERS], segment.first.run, segment.first.number
+
+
+class _Judge:
+    def __init__(self, scans: Sequence[Scan], checkpoints: Sequence[Checkpoint], scope: Scope) -> None:
+        self._scans = scans
+        self._scope = scope
+        self._checkpoints = checkpoints
+        self._devices = {each.log: each.device for each in checkpoints}
+        self._nodes = {node_tag(each.node_id): each.node_id for each in checkpoints}
+        self._parts: dict[tuple[str, str], list[_Part]] = defaultdict(list)  # by log and node, as in the files
+        for scan in scans:
+            for segment in scan.segments:
+                self._parts[segment.first.log, segment.first.node].append(_Part(scan, segment))
+        self._replacing: set[tuple[Scan, int]] = set()  # the faults that stand where records are missing
+
+    def verdict(self) -> Verdict:
+        findings, nodes = list(self._absent_nodes()), []
+        for (log, node), parts in self._parts.items():
+            counts = self._counts(log, node, parts)
+            ordered, duplicates = _without_duplicates(parts)
+            findings += [_at(each, Kind.DUPLICATED, "the record occurs twice") for each in duplicates]
+            findings += [*_disorder(ordered), *_broken_links(ordered)]
+            findings += filter(None, (self._missing(gap, node) for gap in _gaps(ordered, counts)))
+            nodes.append(self._summary(log, node, ordered, counts))
+        for scan in self._scans:
+            findings += self._of_lines(scan)
+        if not self._parts and not findings:
+            findings.append(Finding(Kind.REMOVED, "there is no chained record", self._scans[0].name, 1))
+        ranks = {scan.name: rank for rank, scan in enumerate(self._scans)}
+        findings.sort(key=lambda each: (ranks.get(each.file, len(ranks)), each.line, each.kind is not Kind.CONVERTED))
+        records, unconfirmed = sum(each.records for each in nodes), sum(each.unconfirmed for each in nodes)
+        return Verdict(not findings, records, unconfirmed, findings[:FINDINGS_MAX], nodes, list(self._notes()))
+
+    def _counts(self, log: str, node: str, parts: Sequence[_Part]) -> dict[str, int]:
+        """Return how many records each run had at least, according to its checkpoint and to the next run."""
+        counts = {
+            each.run: each.records for each in self._checkpoints if (each.log, node_tag(each.node_id)) == (log, node)
+        }
+        for run, records in filter(None, (part.segment.first.previous_run for part in parts)):
+            counts[run] = max(counts.get(run, 0), records)
+        return counts
+
+    def _missing(self, gap: _Gap, node: str) -> Finding | None:
+        before, after = gap.before, gap.after
+        if (before is None and self._scope.may_lack_start) or (after is None and self._scope.may_lack_end):
+            return None
+        if self._is_replaced(gap) or (before is not None and _ends_unread(before, after)):
+            return None
+        numbers = f"record {gap.first} is" if gap.first == gap.last else f"records {gap.first} to {gap.last} are"
+        run = f"the run of node {self._nodes.get(node, node)} that began {rfc3339(started_ns(gap.run))}"
+        detail = f"{numbers} missing from {run}"
+        ends_run = (
+            before is not None and before.position[0] == gap.run and (after is None or after.position[0] != gap.run)
+        )
+        if before is not None and (after is None or ends_run or (after.scan is not before.scan and gap.first > 1)):
+            end = before.segment.end
+            detail += f", after request {end.request_id}" if end.request_id else ""
+            if after is None:
+                detail += "; for a copy of a growing log, use -allow-missing-end"
+            else:
+                detail += f"; the log continues at {after.scan.name}:{after.segment.start.line}"
+            return Finding(
+                Kind.CUT_OFF if ends_run or after is None else Kind.REMOVED, detail, before.scan.name, end.line + 1
+            )
+        assert after is not None, "a node with records has a part on one side"
+        hint = "; if old files were deleted on purpose, use -allow-missing-start" if before is None else ""
+        return _at(after, Kind.REMOVED, f"before this line, {detail}{hint}")
+
+    def _is_replaced(self, gap: _Gap) -> bool:
+        """Tell whether faults stand in the place of the missing records, and remember them."""
+        found = []
+        for scan in {part.scan for part in (gap.before, gap.after) if part is not None}:
+            low = gap.before.segment.end.line if gap.before is not None and gap.before.scan is scan else 0
+            high = gap.after.segment.start.line if gap.after is not None and gap.after.scan is scan else None
+            found += [(scan, each) for each in scan.faults if low < each.start.line < (high or each.start.line + 1)]
+        self._replacing |= {(scan, fault.start.line) for scan, fault in found}
+        return sum(fault.lines for _, fault in found) > gap.last - gap.first
+
+    def _absent_nodes(self) -> Iterator[Finding]:
+        scope, logs = self._scope, {log for log, _ in self._parts}
+        if not all(scan.is_complete for scan in self._scans):
+            return
+        segments = [part.segment for parts in self._parts.values() for part in parts]
+        earliest = min((each.start.time[:_SECOND_CHARACTERS] for each in segments), default="")
+        latest = max((each.end.time[:_SECOND_CHARACTERS] for each in segments), default="")
+        absent: dict[tuple[str, str], int] = defaultdict(int)
+        for each in self._checkpoints:
+            is_wanted = each.log in logs and (not scope.nodes or each.node_id in scope.nodes)
+            is_earlier = scope.may_lack_start and rfc3339(each.time_ns)[:_SECOND_CHARACTERS] <= earliest
+            is_later = scope.may_lack_end and rfc3339(started_ns(each.run))[:_SECOND_CHARACTERS] >= latest
+            if is_wanted and not is_earlier and not is_later and (each.log, node_tag(each.node_id)) not in self._parts:
+                absent[each.device, each.node_id] += each.records
+        for (device, node_id), records in sorted(absent.items()):
+            detail = f"all {records} records of node {node_id} on device {device} are missing"
+            yield Finding(Kind.REMOVED, f"{detail}; add its files, or choose nodes with -node")
+
+    def _of_lines(self, scan: Scan) -> Iterator[Finding]:
+        for cause, line in scan.conversions.items():
+            detail = f"the file was saved again with {cause}; its records were verified without that"
+            yield Finding(Kind.CONVERTED, detail, scan.name, line)
+        for place in scan.contradicted:
+            yield _finding(scan, place, Kind.CHANGED, "the record differs from its checkpoint")
+        for fault in scan.faults:
+            is_unchained = fault.start.line == 1 and scan.unchained > 0
+            if is_unchained and self._scope.may_lack_start and fault.lines == scan.unchained and self._parts:
+                continue
+            kind, detail = self._explain(scan, fault)
+            if is_unchained and kind is Kind.INSERTED:
+                detail += "; if the file is older than the option chain, use -allow-missing-start"
+            yield _finding(scan, fault.start, kind, detail)
+
+    def _explain(self, scan: Scan, fault: Fault) -> tuple[Kind, str]:
+        link = fault.link
+        detail = fault.problem + (f" ({fault.lines} lines in a row are not authentic)" if fault.lines > 1 else "")
+        if (scan, fault.start.line) in self._replacing:
+            return Kind.CHANGED, detail
+        if link is None:
+            return Kind.INSERTED, detail
+        if link.log not in self._devices and all(log != link.log for log, _ in self._parts):
+            cause = "it is forged, or from another cluster, or from before the restore of another cluster's snapshot"
+            return Kind.FOREIGN, f"{detail}, and this cluster does not know its device: {cause}"
+        segments = (part.segment for part in self._parts.get((link.log, link.node), ()))
+        exists = any(
+            each.first.run == link.run and each.first.number <= link.number <= each.last.number for each in segments
+        )
+        return Kind.INSERTED if exists else Kind.CHANGED, detail
+
+    def _summary(self, log: str, node: str, ordered: Sequence[_Part], counts: Mapping[str, int]) -> NodeSummary:
+        segments = [part.segment for part in ordered]
+        records = sum(each.last.number - each.first.number + 1 for each in segments)
+        unconfirmed = sum(
+            max(0, each.last.number - max(each.first.number - 1, counts.get(each.first.run, 0))) for each in segments
+        )
+        names = self._devices.get(log, log), self._nodes.get(node, node)
+        return NodeSummary(*names, records, unconfirmed, segments[0].start.time, segments[-1].end.time)
+
+    def _notes(self) -> Iterator[str]:
+        for scan in self._scans:
+            for line in scan.torn:
+                yield f"{scan.name}:{line}: an incomplete line, as a crash or a write in progress leaves it"
+            if scan.unchained and self._scope.may_lack_start:
+                yield f"{scan.name}: the first {scan.unchained} records have no chain field, and were not verified"
+            if not scan.is_complete:
+                yield f"{scan.name}: too many findings; the rest of the file was not read"
+
+
+def _finding(scan: Scan, place: Place, kind: Kind, detail: str) -> Finding:
+    return Finding(kind, detail, scan.name, place.line, place.request_id)
+
+
+def _at(part: _Part, kind: Kind, detail: str) -> Finding:
+    return _finding(part.scan, part.segment.start, kind, detail)
+
+
+def _ends_unread(before: _Part, after: _Part | None) -> bool:
+    """Whether the records between two parts may be in the unread rest of a file."""
+    return not before.scan.is_complete and (after is None or after.scan is not before.scan)
+
+
+def _without_duplicates(parts: Sequence[_Part]) -> tuple[list[_Part], list[_Part]]:
+    """Return the parts that add records, in the order of writing; and those that start with a repeated record."""
+    ordered: list[_Part] = []
+    duplicates = []
+    for part in sorted(parts, key=lambda each: (each.position, -each.segment.last.number)):
+        reached = (ordered[-1].position[0], ordered[-1].segment.last.number) if ordered else ("", 0)
+        if part.position <= reached:
+            duplicates.append(part)
+        if (part.position[0], part.segment.last.number) > reached:
+            ordered.append(part)
+    return ordered, duplicates
+
+
+def _disorder(ordered: Sequence[_Part]) -> Iterator[Finding]:
+    """Yield the first misplaced part of each file."""
+    ranks: dict[Scan, list[int]] = defaultdict(list)
+    for rank, part in enumerate(ordered):
+        ranks[part.scan].append(rank)
+    for of_file in ranks.values():
+        as_read = sorted(of_file, key=lambda rank: ordered[rank].segment.start.line)
+        for expected, rank in enumerate(as_read, of_file[0]):
+            if rank != expected:
+                due = ordered[expected]
+                detail = f"the record that belongs here is at {due.scan.name}:{due.segment.start.line}"
+                yield _at(ordered[rank], Kind.REORDERED, detail)
+                break
+
+
+def _broken_links(ordered: Sequence[_Part]) -> Iterator[Finding]:
+    for before, after in pairwise(ordered):
+        last, first = before.segment.last, after.segment.first
+        if (first.run, first.number) == (last.run, last.number + 1) and first.previous != last.mac:
+            yield _finding(before.scan, before.segment.end, Kind.CHANGED, "the next record follows another one")
+
+
+def _gaps(ordered: Sequence[_Part], counts: Mapping[str, int]) -> Iterator[_Gap]:
+    for before, after in pairwise([None, *ordered, None]):
+        run, reached = (before.position[0], before.segment.last.number) if before is not None else ("", 0)
+        if after is not None and after.position[0] == run:
+            if after.position[1] > reached + 1:
+                yield _Gap(run, reached + 1, after.position[1] - 1, before, after)
+            continue
+        if counts.get(run, 0) > reached:
+            yield _Gap(run, reached + 1, counts[run], before, after)
+        for absent in sorted(each for each in counts if run < each and (after is None or each < after.position[0])):
+            yield _Gap(absent, 1, counts[absent], before, after)
+        if after is not None and after.position[1] > 1:
+            yield _Gap(after.position[0], 1, after.position[1] - 1, before, after)

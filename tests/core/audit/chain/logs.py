@@ -1,0 +1,57 @@
+"""Chained logs of nodes in memory, and their verification."""
+
+import base64
+import io
+
+from conclave.core.audit.chain.files import LogFile
+from conclave.core.audit.chain.links import Checkpoint, invalid_claims
+from conclave.core.audit.chain.scanning import scan
+from conclave.core.audit.chain.verdict import Scope, judge
+from conclave.sdk.engine import Response
+from tests.support.fakes import data_of
+
+
+async def enable(fake, file, **options):
+    options = {"file_path": str(file), "chain": "true", **options}
+    outcome = await fake.write("sys/audit/file", {"type": "file", "options": options})
+    assert isinstance(outcome, Response), outcome
+
+
+async def work(fake, requests=3):
+    for _ in range(requests):
+        fake.clock.advance(1)
+        await fake.read("sys/mounts")
+
+
+async def restart(fake):
+    fake.vault.seal()
+    await fake.unseal()
+
+
+async def invalid(fake, claims):
+    return await fake.write("sys/audit-chain/verify", {"claims": base64.b64encode(claims).decode()})
+
+
+class Proof:
+    """What a server knows at one moment."""
+
+    def __init__(self, key, checkpoints):
+        self.key, self.checkpoints = key, checkpoints
+
+    def verify(self, *contents, **scope):
+        """Return the verdict on files with the names 0, 1, …"""
+        by_run = {each.run: each for each in self.checkpoints}
+        files = [LogFile(str(number), io.BytesIO(content)) for number, content in enumerate(contents)]
+        scans = [scan(file, lambda claims: invalid_claims(self.key, claims), by_run) for file in files]
+        return judge(scans, self.checkpoints, Scope(**scope))
+
+    def first(self, *contents, **scope):
+        """Return the kind, file and line of the first finding; None for an intact log."""
+        found = self.verify(*contents, **scope).findings
+        return (found[0].kind, found[0].file, found[0].line) if found else None
+
+
+async def proof_of(fake):
+    listed = data_of(await fake.read("sys/audit-chain"))["checkpoints"]
+    checkpoints = [Checkpoint(*(each[name] for name in Checkpoint.__struct_fields__)) for each in listed]
+    return Proof(fake.vault.keys.barrier.audit_chain_key(), checkpoints)

@@ -15,13 +15,14 @@ Rules it enforces:
 """
 
 import asyncio
+import contextlib
 import logging
 import os
 import re
 import ssl
 import zlib
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from collections.abc import AsyncGenerator, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import msgspec
 from msgspec import Struct, structs
@@ -40,6 +41,8 @@ T = TypeVar("T")
 CALL_SECONDS_MAX: Final = 8.0
 """Below `sdk.CALL_SECONDS_MAX`, so that the client gets the cause."""
 REPLY_BYTES_MAX: Final = 4 * 1024 * 1024
+DROPPED_BYTES_MAX: Final = 64 * 1024
+"""An unwanted body is read up to this size, so that its connection can be used again."""
 JSON_VALUES_MAX: Final = 100_000
 """Decoded, a small value takes a hundred times its length in memory."""
 CONNECTIONS_MAX: Final = 32
@@ -51,6 +54,7 @@ _CUT_LOGIN: Final = re.compile(r"//[^\[:]*:(?!\d+\Z)[^@]*\Z")
 """An origin that may be the start of a login, whose password has a `/`, `?` or `#`."""
 _INVALID_ADDRESS: Final = "the address is not valid; percent-encode special characters in a password"
 _METHODS: Final = frozenset({"DELETE", "GET", "HEAD", "PATCH", "POST", "PUT"})
+_NOT_HTTP: Final = "the connection has ended without a valid HTTP response"
 _COMPRESSED: Final = frozenset({"gzip", "x-gzip", "deflate"})
 _GZIP_OR_ZLIB: Final = zlib.MAX_WBITS | 32
 _LOOPBACK: Final = ("all://localhost", "all://127.0.0.1", "all://[::1]")
@@ -68,6 +72,8 @@ class HttpSettings(Struct, frozen=True):
         password: likewise.
         server_name: the name to expect in its certificate; empty: that of the address.
         tolerated_extensions: OIDs of unknown critical extensions that its certificates may have.
+        uses_proxy: False to ignore the proxies of the environment.
+        keeps_body: False if only status and headers count. Then no message quotes the response either.
     """
 
     address: str
@@ -78,6 +84,8 @@ class HttpSettings(Struct, frozen=True):
     password: str = ""
     server_name: str = ""
     tolerated_extensions: tuple[str, ...] = ()
+    uses_proxy: bool = True
+    keeps_body: bool = True
 
     def __repr__(self) -> str:
         return f"HttpSettings({shown_address(self.address)!r})"
@@ -190,7 +198,8 @@ class HttpClient:
                 ) as reply,
             ):
                 call.http_status = reply.status_code
-                return Reply(reply.status_code, reply.reason_phrase, await self._body(reply), dict(reply.headers))
+                body = await (self._body(reply) if self._settings.keeps_body else _drop_body(reply))
+                return Reply(reply.status_code, reply.reason_phrase, body, dict(reply.headers))
         except (TimeoutError, httpx.TimeoutException):
             raise Unavailable(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None
         except RuntimeError:
@@ -202,7 +211,8 @@ class HttpClient:
         except (httpx.LocalProtocolError, UnicodeError):  # likewise
             raise Unavailable(f"{self._shown}: {_unsendable(sent)} has characters that HTTP does not allow") from None
         except (httpx.HTTPError, OSError, zlib.error) as error:
-            raise Unavailable(f"{self._shown}: {cause_of(error)}") from None
+            is_hidden = isinstance(error, httpx.RemoteProtocolError) and not self._settings.keeps_body
+            raise Unavailable(f"{self._shown}: {_NOT_HTTP if is_hidden else cause_of(error)}") from None
 
     async def _body(self, reply: "httpx.Response") -> bytes:
         """Read a body. The library would decompress each piece completely, whatever its size."""
@@ -260,6 +270,14 @@ class HttpClients:
             await client.aclose()
 
 
+async def _drop_body(reply: "httpx.Response") -> bytes:
+    async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", reply.aiter_raw())) as pieces:
+        async for _ in pieces:
+            if reply.num_bytes_downloaded > DROPPED_BYTES_MAX:
+                break
+    return b""
+
+
 def _unsendable(headers: Mapping[str, str]) -> str:
     """Name the part of a request that the library has rejected."""
     for name, value in headers.items():
@@ -286,6 +304,7 @@ def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
         cookies=CookieJar(DefaultCookiePolicy(allowed_domains=())),
         headers={"Accept-Encoding": "identity"},
         mounts=dict.fromkeys(_LOOPBACK),
+        trust_env=settings.uses_proxy,
     )
 
 

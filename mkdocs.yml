@@ -98,6 +98,7 @@ nav:
           - Use all cores: guides/operate/workers.md
           - Stale and expiring secrets: guides/operate/reports.md
           - Quotas: guides/operate/quotas.md
+          - Webhooks: guides/operate/webhooks.md
           - Run on Kubernetes: guides/operate/kubernetes.md
           - Encrypt Kubernetes Secrets: guides/operate/kubernetes-secret-encryption.md
           - Sign Kubernetes' tokens: guides/operate/kubernetes-signer.md

@@ -57,6 +57,7 @@ CONFIGURATION_BLOCKS: Final[tuple[tuple[str, type[Struct]], ...]] = (
     ("telemetry", schema.Telemetry),
     ("traces", schema.Traces),
     ("snapshots", schema.Snapshots),
+    ("webhooks", schema.Webhooks),
     ('audit "TYPE" "PATH"', schema.AuditDevice),
     ('user_lockout "NAME"', schema.UserLockout),
     ('service_registration "kubernetes"', schema.KubernetesRegistration),

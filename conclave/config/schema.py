@@ -429,6 +429,18 @@ class Snapshots(Struct, frozen=True):
     retain: Annotated[int, Meta(ge=1, le=SNAPSHOTS_RETAINED_MAX, description="How many of the newest are kept.")] = 7
 
 
+class Webhooks(Struct, frozen=True):
+    """`webhooks`: the receivers that [webhooks](../guides/operate/webhooks.md) may call; the same on every node."""
+
+    allowed_addresses: Annotated[
+        tuple[str, ...],
+        Meta(
+            description="Hosts, patterns such as `*.example.com`, and networks such as `10.2.0.0/16`, each perhaps with "
+            "`:PORT`. Nothing is allowed by default. Read again at SIGHUP."
+        ),
+    ] = ()
+
+
 class AuditDevice(Struct, frozen=True):
     """`audit "TYPE" "PATH"`: an audit device that the active node keeps as it is written here."""
 
@@ -517,6 +529,7 @@ class ServerConfig(Struct, frozen=True):
         Traces | None, Meta(description="Turns on [traces](../guides/operate/traces.md); needs the extra `traces`.")
     ] = None
     snapshots: Annotated[Snapshots, Meta(description="Backups that the node saves by itself.")] = Snapshots()
+    webhooks: Annotated[Webhooks, Meta(description="The addresses that webhooks may call.")] = Webhooks()
     audit: Annotated[
         tuple[AuditDevice, ...], Meta(description="Audit devices; the same on every node. Read again at SIGHUP.")
     ] = ()

@@ -15,6 +15,7 @@ from msgspec import Meta, structs
 from conclave.config.address_templates import TemplateError, resolve
 from conclave.config.limits import limited
 from conclave.config.schema import WORKERS_MAX, HeaderTable
+from conclave.formats.address_rules import AddressRules
 from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value
@@ -260,8 +261,9 @@ _CONVERSIONS: Final[Mapping[Any, Callable[[Any], Any]]] = {
     tuple[str, ...]: _strings,
 }
 _TEMPLATES: Final = frozenset({"address", "cluster_address", "api_addr", "cluster_addr"})
-_CHECKS: Final[Mapping[str, Callable[[Any], None]]] = {
+_CHECKS: Final[Mapping[str, Callable[[Any], object]]] = {
     "address": _check_address,
+    "allowed_addresses": AddressRules,
     "cluster_address": _check_address,
     "api_addr": _check_url,
     "cluster_addr": _check_url,

@@ -32,6 +32,7 @@ from conclave.core.state.clock import SlewedClock
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
+from conclave.formats.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
 from conclave.server import traces
@@ -124,6 +125,7 @@ class Server:
         self.vault.subscribe(Event.ACTIVE, self.declared_audit.reconcile)
         self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.reconcile)
         self.system = System(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
+        self.system.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
         pipeline.install_system(self.system)
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
@@ -242,6 +244,7 @@ class Server:
         self.vault.publish(Event.RULES_CHANGED)
         self.lifecycle.unsafe_options = unsafe_options(config)
         self.system.diagnostics = diagnostics(config)
+        self.system.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
         self.system.sanitized_config = sanitized(in_use(self.config, config), self.where)
 
 

@@ -33,6 +33,7 @@ RELOADED: Final = frozenset(
         "raw_storage_endpoint",
         "unsafe_allow_api_audit_creation",
         "user_lockout",
+        "webhooks",
     }
 )
 """Fields of the configuration that a reload applies; all others need a restart."""

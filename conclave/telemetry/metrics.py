@@ -317,6 +317,15 @@ class Metrics:
         self.audit_checkpoint_failure = Counter(
             "audit.checkpoint_failure", "Failed attempts to commit a checkpoint; one a second while that lasts."
         )
+        self.webhook_deliveries = LabelledCounter("webhook.deliveries", "Attempts to deliver a message.", "result")
+        self.webhook_duration = Summary("webhook.duration", "Duration of an attempt to deliver a message.")
+        self.webhook_gaps = Counter("webhook.gaps", "Times that a webhook has missed events.")
+        self.webhook_lag = LabelledGauge(
+            "webhook.lag_seconds", "Age of the oldest undelivered event; 0 while paused; only on the leader.", "webhook"
+        )
+        self.webhook_failures = LabelledGauge(
+            "webhook.consecutive_failures", "Failed attempts since the last delivery; only on the leader.", "webhook"
+        )
         self.raft_last_contact = Summary(
             "raft.leader.lastContact", "Time since the leader's last contact with each member; measured every second."
         )

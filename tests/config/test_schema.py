@@ -273,6 +273,7 @@ def test_a_wrong_value_is_an_error_with_its_place(
             "'a' is not an address or network",
         ),
         (MINIMAL + 'listener "tcp" { tls_disable = 1, custom_response_headers { "2x" = {} } }', "'2x' is not a status"),
+        (MINIMAL + 'webhooks { allowed_addresses = ["https://a"] }', "allowed_addresses: expected a host"),
         (MINIMAL + 'audit "file" "a" {}\naudit "file" "a/" {}', 'several audit blocks with the path "a"'),
     ],
 )

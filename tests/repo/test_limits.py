@@ -117,6 +117,10 @@ from conclave.system.routes import namespaces as namespace_routes
 from conclave.system.routes.explanations import SURVEYED_PATH_CHARACTERS_MAX
 from conclave.system.routes.policies import PATHS_MAX
 from conclave.system.routes.tools import RANDOM_BYTES_MAX
+from conclave.system.webhooks import operations as webhooks
+from conclave.system.webhooks import receiver, sender
+from conclave.system.webhooks import records as webhook_records
+from conclave.system.webhooks.urls import URL_CHARACTERS_MAX
 from conclave.telemetry.traces import export, sampling, spans
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference" / "limits.md").read_text(encoding="utf-8")
@@ -271,6 +275,16 @@ FIGURES: dict[str, list[float]] = {
     ],
     "claims": [claims.TEMPLATE_CHARACTERS_MAX, claims.CLAIMS_BYTES_MAX],
     "parameter of `authorize` or `token`": [authorize.PARAMETER_CHARACTERS_MAX],
+    "webhooks": [webhook_records.WEBHOOKS_EACH_MAX, webhook_records.WEBHOOKS_MAX],
+    "settings of a webhook": [
+        webhooks.NAME_CHARACTERS_MAX,
+        URL_CHARACTERS_MAX,
+        webhooks.CA_CHARACTERS_MAX,
+        webhooks.POLICIES_MAX,
+    ],
+    "secrets of a webhook": [webhooks.SECRETS_MAX, webhooks.OVERLAP_SECONDS_MAX // 3600],
+    "attempt of a webhook": [http_client.CALL_SECONDS_MAX, receiver.ADDRESSES_MAX, http_client.DROPPED_BYTES_MAX],
+    "pause after a failed attempt": [sender.PAUSE_SECONDS_MAX, sender.RETRY_AFTER_SECONDS_MAX],
     "request while the store is failing": [STORE_HOLD_SECONDS_MAX, StoreTiming().call_seconds],
     "PostgreSQL": [libpq.HOSTS_MAX, table.NAME_BYTES_MAX - len(table.SUFFIX), int(statements.LOCK_TIMEOUT[:-1])],
     "nodes without `ha_enabled`": [CUT_OFF_SILENCES * StoreTiming().silence_seconds],

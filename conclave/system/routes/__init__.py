@@ -48,6 +48,8 @@ from conclave.system.routes.specs import SpecOperations
 from conclave.system.routes.telemetry import TelemetryOperations
 from conclave.system.routes.tools import ToolOperations
 from conclave.system.routes.usage import UsageOperations
+from conclave.system.webhooks.operations import WebhookOperations
+from conclave.system.webhooks.service import Webhooks
 
 
 class System(
@@ -66,6 +68,7 @@ class System(
     CeremonyOperations,
     RekeyOperations,
     UsageOperations,
+    WebhookOperations,
     TelemetryOperations,
     SnapshotOperations,
     PasswordOperations,
@@ -152,6 +155,7 @@ class System(
         self.diagnostics = diagnostics or Diagnostics()
         self.watch_log: Watch = no_log
         self.watchers = 0
+        self.webhooks = Webhooks(lifecycle.vault)
         self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
         self.reporting = Reporting(lifecycle.vault)
         self.snapshots = Snapshots(lifecycle.vault, spool_directory)

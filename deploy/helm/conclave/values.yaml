@@ -80,6 +80,9 @@ server:
     staticKeySecret: "" # a Secret with 32 random bytes in the key `key`; mounted at /vault/seal
     config: "" # a `seal` block of your own
 
+  webhooks:
+    allowedAddresses: [] # hosts, patterns and networks that webhooks may call; none by default
+
   init: # a job that initialises and unseals a new cluster, and stores the keys in a Secret
     enabled: false
     secretName: "" # default: FULLNAME-keys

@@ -122,6 +122,12 @@ def test_pods_roll_only_if_that_cannot_seal_them_all(values: str, strategy: str)
     assert server(OWN / "vault-consul.yaml", values)["updateStrategy"] == {"type": strategy}
 
 
+def test_the_addresses_of_webhooks_reach_the_configuration(tmp_path: Path) -> None:
+    (loaded,) = configurations(render("server.webhooks.allowedAddresses={*.example.com,10.2.0.0/16}"), tmp_path)
+
+    assert loaded.config.webhooks.allowed_addresses == ("*.example.com", "10.2.0.0/16")
+
+
 @pytest.mark.parametrize("file", [POSTGRESQL, ETCD], ids=lambda each: each.stem)
 def test_pods_on_a_store_have_a_cache_and_no_claim(file: Path, tmp_path: Path) -> None:
     manifests = render(file, "server.externalStore.cache.sizeLimit=2Gi")

@@ -37,6 +37,9 @@
 {{- if or $root.Values.server.seal.staticKeySecret $root.Values.server.seal.config }}
   {{- fail "server.seal needs a configuration in HCL; put the seal into your JSON instead" }}
 {{- end }}
+{{- if ($root.Values.server.webhooks).allowedAddresses }}
+  {{- fail "server.webhooks needs a configuration in HCL; put the webhooks block into your JSON instead" }}
+{{- end }}
 {{- if and (include "conclave.managesTls" $root) (not (include "conclave.hasOwnCertificate" $root)) }}
   {{- fail "global.tlsDisable is false, but the configuration in JSON has no tls_cert_file" }}
 {{- end }}
@@ -71,6 +74,14 @@
 seal "static" {
   current_key_id = "key"
   current_key = "file:///vault/seal/key"
+}
+{{- end }}
+{{- with ($server.webhooks).allowedAddresses }}
+{{- if regexMatch `(?m)^\s*webhooks[\s=]*\{` $text }}
+  {{- fail "server.webhooks.allowedAddresses is set, but the configuration has a webhooks block already" }}
+{{- end }}
+webhooks {
+  allowed_addresses = {{ toJson . }}
 }
 {{- end }}
 {{- $traces := $root.Values.serverTelemetry.traces | default dict }}

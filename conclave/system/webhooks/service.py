@@ -1,0 +1,57 @@
+"""The webhooks of one node. Deliveries are imported and run only while it is active and a webhook exists."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from conclave.core.local_node import Event
+from conclave.core.node.vault import Vault
+from conclave.core.state.view import area_id
+from conclave.formats.address_rules import AddressRules
+from conclave.system.webhooks.records import AREA_REGISTRATIONS
+
+if TYPE_CHECKING:
+    from conclave.system.webhooks.deliveries import Deliveries
+
+
+class Webhooks:
+    """Follows the state of a node.
+
+    Attributes:
+        rules: the allowed addresses, from this node's configuration.
+        tested: the ids of the webhooks with a test delivery in progress.
+    """
+
+    def __init__(self, vault: Vault) -> None:
+        self.rules = AddressRules()
+        self.tested: set[str] = set()
+        self._vault = vault
+        self._deliveries: Deliveries | None = None
+        self._unsubscribe: Callable[[], None] | None = None
+        for event in (Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
+            vault.subscribe(event, self._restart)
+
+    def _restart(self) -> None:
+        self._stop_deliveries()
+        if self._unsubscribe is not None:
+            self._unsubscribe()
+            self._unsubscribe = None
+        if self._vault.is_active:
+            area = area_id(self._vault.serving_keys().barrier, AREA_REGISTRATIONS)
+            self._unsubscribe = self._vault.store.overlay.subscribe(area, lambda _index, _key: self._follow(area))
+            self._follow(area)
+
+    def _follow(self, area: bytes) -> None:
+        """Start or stop the deliveries. The feed calls this, so it decrypts nothing, which could fail."""
+        if self._vault.is_stopping or not self._vault.store.reading().keys(area, limit=1):
+            self._stop_deliveries()
+            return
+        if self._deliveries is None:
+            from conclave.system.webhooks.deliveries import Deliveries  # noqa: PLC0415
+
+            self._deliveries = Deliveries(self._vault, lambda: self.rules)
+        self._deliveries.registrations_changed()
+
+    def _stop_deliveries(self) -> None:
+        if self._deliveries is not None:
+            self._deliveries.stop()
+            self._deliveries = None

@@ -151,6 +151,7 @@ nav:
               - radius: reference/api/auth/radius.md
               - token: reference/api/auth/token.md
               - userpass: reference/api/auth/userpass.md
+      - Event types: reference/events.md
       - The pki engine: reference/pki.md
       - The kubernetes-signer engine: reference/kubernetes-signer.md
       - Agent and proxy: reference/agent.md

@@ -15,6 +15,7 @@ from conclave.sdk.errors import RequestError
 from conclave.testing.additions import added
 from conclave.testing.client import Client
 from conclave.testing.driver import Driver
+from conclave.testing.events import Event, Recorder
 from conclave.testing.vault import FakeVault
 
 T = TypeVar("T")
@@ -50,6 +51,7 @@ class Server(Client):
     ) -> None:
         _reject_running_loop()
         self._failures: list[RequestError] = []
+        self._recorder: Recorder | None = None
         with ExitStack() as stack:
             stack.enter_context(added(engines, methods, databases or {}, plugins))
             runner = stack.enter_context(asyncio.Runner(loop_factory=asyncio.new_event_loop))
@@ -81,9 +83,23 @@ class Server(Client):
         """Move the clock in one jump, and wait for the work that is then due: expired leases, tasks, retries and sweeps."""
         if seconds < 0:
             raise ValueError("the time of a server never goes back")
+        self._running.fake.clock.now_ns = self.now_ns  # Events may have moved the time.
         self._running.fake.clock.advance(seconds)
         self._running.catch_up()
         self._raise_failure()
+
+    def record_events(self) -> None:
+        """Record events from now on. Each step with events then moves the time by a nanosecond."""
+        if self._recorder is None:
+            self._recorder = Recorder(self._running.fake.vault)
+            self.run(self._recorder.start())
+
+    def take_events(self) -> list[Event]:
+        """Return the events of all namespaces since the last call, in the order of their commits."""
+        if self._recorder is None:
+            raise RuntimeError("call record_events() before the requests")
+        self._running.turn(2)  # A response does not wait for the event of its failure.
+        return self._recorder.take()
 
     def fail_over(self) -> None:
         """Change the leader: open resources are closed, and work continues from the stored state."""

@@ -110,6 +110,14 @@ class Scratch(Transaction):
         self._undo.append((key, self._buffer.get(key, _UNBUFFERED)))
         self._buffer[key] = None
 
+    @override
+    def require_writable(self) -> None:
+        """Do nothing: it is never closed."""
+
+    @override
+    def add_event(self, event: bytes) -> None:
+        """Drop the event: an import ends all cursors instead."""
+
     def _write_buffer(self) -> None:
         buffer = self._buffer
         if not buffer:

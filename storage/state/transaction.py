@@ -53,8 +53,8 @@ class Transaction:
 
     @property
     def has_changes(self) -> bool:
-        """Whether anything was put or deleted."""
-        return bool(self._changes)
+        """Whether anything was put or deleted, or there is an event."""
+        return bool(self._changes or self.events)
 
     def get(self, key: bytes) -> bytes | None:
         """Return a key's value as this transaction sees it."""
@@ -126,7 +126,7 @@ class Transaction:
         self._set(key, None)
 
     def add_event(self, event: bytes) -> None:
-        """Record an event with the changes.
+        """Record an event. Like a change, it makes the transaction an entry.
 
         Raises:
             NotWritable: this transaction reads only, or is closed.
@@ -146,8 +146,8 @@ class Transaction:
         self._changes = _ClosedChanges(self._changes)
 
     def write_set(self, time_ns: int, *, request_id: bytes = b"", response: bytes = b"") -> WriteSet | None:
-        """Return everything that was changed, to be proposed as one entry; None if nothing was."""
-        if not self._changes:
+        """Return everything that was changed, to be proposed as one entry; None without changes and events."""
+        if not (self._changes or self.events):
             return None
         puts: list[tuple[bytes, bytes]] = []
         deletes: list[bytes] = []

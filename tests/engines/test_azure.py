@@ -11,6 +11,7 @@ import pytest
 from conclave.sdk.connectors.azure import session
 from tests.clients import client, is_done, rejection
 from tests.methods.test_token_import import Old
+from tests.support.events import recorded
 from tests.support.identity_provider import NOW
 from tests.support.providers.azure import (
     CLIENT,
@@ -316,6 +317,7 @@ def test_bad_roles_are_rejected(vault, azure):
 
 
 def test_the_old_password_is_used_until_the_new_one_is_replicated(vault, azure):
+    take = recorded(vault)
     azure.is_lagging = True
     assert is_done(vault.write("azure/rotate-root"))
     assert "already in progress" in vault.write("azure/rotate-root").warnings[0]
@@ -325,6 +327,7 @@ def test_the_old_password_is_used_until_the_new_one_is_replicated(vault, azure):
     azure.replicate()
     pass_time_until(vault, lambda: not azure.accepts(CLIENT, SECRET))
 
+    assert take() == [("azure/root-rotate", "azure/config")]
     assert len(azure.passwords) == 1
     assert "root_password_expiration_date" in vault.data("azure/config")
     assert works(azure, issue(vault, ROLE))

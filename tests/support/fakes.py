@@ -133,8 +133,10 @@ class FakeContext(FeatureGates):
         """Return bytes that differ from call to call and are the same in every run."""
         return next(self._counter).to_bytes(8, "big").rjust(length, b"\x01")[-length:]
 
-    def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
+    def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:
         """Record nothing, like a server without subscribers."""
+
+    emit_on_failure = emit
 
     def note_use(self, stored: object, name: str) -> None:
         """Note nothing, like a server that does not record reads."""

@@ -24,6 +24,7 @@ from msgspec import Struct
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import WRITE_OUTSIDE_STEP, RequestContext
+from conclave.core.events.emitting import is_recording
 from conclave.core.leases import secret_leases
 from conclave.core.leases.disabled_mounts import disabled_mount, disabled_mounts
 from conclave.core.leases.jobs import TABLE_JOBS, Job, JobKind, Jobs
@@ -459,7 +460,11 @@ class JobRunner:
             self._conclude(job, view)
             await self._commit(view)
             return
-        step = await work
+        try:
+            step = await work
+        except BaseException:  # also the cancellation at its time limit
+            self.emit_failure(context.failure_event)
+            raise
         view = self._writing()
         self._conclude(job, view)
         if step is not None:
@@ -517,6 +522,15 @@ class JobRunner:
         except (ClusterError, RequestError, StorageError) as problem:
             log.warning("cannot record the failure of a job", extra={"reason": str(problem)})
         return error
+
+    def emit_failure(self, event: bytes) -> None:
+        """Propose the event of `MountContext.emit_on_failure`, if there is one and this node can still write."""
+        if event:
+            with contextlib.suppress(ClusterError, RequestError, StorageError):
+                view = self._writing()
+                if is_recording(view):
+                    view.transaction.add_event(event)
+                    self._node.store.commit(view.transaction, lambda _result: None)
 
     # -- contexts and steps --
 
@@ -607,7 +621,7 @@ def _started(call: Callable[[], JobResult], view: StateView) -> JobResult:
     work = call()
     if work is not None:
         transaction.close()
-        if transaction.write_set(0) != before:
+        if transaction.write_set(0) != before or transaction.events:
             if isinstance(work, Coroutine):
                 work.close()
             raise TransactionClosed("a job wrote before it returned a coroutine")

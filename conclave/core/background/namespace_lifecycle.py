@@ -13,6 +13,7 @@ from itertools import islice
 
 from msgspec import structs
 
+from conclave.core.events.emitting import emit_namespace
 from conclave.core.leases.disabled_mounts import disabled_mounts, forget_disabled
 from conclave.core.leases.revocation import delete_later, next_clearing_ns, revoke_all, revoke_mount
 from conclave.core.leases.store import leases_of
@@ -78,6 +79,7 @@ def create(
     for mount in mounts.create_defaults(view.random, view.now_ns, NAMESPACE_TYPE_PREFIX):
         index_mount(view, mount)
     PolicyStore(view.area(AREA_POLICIES)).create_defaults(view.now_ns)
+    emit_namespace(parent, "namespace/create", namespace)
     return namespace
 
 
@@ -85,6 +87,7 @@ def begin_deletion(view: StateView) -> None:
     """Start to delete an unsealed namespace without children."""
     view.namespaces.put(structs.replace(view.namespace, is_deleting=True, lock=""))
     revoke_all(view)
+    emit_namespace(view, "namespace/delete", view.namespace)
 
 
 def abandon(view: StateView) -> None:
@@ -92,6 +95,8 @@ def abandon(view: StateView) -> None:
     view.namespaces.put(structs.replace(view.namespace, is_deleting=True, is_abandoned=True))
     view.root.area(AREA_UNSEALED).delete(view.namespace.id)
     view.note_cleanup()
+    if not view.namespace.is_deleting:
+        emit_namespace(view, "namespace/delete", view.namespace)
 
 
 def deletion_step(view: StateView, limit: int) -> bool:

@@ -315,7 +315,7 @@ class Background:
             leases_of(view).next_expiry_ns(),
             next_clearing_ns(view),
             self._namespace_cleanup.due_ns,
-            self._trimming.due_ns,
+            self._trimming.next_ns(now_ns),
             latest_ns,
         )
         self._sleeps_until_ns = min(each_ns for each_ns in due_ns if each_ns is not None)

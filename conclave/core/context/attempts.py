@@ -15,6 +15,7 @@ class Attempt(Struct, eq=False):
         handed_out: the lease in the response of its last step.
         is_uncertain: whether the outcome of a step is unknown; it may still be committed.
         is_confidential: whether its response must stay out of the log, which a namespace's key does not encrypt.
+        failure_event: recorded if its coroutine fails.
     """
 
     request_id: bytes
@@ -25,3 +26,4 @@ class Attempt(Struct, eq=False):
     handed_out: str = ""
     is_uncertain: bool = False
     is_confidential: bool = False
+    failure_event: bytes = b""

@@ -52,7 +52,7 @@ class NodeContext(FeatureGates, Context):
         self.warnings.append(text)
 
     @override
-    def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
+    def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:
         raise AssertionError("an operation of sealed nodes has no events")
 
     @override

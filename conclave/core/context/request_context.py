@@ -16,7 +16,7 @@ from typing_extensions import override
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
-from conclave.core.events.emitting import emit, is_recording
+from conclave.core.events.emitting import is_recording, stored_form
 from conclave.core.identity.templates import TemplateEntity, fill_text, template_entity_of
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, JobKind, Jobs
@@ -50,6 +50,7 @@ from conclave.sdk.engine.reports import Stored
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.feature_gates import FeatureGates
 from conclave.sdk.jwt import PublicKey
+from conclave.storage.errors import NotWritable
 
 S = TypeVar("S", bound=Struct)
 R = TypeVar("R", bound=Resource)
@@ -116,6 +117,7 @@ class RequestContext(FeatureGates, MountContext):
         attempt: the progress of a write; None in reads and jobs.
         run_step: replaces `runtime.atomically` for a job, or for another mount.
         earliest_task_ns: `schedule` delays earlier tasks until this time.
+        failure_event: of a job, from `emit_on_failure`; that of a request is in its attempt.
     """
 
     __slots__ = ("now_ns", "request")  # These replace the read-only properties of the protocol.
@@ -123,6 +125,8 @@ class RequestContext(FeatureGates, MountContext):
     now_ns: int
     run_step: Callable[[Step], Awaitable[Response]] | None = None
     earliest_task_ns = 0
+    failure_event = b""
+    _other_mount: Mount | None = None
     _storage: Storage | None = None
     _entity: TemplateEntity | None = None
 
@@ -154,6 +158,7 @@ class RequestContext(FeatureGates, MountContext):
         )
         other = RequestContext(plan, self.request, self.view, self.token_record, self._caches, self.runtime)
         other.warnings = self.warnings
+        other._other_mount = mount
         other.run_step = lambda step: self.atomically(lambda inner: step(core_context(inner).for_mount(mount)))
         return other
 
@@ -232,10 +237,22 @@ class RequestContext(FeatureGates, MountContext):
         self.warnings.append(text)
 
     @override
-    def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
-        info = self.mount
-        if is_recording(self.view):
-            emit(self.view, event_type, info.path + path, metadata, self.view.router.by_uuid.get(info.uuid))
+    def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:
+        view = self.view
+        view.transaction.require_writable()  # Otherwise, the mistake would only show once somebody subscribes.
+        if is_recording(view):
+            view.transaction.add_event(stored_form(view, event_type, path, metadata, self._own_mount()))
+
+    @override
+    def emit_on_failure(self, event_type: str, path: str, /, **metadata: str | int) -> None:
+        if not self.view.transaction.is_writable:
+            raise NotWritable("cannot record an event in a read")
+        (self.attempt or self).failure_event = stored_form(self.view, event_type, path, metadata, self._own_mount())
+
+    def _own_mount(self) -> Mount:
+        mount = self._other_mount or self.plan.location.mount
+        assert mount is not None, "a handler belongs to a mount"
+        return mount
 
     @override
     def note_use(self, stored: Stored, name: str) -> None:

@@ -55,15 +55,37 @@ _decode_stored = msgspec.msgpack.Decoder(tuple[str, bytes]).decode
 _decode_event = msgspec.msgpack.Decoder(Event).decode
 
 
-def emit(view: StateView, event_type: str, path: str, metadata: Mapping[str, str], mount: Mount | None = None) -> None:
-    """Record an event in the namespace of `view`. It is dropped if the step changes nothing."""
-    if not is_recording(view):
-        return
-    source = () if mount is None else (mount.path, mount.engine_key, mount.accessor)
-    encoded, cipher = _encode(Event(event_type, path, metadata, *source)), view.cipher
-    if cipher is not None:
-        encoded = cipher.encrypt(_LOCATION, encoded)
-    view.transaction.add_event(_encode((view.namespace.id, encoded)))
+def emit(view: StateView, event_type: str, path: str, /, **metadata: str | int) -> None:
+    """Record an event of the core in the namespace of `view`, which must be unsealed."""
+    if is_recording(view):
+        view.transaction.add_event(stored_form(view, event_type, path, metadata))
+
+
+def emit_mount(view: StateView, event_type: str, mount: Mount) -> None:
+    """Record a change of a secrets engine or auth method, at the path that describes it."""
+    table = "auth" if mount.is_auth else "mounts"
+    emit(view, event_type, f"sys/{table}/{mount.table_path.rstrip('/')}", type=mount.type)
+
+
+def emit_namespace(view: StateView, event_type: str, namespace: Namespace) -> None:
+    """Record a change of a namespace in its parent, unless that is sealed."""
+    if is_recording(view):
+        parent = view.above(namespace.ancestors[-1])
+        if not parent.is_sealed:
+            emit(parent, event_type, f"sys/namespaces/{namespace.name}")
+
+
+def stored_form(
+    view: StateView, event_type: str, path: str, metadata: Mapping[str, str | int], mount: Mount | None = None
+) -> bytes:
+    """Return an event for `Transaction.add_event`. With a mount, `path` is below that."""
+    texts = {name: str(value) for name, value in metadata.items()}
+    if mount is None:
+        event = Event(event_type, path, texts)
+    else:
+        event = Event(event_type, mount.path + path, texts, mount.path, mount.engine_key, mount.accessor)
+    encoded, cipher = _encode(event), view.cipher
+    return _encode((view.namespace.id, encoded if cipher is None else cipher.encrypt(_LOCATION, encoded)))
 
 
 def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:

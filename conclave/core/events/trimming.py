@@ -20,25 +20,25 @@ PAUSE_NS: Final = NANOSECONDS
 
 
 class Trimming:
-    """The rounds of one leader.
-
-    Attributes:
-        due_ns: the time of the next step; None while nothing is recorded.
-    """
+    """The rounds of one leader."""
 
     def __init__(self) -> None:
-        self.due_ns: int | None = None
+        self._due_ns: int | None = None  # None while nothing is recorded
+
+    def next_ns(self, now_ns: int) -> int | None:
+        """Return when to wake up for the next round; never at once, in case that steps cannot run."""
+        return None if self._due_ns is None else max(self._due_ns, now_ns + PAUSE_NS // 10)
 
     def step(self, root: StateView, limit: int) -> int:
         """Delete at most `limit` rows; return 1 if the step has changed anything."""
         if not is_recording(root):
-            self.due_ns = None
+            self._due_ns = None
             return 0
-        if self.due_ns is not None and root.now_ns < self.due_ns:
+        if self._due_ns is not None and root.now_ns < self._due_ns:
             return 0
-        self.due_ns = root.now_ns + PAUSE_NS
+        self._due_ns = root.now_ns + PAUSE_NS
         if trim(root, limit) == limit:
-            self.due_ns = root.now_ns
+            self._due_ns = root.now_ns
         return int(root.transaction.has_changes)
 
 

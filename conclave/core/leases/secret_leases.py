@@ -14,11 +14,13 @@ It is in the token's namespace, which may be above that of the lease. All namesp
 """
 
 from collections.abc import Iterable
+from hashlib import sha256
 from typing import Final, TypeVar
 
 import msgspec
 from msgspec import Struct
 
+from conclave.core.events.emitting import emit, is_recording
 from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.core.leases.store import ID_CHARACTERS, LeaseKind, LeaseRecord, leases_of, postpone
 from conclave.core.routing.locations import Location
@@ -28,6 +30,7 @@ from conclave.core.tokens.store import USES_SPENT, TokenRecord
 from conclave.core.tokens.ttl import Lifetime, lifetime
 from conclave.crypto.primitives import new_base62
 from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import CALL_SECONDS_MAX, HeldLease, Lease, MountInfo, TokenParameters
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.records import Records
@@ -140,6 +143,19 @@ def register(view: StateView, record: LeaseRecord) -> None:
     """Store an active lease."""
     leases_of(view).register(record)
     _attach_to_token(view, record)
+    _emit(view, "lease/issued", record)
+
+
+def renew(view: StateView, record: LeaseRecord, expires_ns: int) -> None:
+    """Change the expiry of an active lease."""
+    _emit(view, "lease/renewed", leases_of(view).renew(record, expires_ns, view.now_ns))
+
+
+def _emit(view: StateView, event_type: str, record: LeaseRecord) -> None:
+    """Name the lease by a hash, because the default policy lets everybody who knows its id renew it."""
+    if is_recording(view):
+        lease_hash = sha256(record.id.encode()).hexdigest()
+        emit(view, event_type, record.path, lease_id_sha256=lease_hash, expire_time=rfc3339(record.expires_ns))
 
 
 def add_imported(view: StateView, record: LeaseRecord) -> None:
@@ -177,6 +193,7 @@ def revoke(view: StateView, record: LeaseRecord) -> None:
     leases.keep(revoking)
     _detach_from_token(view, record)
     Jobs(view).plan(job_of(record, view.now_ns))
+    _emit(view, "lease/expired" if record.expires_ns <= view.now_ns else "lease/revoked", revoking)
 
 
 def job_of(record: LeaseRecord, due_ns: int = 0) -> Job:
@@ -189,6 +206,8 @@ def forget(view: StateView, record: LeaseRecord) -> None:
     leases_of(view).remove(record.id)
     _detach_from_token(view, record)
     Jobs(view).remove(job_of(record))
+    if not record.is_revoking:
+        _emit(view, "lease/revoked", msgspec.structs.replace(record, expires_ns=min(record.expires_ns, view.now_ns)))
 
 
 def revoke_held(view: StateView, token: str, limit: int) -> int:

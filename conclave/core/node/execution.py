@@ -230,6 +230,8 @@ class Execution(Executor, Runtime):
         began_seconds = self._node.store.monotonic_seconds()
         try:
             outcome = await self._outcome_of(work, request, attempt, transaction)
+            if isinstance(outcome, RequestError):
+                self._jobs.emit_failure(attempt.failure_event)
             if attempt.lease_ids and isinstance(outcome, RequestError):
                 left_seconds = CALL_SECONDS_MAX - (self._node.store.monotonic_seconds() - began_seconds)
                 await self._jobs.roll_back(attempt.lease_ids, min(ROLLBACK_SECONDS_MAX, left_seconds))

@@ -552,8 +552,8 @@ class PolicyStore:
         """Store a policy whose document is known to be valid."""
         self._storage.put(_record_name(policy.name), policy)
 
-    def delete(self, name: str) -> None:
-        """Remove a policy, if it exists.
+    def delete(self, name: str) -> str:
+        """Remove a policy, and return its stored name; empty if it does not exist.
 
         Raises:
             InvalidRequest: it cannot be removed.
@@ -563,8 +563,7 @@ class PolicyStore:
             raise InvalidRequest(f'cannot delete "{name}" policy')
         if name in (DEFAULT, CEILING):
             raise InvalidRequest(f"cannot delete {name} policy")
-        if name:
-            self._storage.delete(_record_name(name))
+        return name if name and self._storage.delete(_record_name(name)) else ""
 
     def names(self) -> list[str]:
         """Return all names, sorted, followed by `root`; includes expired policies."""

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from conclave.core.events.emitting import emit
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import forget_result
 from conclave.core.seal.unseal_public_key import store_public_key
@@ -77,6 +78,7 @@ def rotate(view: StateView, keys: Keys, new_root_key: bytes | None = None) -> by
     if new_root_key is not None:
         keys.use(new_root_key, keyring)
     _cluster(view).put(_COUNT, EncryptionCount(keyring.active, 0))
+    emit(view.root, "keyring/rotate", "sys/key-status", term=keyring.active)
     return root_key
 
 

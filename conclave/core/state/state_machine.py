@@ -234,7 +234,7 @@ class ReplicatedState(StateMachine):
     ) -> None:
         """Do the same as `commit` with the changes of another process's transaction, whose reads the caller has checked."""
         assert self._freeze is None, "nothing else is proposed during a restore"
-        if puts or deletes:
+        if puts or deletes or events:
             self._propose_with(events, WriteSet(self.now_ns(), puts, deletes), done)
         else:
             self.settled(done)

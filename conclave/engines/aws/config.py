@@ -217,4 +217,4 @@ def _store_key(ctx: MountContext, key: Key) -> None:
     ctx.storage.put("config/root", replace(configured(ctx), access_key=key.access_key, secret_key=key.secret_key))
 
 
-ROOT_KEY: Final = RootKey(_settings, _store_key)
+ROOT_KEY: Final = RootKey(_settings, _store_key, "config/root")

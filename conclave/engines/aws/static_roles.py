@@ -188,6 +188,7 @@ async def run_task(ctx: MountContext, path: str) -> None:
         if role.due_ns > ctx.now_ns:
             await ctx.atomically(lambda step: save(step, name, role))
             return
+        ctx.emit_on_failure("aws/rotate-fail", f"static-creds/{name}", name=name)
         await _user_id(client, role)
         await _rotate(ctx, client, name, role)
 
@@ -276,6 +277,7 @@ async def _rotate(ctx: MountContext, mount_client: AwsClient, name: str, role: S
 
         def commit(step: MountContext) -> Response:
             _forget(step, path)
+            step.emit("aws/rotate", f"static-creds/{name}", name=name)
             due_ns = step.now_ns + role.rotation_period * NANOSECONDS
             return save(step, name, replace(role, key=key, previous_id=current_id, due_ns=due_ns))
 

@@ -105,6 +105,7 @@ class Database(Engine):
 
         def keep(step: MountContext) -> Response:
             step.storage.put(connection_path(name), connection)
+            step.emit("database/config-write", f"config/{name}", name=name)
             return Response()
 
         return keep
@@ -117,7 +118,8 @@ class Database(Engine):
     @operation("config/{name}", delete=True)
     def delete_connection(self, ctx: Context, name: str) -> Response:
         """Delete a connection. Accounts that were created through it cannot be deleted any more."""
-        ctx.storage.delete(connection_path(name))
+        if ctx.storage.delete(connection_path(name)):
+            ctx.emit("database/config-delete", f"config/{name}", name=name)
         return Response()
 
     @operation("config", list=True)
@@ -134,6 +136,7 @@ class Database(Engine):
         if connection is None:
             raise InvalidRequest(f"failed to find entry for connection with name: {name!r}")
         ctx.storage.put(connection_path(name), structs.replace(connection, opened=connection.opened + 1))
+        ctx.emit("database/reset", f"config/{name}", name=name)
         return Response()
 
     @operation("reload/{plugin}", update=True)
@@ -146,6 +149,8 @@ class Database(Engine):
             if connection is not None and connection.plugin == plugin:
                 self.reset(ctx, name)
                 names.append(name)
+        if names:
+            ctx.emit("database/reload", f"reload/{plugin}", plugin_name=plugin)
         return Response({"connections": names, "count": len(names)})
 
     @override
@@ -169,9 +174,11 @@ class Database(Engine):
         """Create or change a role."""
         if ctx.storage.exists(static_path(name)):
             raise InvalidRequest(UNIQUE)
-        role = changed_role(ctx.storage.get(f"role/{name}", Role), body)
+        before = ctx.storage.get(f"role/{name}", Role)
+        role = changed_role(before, body)
         _check_creation(ctx, role, body)
         ctx.storage.put(f"role/{name}", role)
+        ctx.emit("database/role-create" if before is None else "database/role-update", f"roles/{name}", name=name)
         return Response()
 
     @operation("roles/{name}", read=True)
@@ -182,7 +189,8 @@ class Database(Engine):
     @operation("roles/{name}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
         """Delete a role. Its accounts stay until their leases expire or are revoked."""
-        ctx.storage.delete(f"role/{name}")
+        if ctx.storage.delete(f"role/{name}"):
+            ctx.emit("database/role-delete", f"roles/{name}", name=name)
         return Response()
 
     @operation("roles", list=True)
@@ -192,7 +200,7 @@ class Database(Engine):
 
     @operation("creds/{name}", read=True, writes=True)
     @hints(title="Generate credentials", belongs_to="roles")
-    async def credentials(self, ctx: MountContext, name: str) -> Response:
+    async def credentials(self, ctx: MountContext, name: str) -> Step:
         """Create an account for a role; it is deleted when its lease expires or is revoked."""
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
@@ -217,7 +225,12 @@ class Database(Engine):
         except NameTaken:
             await ctx.atomically(lambda step: _mark_preexisting(step, lease.lease_id))
             raise
-        return Response({"password": password, "username": account.name}, lease=lease)
+
+        def respond(step: MountContext) -> Response:
+            step.emit("database/creds-create", f"creds/{name}", name=name)
+            return Response({"password": password, "username": account.name}, lease=lease)
+
+        return respond
 
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
@@ -284,7 +297,8 @@ class Database(Engine):
     def delete_static_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a static role. The account stays, with its last password."""
         ctx.unschedule(rotation.STATIC_TASK + name)
-        ctx.storage.delete(static_path(name))
+        if ctx.storage.delete(static_path(name)):
+            ctx.emit("database/static-role-delete", f"static-roles/{name}", name=name)
         return Response()
 
     @operation("static-roles", list=True)

@@ -108,6 +108,11 @@ async def rotate(ctx: MountContext, name: str, *, new_role: StaticRole | None = 
 
     known = new_role or ctx.storage.get(static_path(name), StaticRole)
     if known is not None:  # without its plugin, a rotation does not even begin
+        ctx.emit_on_failure(
+            "database/rotate-fail" if known.rotated_ns else "database/static-creds-create-fail",
+            f"static-creds/{name}",
+            name=name,
+        )
         await load_plugin(connection_of(ctx, known.db_name, name).plugin)
     written = (await ctx.atomically(write_down)).data
     role: StaticRole = written["role"]
@@ -134,6 +139,11 @@ def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
     """Replace the old password with the new one, and schedule the next rotation."""
     role = ctx.storage.get(static_path(name), StaticRole)
     if role is not None and role.next_password == changed.next_password:
+        if not role.rotated_ns:
+            ctx.emit("database/static-role-create", f"static-roles/{name}", name=name)
+        ctx.emit(
+            "database/rotate" if role.rotated_ns else "database/static-creds-create", f"static-creds/{name}", name=name
+        )
         role = structs.replace(role, password=role.next_password, next_password="", attempts=0, rotated_ns=ctx.now_ns)
         ctx.storage.put(static_path(name), role)
         ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
@@ -146,6 +156,7 @@ def keep_changed(ctx: MountContext, name: str, sent: StaticRole) -> Response:
     fields = ("password", "next_password", "attempts", "rotated_ns")
     role = structs.replace(sent, **{field: getattr(role, field) for field in fields})
     ctx.storage.put(static_path(name), role)
+    ctx.emit("database/static-role-update", f"static-roles/{name}", name=name)
     if not role.next_password:
         ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
     return Response()
@@ -157,6 +168,7 @@ def keep_imported(ctx: MountContext, name: str, role: StaticRole) -> Response:
         raise InvalidRequest("another request is creating this role; try again")
     role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
     ctx.storage.put(static_path(name), role)
+    ctx.emit("database/static-role-create", f"static-roles/{name}", name=name)
     ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
     return Response()
 
@@ -197,6 +209,7 @@ async def rotate_root(ctx: MountContext, name: str) -> Step:
         raise InvalidRequest("unable to rotate root credentials: no username and password in configuration")
     if has_password_in_address(connection) and "{{password}}" not in connection.details["connection_url"]:
         raise InvalidRequest("unable to rotate root credentials: write {{password}} for the password in connection_url")
+    ctx.emit_on_failure("database/root-rotate-fail", f"config/{name}", name=name)
     await load_plugin(connection.plugin)
     valid = await database(ctx, name, connection).verify()
 
@@ -221,6 +234,8 @@ def _commit_root(ctx: MountContext, name: str, changed: Connection, valid: str) 
     if found is not None and found.next_password == changed.next_password:
         settled = structs.replace(found, password=valid, next_password="", opened=found.opened + 1)
         ctx.storage.put(connection_path(name), settled)
+        if valid == changed.next_password:
+            ctx.emit("database/root-rotate", f"config/{name}", name=name)
     ctx.unschedule(ROOT_TASK + name)
     return Response()
 
@@ -235,6 +250,7 @@ async def run_task(ctx: MountContext, task: str) -> Step | None:
         connection = ctx.storage.get(connection_path(name), Connection)
         if connection is None or not connection.next_password:
             return None
+        ctx.emit_on_failure("database/root-rotate-fail", f"config/{name}", name=name)
         await load_plugin(connection.plugin)
         valid = await database(ctx, name, connection).verify()
         return lambda step: _commit_root(step, name, connection, valid)

@@ -137,6 +137,8 @@ def replace(step: MountContext, path: str, old: Account | None, new: Account | N
         records.forget(step.storage, path, old)
     if old is None:
         return Response([])
+    if new and (new.email, new_key) != (old.email, old_key):
+        step.emit("gcp/rotate", path, name=path.partition("/")[2])
     is_deleted = path.startswith(ROLESET) and (new is None or new.email != old.email)
     if old_key and old_key != new_key and not is_deleted:
         retire(step, old_key.key, due_ns)
@@ -176,6 +178,7 @@ class AccountOperations(GoogleMount):
                 raise missing(path)
             if old.secret_type != TOKENS:
                 raise InvalidRequest("cannot rotate key: only the secret type access_token has one")
+            ctx.emit_on_failure("gcp/rotate-fail", path, name=path.partition("/")[2])
             new = await with_token_key(ctx, google_of(ctx), old)
             done = await ctx.atomically(lambda step: replace(step, path, old, new))
         return Response(warnings=await self.finish_now(ctx, done.data))

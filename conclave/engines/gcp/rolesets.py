@@ -105,6 +105,7 @@ class RolesetOperations(AccountOperations):
             old = await accounts.latest(ctx, path)
             if old is None:
                 raise accounts.missing(path)
+            ctx.emit_on_failure("gcp/rotate-fail", path, name=name)
             done = await _with_new_account(ctx, name, old, old)
         return Response(warnings=await self.finish_now(ctx, done.data))
 

@@ -98,6 +98,7 @@ class KeyOperations(Engine):
             if body.emergency:
                 keyring = Keyring(key.published(step.now_ns))
                 delete_external_keys(step.storage)
+                step.emit("kubernetes-signer/rotate", "keys", key_id=key.public.key_id, emergency="true")
             else:
                 keyring = _with_next(step, key, config)
             _save(step, keyring, config)
@@ -155,6 +156,7 @@ def _with_next(ctx: Context, key: Key, config: Config) -> Keyring:
     if keyring.is_full:
         expiry = rfc3339(min(each.expires_ns for each in keyring.retired))
         raise InvalidRequest(f"{RETIRED_MAX} retired keys are still published; rotate after {expiry}")
+    ctx.emit("kubernetes-signer/rotate", "keys", key_id=key.public.key_id, emergency="false")
     return structs.replace(keyring, pending=key.published(ctx.now_ns, config.publish_period_seconds)).at(
         ctx.now_ns, config
     )

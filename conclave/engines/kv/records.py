@@ -269,12 +269,14 @@ def _remove_data(ctx: Context, path: str, numbers: Iterable[int]) -> None:
         ctx.storage.delete(f"{name}.{number}")
 
 
-def change_versions(ctx: Context, path: str, numbers: Iterable[int], change: Change, operation: str = "update") -> None:
-    """Change the metadata of versions, and remove the data of destroyed ones; missing versions are ignored."""
+def change_versions(
+    ctx: Context, path: str, numbers: Iterable[int], change: Change, operation: str = "update"
+) -> list[int]:
+    """Change the metadata of versions, and remove the data of destroyed ones; return the numbers of those that exist."""
     secret = load_to_change(ctx, path)
     found = [number for number in dict.fromkeys(numbers) if secret is not None and number in secret.versions]
     if secret is None or not found:
-        return
+        return []
     authors, author = _with_client(ctx, secret, operation)
     versions = secret.versions | {number: change(secret.versions[number], author) for number in found}
     newest = b"" if versions[secret.current_version].is_destroyed else secret.newest_data
@@ -284,28 +286,30 @@ def change_versions(ctx: Context, path: str, numbers: Iterable[int], change: Cha
         secret, versions=versions, newest_data=newest, older_data=older, authors=authors, updated_by=author
     )
     save(ctx, path, changed)
+    return found
 
 
-def shorten(ctx: Context, path: str) -> bool:
-    """Remove the oldest versions of a secret that has too many for one step; return False if it does not."""
+def shorten(ctx: Context, path: str) -> list[int]:
+    """Remove the oldest versions of a secret that has too many for one step, and return their numbers."""
     secret = load(ctx, path)
     if secret is None or len(secret.versions) <= REMOVED_MAX:
-        return False
+        return []
     gone = list(islice(secret.versions, REMOVED_MAX))
     _remove_data(ctx, path, [number for number in gone if number not in secret.older_data])
     left = {number: version for number, version in secret.versions.items() if number > gone[-1]}
     older = {number: data for number, data in secret.older_data.items() if number in left}
     changed = msgspec.structs.replace(secret, versions=left, oldest_version=gone[-1] + 1, older_data=older)
     save(ctx, path, changed)
-    return True
+    return gone
 
 
-def remove(ctx: Context, path: str) -> None:
-    """Remove a secret with its versions, which must fit into one step."""
+def remove(ctx: Context, path: str) -> bool:
+    """Remove a secret with its versions, which must fit into one step; return whether it existed."""
     secret = load_to_change(ctx, path)
     if secret is not None:
         _remove_data(ctx, path, [number for number in secret.versions if number not in secret.older_data])
         ctx.storage.delete("meta/" + path)
+    return secret is not None
 
 
 # -- changes of a version --

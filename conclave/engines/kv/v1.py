@@ -61,13 +61,14 @@ class KvV1(Engine):
         if not path or path.endswith("/"):
             raise InvalidRequest("cannot write to a path ending in '/'")
         ctx.storage.put(f"data/{path}", stored_object(ctx.request.body))
+        ctx.emit("kv-v1/write", path)
         return Response()
 
     @operation("{path...}", delete=True)
     def delete(self, ctx: Context, path: str) -> Response:
         """Remove a secret."""
-        if path and not path.endswith("/"):
-            ctx.storage.delete(f"data/{path}")
+        if path and not path.endswith("/") and ctx.storage.delete(f"data/{path}"):
+            ctx.emit("kv-v1/delete", path)
         return Response()
 
     @operation("{path...}", list=Page)

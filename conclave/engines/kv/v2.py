@@ -8,7 +8,7 @@ Source: Vault's API page "KV secrets engine, version 2"; messages and JSON recor
 real server.
 """
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from functools import partial
 from typing import Annotated, Any, Final
 
@@ -222,7 +222,7 @@ class Kv(Engine):
         secret = before or Secret(ctx.now_ns, ctx.now_ns)
         _check_and_set(secret, config, body.options)
         secret = add_version(ctx, path, secret, config, data, "create" if before is None else "update")
-        ctx.emit("kv-v2/data-write", f"data/{path}", current_version=str(secret.current_version))
+        _emit_new_version(ctx, "kv-v2/data-write", path, secret)
         return Response(_describe_version(secret, secret.current_version))
 
     @operation("data/{path...}", patch=Write, body_bytes_max=SENT_BYTES_MAX)
@@ -241,6 +241,7 @@ class Kv(Engine):
             return Response(_describe_version(secret, secret.current_version), status=404)
         before = data_of(ctx.storage, path, secret, secret.current_version)
         secret = add_version(ctx, path, secret, config, bounded(merge_patch(before, change)), "patch")
+        _emit_new_version(ctx, "kv-v2/data-patch", path, secret)
         return Response(_describe_version(secret, secret.current_version))
 
     @operation("data/{path...}", delete=True)
@@ -248,13 +249,15 @@ class Kv(Engine):
         """Delete the newest version; it can be undeleted."""
         secret = load(ctx, path)
         if secret is not None:
-            change_versions(ctx, path, [secret.current_version], deleted(ctx.now_ns), "delete")
+            found = change_versions(ctx, path, [secret.current_version], deleted(ctx.now_ns), "delete")
+            _emit_versions(ctx, "kv-v2/data-delete", path, "deleted_versions", found)
         return Response()
 
     @operation("delete/{path...}", update=VersionNumbers)
     def delete_versions(self, ctx: Context, path: str, body: VersionNumbers) -> Response:
         """Delete versions; they can be undeleted."""
-        change_versions(ctx, path, _wanted(body), deleted(ctx.now_ns))
+        found = change_versions(ctx, path, _wanted(body), deleted(ctx.now_ns))
+        _emit_versions(ctx, "kv-v2/delete", path, "deleted_versions", found)
         return Response()
 
     @operation("undelete/{path...}", update=VersionNumbers)
@@ -262,7 +265,9 @@ class Kv(Engine):
         """Undelete versions; if versions expire, their time starts again."""
         wanted, secret = _wanted(body), load(ctx, path)
         if secret is not None:
-            change_versions(ctx, path, wanted, undeleted(deletion_ns(secret, load_config(ctx), ctx.now_ns)), "undelete")
+            change = undeleted(deletion_ns(secret, load_config(ctx), ctx.now_ns))
+            found = change_versions(ctx, path, wanted, change, "undelete")
+            _emit_versions(ctx, "kv-v2/undelete", path, "undeleted_versions", found)
         return Response()
 
     @operation("destroy/{path...}", update=VersionNumbers)
@@ -271,8 +276,7 @@ class Kv(Engine):
         numbers = _wanted(body, "no version number provided")
         if len(numbers) > REMOVED_MAX:
             return _destroy_in_steps(ctx, path, numbers)
-        change_versions(ctx, path, numbers, destroyed)
-        return Response()
+        return _destroy(path, numbers, ctx)
 
     @operation("subkeys/{path...}", read=Subkeys)
     def subkeys(self, ctx: Context, path: str, body: Subkeys) -> Response | Later:
@@ -343,6 +347,7 @@ class Kv(Engine):
         secret = load_to_change(ctx, path) or Secret(ctx.now_ns, ctx.now_ns)
         custom = body.custom_metadata if "custom_metadata" in sent else secret.custom_metadata  # null removes it
         _save_metadata(ctx, path, secret, body, custom)
+        ctx.emit("kv-v2/metadata-write", f"metadata/{path}")
         return Response()
 
     @operation("metadata/{path...}", patch=MetadataPatch)
@@ -365,6 +370,7 @@ class Kv(Engine):
                 raise InvalidRequest(f'custom_metadata validation failed: the value of "{name}" is not a string')
         defaults = {stored: getattr(_UNSET, stored) for name, stored in _STORED_NAMES.items() if name in unset}
         _save_metadata(ctx, path, msgspec.structs.replace(secret, **defaults), body, custom)
+        ctx.emit("kv-v2/metadata-patch", f"metadata/{path}")
         return Response()
 
     @operation("metadata/{path...}", delete=True)
@@ -373,8 +379,7 @@ class Kv(Engine):
         secret = load(ctx, path)
         if secret is not None and len(secret.versions) > REMOVED_MAX:
             return _remove_in_steps(ctx, path)
-        remove(ctx, path)
-        return Response()
+        return _remove(path, ctx)
 
     # the mount
 
@@ -398,6 +403,7 @@ class Kv(Engine):
         if "delete_version_after_seconds" in given:
             given["delete_version_after_seconds"] = max(-1, given["delete_version_after_seconds"])
         ctx.storage.put("config", msgspec.structs.replace(load_config(ctx), **given))
+        ctx.emit("kv-v2/config-write", "config")
         return Response()
 
     @operation("{path...}", read=True)
@@ -442,26 +448,47 @@ async def _remove_in_steps(ctx: Context, path: str) -> Step:
 
     def remove_some(step: Context) -> Response:
         nonlocal is_long
-        is_long = shorten(step, path)
+        removed = shorten(step, path)
+        is_long = bool(removed)
+        _emit_versions(step, "kv-v2/destroy", path, "destroyed_versions", removed)
         return Response()
 
     while is_long:
         await ctx.atomically(remove_some)
-    return partial(_done, partial(remove, path=path))
+    return partial(_remove, path)
 
 
 async def _destroy_in_steps(ctx: Context, path: str, numbers: list[int]) -> Step:
     """Destroy more versions than fit into one step."""
     pieces = [numbers[start : start + REMOVED_MAX] for start in range(0, len(numbers), REMOVED_MAX)]
-    steps = [partial(_done, partial(change_versions, path=path, numbers=piece, change=destroyed)) for piece in pieces]
+    steps = [partial(_destroy, path, piece) for piece in pieces]
     for step in steps[:-1]:
         await ctx.atomically(step)
     return steps[-1]
 
 
-def _done(change: Callable[[Context], None], step: Context) -> Response:
-    change(step)
+def _remove(path: str, ctx: Context) -> Response:
+    if remove(ctx, path):
+        ctx.emit("kv-v2/metadata-delete", f"data/{path}")
     return Response()
+
+
+def _destroy(path: str, numbers: list[int], ctx: Context) -> Response:
+    _emit_versions(ctx, "kv-v2/destroy", path, "destroyed_versions", change_versions(ctx, path, numbers, destroyed))
+    return Response()
+
+
+# -- events --
+
+
+def _emit_new_version(ctx: Context, event_type: str, path: str, secret: Secret) -> None:
+    ctx.emit(event_type, f"data/{path}", current_version=secret.current_version, oldest_version=secret.oldest_version)
+
+
+def _emit_versions(ctx: Context, event_type: str, path: str, field: str, numbers: list[int]) -> None:
+    """Emit the change of some versions at the path that reads them, so that one rule of a policy covers all changes."""
+    if numbers:
+        ctx.emit(event_type, f"data/{path}", **{field: msgspec.json.encode(numbers).decode()})
 
 
 # -- checks --

@@ -73,6 +73,12 @@ class Account(Struct, frozen=True, array_like=True):
         return account_key(self.username)
 
     @property
+    def static_role(self) -> str:
+        """The name of its static role; empty if it belongs to a library."""
+        kind, _, name = self.owner.partition("/")
+        return name if kind == "static-role" else ""
+
+    @property
     def due_ns(self) -> int:
         """When its password is to be changed; 0: when it is returned."""
         return self.counted_ns + self.period_seconds * NANOSECONDS if self.period_seconds else 0
@@ -166,6 +172,8 @@ async def change_passwords(
 
     async with locked(ctx, map(account_key, usernames)):
         config, accounts = (await ctx.atomically(write_down)).data
+        for name in filter(None, (account.static_role for account in accounts)):
+            ctx.emit_on_failure("ldap/rotate-fail", f"static-cred/{name}", name=name)
         begun: list[Account] = []
         changed: list[Account] = []
 
@@ -219,6 +227,8 @@ def _commit_passwords(ctx: MountContext, accounts: Iterable[Account]) -> None:
                 counted_ns=ctx.now_ns,
                 rotated_ns=ctx.now_ns,
             )
+            if name := current.static_role:
+                ctx.emit("ldap/rotate", f"static-cred/{name}", name=name)
         save(ctx, current)
 
 

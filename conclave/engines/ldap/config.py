@@ -318,6 +318,7 @@ async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
         if config is not None and password and config.next_password == password:
             rotated = {"bindpass": password, "last_password": config.bindpass, "rotated_ns": step.now_ns}
             step.storage.put("config", replace(config, next_password="", **rotated))
+            step.emit("ldap/root-rotate", "config")
             step.unschedule(ROOT_TASK)
         return Response()
 
@@ -337,6 +338,7 @@ async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
             config.set_password(directory, dn, password)
 
         if password:
+            ctx.emit_on_failure("ldap/root-rotate-fail", "config")
             try:
                 await call_directory(ctx, settings, change)
             except InvalidRequest:

@@ -60,6 +60,7 @@ async def _rotation(ctx: Context, name: str) -> Step:
         )
         key = msgspec.structs.replace(key.with_version(version), is_imported=False)
         keep(step, key)
+        step.emit("transit/rotate", f"keys/{name}", name=name, latest_version=key.latest_version)
         return described(step, key)
 
     return add

@@ -134,7 +134,7 @@ def _store_key(step: MountContext, key: Key) -> None:
     step.storage.put(CLIENT, structs.replace(config, access_key=key.access_key, secret_key=key.secret_key))
 
 
-_ROOT_KEY: Final = RootKey(lambda ctx: stored_config(ctx.storage).connection(ctx), _store_key)
+_ROOT_KEY: Final = RootKey(lambda ctx: stored_config(ctx.storage).connection(ctx), _store_key, "config/client")
 
 
 class SettingsOperations(Engine):

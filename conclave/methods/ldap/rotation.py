@@ -64,6 +64,7 @@ async def _rotate(ctx: MountContext, begin: Step) -> None:
         config: Config = (await ctx.atomically(begin)).data
         if not config.next_password:
             return
+        ctx.emit_on_failure("ldap/root-rotate-fail", "config")
         try:
             await ctx.call(partial(_set_password, config, ctx.now_ns))
         except DirectoryRejection as rejection:
@@ -91,6 +92,7 @@ def _finish(password: str, step: MountContext, *, is_set: bool) -> Response:
     if config.next_password == password:  # Otherwise, an operator has configured other credentials meanwhile.
         if is_set:
             config = replace(config, bindpass=password, last_password=config.bindpass, rotated_ns=step.now_ns)
+            step.emit("ldap/root-rotate", "config")
         step.storage.put("config", replace(config, next_password=""))
         step.unschedule(_TASK)
     return Response()

@@ -108,13 +108,13 @@ class Context(Protocol):
     def warn(self, text: str) -> None:
         """Add a warning to the response."""
 
-    def emit(self, event_type: str, path: str, /, **metadata: str) -> None:
-        """Record an event, which subscribers get once this atomic step is committed. It must not contain a secret.
+    def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:
+        """Record an event, which subscribers get once this atomic step is committed. Like a put, it is a write.
 
         Args:
             event_type: "ENGINE/WHAT", such as "kv-v2/data-write".
-            path: the API path of what has changed, below the mount. Only tokens that may subscribe to it get the event.
-            metadata: further names and numbers.
+            path: the API path that reads what has changed, below the mount. Policies for it decide who gets the event.
+            metadata: further names and numbers; never a secret, or another path.
         """
 
     def note_use(self, stored: Stored, name: str) -> None:
@@ -204,6 +204,9 @@ class MountContext(Context, Protocol):
         Raises:
             InvalidRequest: it has reached its maximum age.
         """
+
+    def emit_on_failure(self, event_type: str, path: str, /, **metadata: str | int) -> None:
+        """Like `emit`, but only if this coroutine of a request or task later raises or times out. The last call counts."""
 
     def schedule(self, task: str, due_ns: int, *, target: str = "", is_cleanup: bool = False) -> None:
         """Schedule a task within this atomic step: `Engine.run_task` is called with its name at that time or soon after.

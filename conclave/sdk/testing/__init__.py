@@ -12,8 +12,9 @@ from warning if this module is imported before that line.
 """
 
 from conclave.testing.client import Client
+from conclave.testing.events import Event
 from conclave.testing.server import Server
 
-__all__ = ["Client", "Server"]
+__all__ = ["Client", "Event", "Server"]
 
 pytest_plugins = ["conclave.testing.fixtures"]

@@ -68,7 +68,7 @@ from conclave.storage.state.store import StateReader
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import KEY_BYTES_MIN
 from conclave.system.backup.founding import bounded, found_with
-from conclave.system.backup.staging import portions_of, replacing_state
+from conclave.system.backup.staging import portions_of, replacing_state, without_events
 from conclave.system.lifecycle import AUTHORITY_KEY, Lifecycle
 from conclave.system.unseal.pgp_keys import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
 from conclave.system.unseal.root_key_rotation import ROOT_KEYS, earlier_root_keys
@@ -315,7 +315,7 @@ class Snapshots:
         await store.in_thread(lambda: spool.seek(0))
         records = checking.records()
         while (found := await store.in_thread(lambda: next(records, None))) is not None:
-            yield found[1]
+            yield without_events(found[1])
 
     async def _bring_in(self, spool: IO[bytes], keys: Keys, keyring: Keyring | None) -> None:
         """Stage a verified file on every node, then swap. Without a keyring, use the file's own keys, and seal this node."""

@@ -15,6 +15,7 @@ from conclave.core.node.vault import Vault
 from conclave.core.state.state_machine import RESTORING, Freeze, ProposalResult, ReplicatedState, result_of
 from conclave.sdk.errors import InternalError, Unavailable
 from conclave.storage.snapshot.stream import Pairs
+from conclave.storage.state.event_rows import EVENT_TABLE
 from conclave.storage.state.writeset import Stage
 
 STAGED_BYTES: Final = 512 * 1024
@@ -132,6 +133,11 @@ async def portions_of(records: AsyncIterator[Pairs], own: Mapping[bytes, bytes |
             size_bytes += record_bytes
     if portion:
         yield portion
+
+
+def without_events(pairs: Pairs) -> Pairs:
+    """Drop the rows of the event log. No event tells of the changes by a new state, so no cursor may stay valid."""
+    return [pair for pair in pairs if not pair[0].startswith(EVENT_TABLE)]
 
 
 def _check(result: ProposalResult) -> None:

@@ -39,7 +39,7 @@ from conclave.storage.errors import Full
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.scratch import Scratch, no_space
 from conclave.system.backup.snapshots import has_space
-from conclave.system.backup.staging import STAGED_BYTES, Staging, portions_of, replacing_state
+from conclave.system.backup.staging import STAGED_BYTES, Staging, portions_of, replacing_state, without_events
 from conclave.system.importing.marker import require_first_import, shortened, write_marker
 from conclave.system.importing.spool import Spool
 from conclave.system.importing.translation import translate
@@ -210,7 +210,7 @@ class ImportJob:
         try:  # The store's own thread reads, because a stopping node waits for that one before it closes the state.
             records = await store.in_thread(reader.pairs)
             while chunk := await store.in_thread(partial(_next_chunk, records)):
-                await self._in_thread(partial(scratch.extend, chunk))
+                await self._in_thread(partial(scratch.extend, without_events(chunk)))
                 self._require_space(3 * received_bytes)
         finally:
             store.in_thread_later(reader.close)

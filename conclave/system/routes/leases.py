@@ -111,7 +111,7 @@ class LeaseOperations(Engine):
             raise Unavailable(str(error) or NO_RESPONSE) from None
 
         def keep(step: RequestContext) -> Response:
-            leases_of(step.view).renew(_renewable(step, lease_id), renewed.expires_ns, step.now_ns)
+            secret_leases.renew(step.view, _renewable(step, lease_id), renewed.expires_ns)
             return Response(lease=renewed, warnings=context.warnings)
 
         return keep  # type: ignore[return-value]  # built-in engines get a larger context

@@ -16,6 +16,7 @@ from msgspec import Meta, Struct
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.caller import acl_of_caller
 from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.events.emitting import emit_mount
 from conclave.core.leases.revocation import delete_aliases_later, is_clearing, revoke_mount, revoke_moved
 from conclave.core.leases.store import leases_of
 from conclave.core.login.lockout import LockoutFields, tuned
@@ -392,6 +393,7 @@ def _enable(ctx: RequestContext, mount: Mount, body: Enable, settings: NewSettin
         raise InvalidRequest(f"existing mount at {child.name}/")
     _table(ctx).enable(mount)
     _index_mount(ctx, ctx.view, mount)
+    emit_mount(ctx.view, "auth/enable" if mount.is_auth else "mount/enable", mount)
     return Response()
 
 
@@ -439,6 +441,7 @@ def _check_new_lifetimes(mount: Mount, limits: Limits) -> None:
 def _disable(ctx: RequestContext, path: str) -> Response:
     mount = _table(ctx).remove(path)
     if mount is not None:
+        emit_mount(ctx.view, "auth/disable" if mount.is_auth else "mount/disable", mount)
         revoke_mount(ctx.view, mount)
         RateLimitTable(ctx.view.root.area(AREA_QUOTAS)).remove_mount(ctx.view.namespace.path + path)
         leases_of(ctx.view).quotas.remove_mount(ctx.view.namespace.path + path)
@@ -472,6 +475,9 @@ def _move(ctx: RequestContext, source: str, target: str) -> None:
         new.engines_of(mount).require(mount.engine_key)  # its declarations go into the index
     revoke_moved(old, mount)
     _index_mount(ctx, new, mount)
+    # Two events, because a subscriber may be allowed to see only one of the paths.
+    emit_mount(old, "auth/move-from" if mount.is_auth else "mount/move-from", mount)
+    emit_mount(new, "auth/move-to" if mount.is_auth else "mount/move-to", msgspec.structs.replace(mount, path=new_path))
     if mount.is_auth and old.namespace.id != new.namespace.id:
         delete_aliases_later(old, mount.accessor)
     here = view.namespace.path
@@ -505,6 +511,7 @@ def _tune(ctx: RequestContext, jobs: JobRunner, path: str, body: Tune) -> Respon
         changed = _with_options(changed, body.options)
     _table(ctx).put(changed)
     _index_mount(ctx, ctx.view, changed)
+    emit_mount(ctx.view, "auth/tune" if mount.is_auth else "mount/tune", changed)
     if changed.engine_key != mount.engine_key:
         if mount.type == GENERIC or ctx.view.mount_storage(mount.uuid).directory.count(limit=1):
             ctx.require(Feature.KV_UPGRADE)

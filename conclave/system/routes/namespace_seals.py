@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.background import namespace_lifecycle
 from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.events.emitting import emit_namespace
 from conclave.core.node.namespace_keys import fingerprint
 from conclave.core.routing.namespaces import Namespace, NamespaceSeal
 from conclave.core.seal.namespace_seals import unwrapped_key, wrapped_seal
@@ -65,7 +66,8 @@ class NamespaceSealOperations(Engine):
     def seal_namespace(self, ctx: RequestContext, name: str) -> Response:
         """Seal a child namespace: all nodes discard its key."""
         namespace, _ = _sealable(ctx, name)
-        ctx.view.root.area(AREA_UNSEALED).delete(namespace.id)
+        if ctx.view.root.area(AREA_UNSEALED).delete(namespace.id):
+            emit_namespace(ctx.view, "namespace/seal", namespace)
         return Response()
 
     @operation("namespaces/{name}/unseal", update=NamespaceShare)
@@ -94,6 +96,7 @@ class NamespaceSealOperations(Engine):
             if _sealable(inner, namespace.name)[1] != seal:
                 raise InvalidRequest(ABSENT)
             inner.view.root.area(AREA_UNSEALED).put(namespace.id, fingerprint(key))
+            emit_namespace(inner.view, "namespace/unseal", namespace)
             return Response()
 
         await ctx.atomically(mark)

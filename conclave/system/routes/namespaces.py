@@ -13,6 +13,7 @@ from msgspec import Meta, Struct, structs
 from conclave.core.background import namespace_lifecycle
 from conclave.core.context.caller import has_sudo
 from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.events.emitting import emit_namespace
 from conclave.core.request.namespace_routing import NOT_FOUND
 from conclave.core.routing.namespaces import PIECE_NAMES, Namespace, lock_of
 from conclave.core.state.namespace_view import NAMESPACE_SEALED
@@ -162,6 +163,7 @@ class NamespaceLockOperations(Engine):
             raise InvalidRequest(f'cannot lock namespace "{namespace.path}": is already locked')
         key = new_base62(ctx.random, UNLOCK_KEY_CHARACTERS)
         ctx.view.namespaces.put(structs.replace(namespace, lock=lock_of(key)))
+        emit_namespace(ctx.view, "namespace/lock", namespace)
         return Response({"unlock_key": key})
 
     @operation("namespaces/api-lock/unlock", update=Unlock)
@@ -178,6 +180,7 @@ class NamespaceLockOperations(Engine):
         if not key and not (is_above and has_sudo(ctx)):
             raise InvalidRequest("unlock_key is required, except for a token with sudo from a namespace above")
         ctx.view.namespaces.put(structs.replace(namespace, lock=""))
+        emit_namespace(ctx.view, "namespace/unlock", namespace)
         return Response(warnings=[] if key else ["Namespace unlocked using sudo capabilities"])
 
 
@@ -216,6 +219,7 @@ def _with_metadata(ctx: RequestContext, namespace: Namespace, metadata: dict[str
         raise InvalidRequest(f'namespace "{namespace.path}" is being deleted; try again when it is gone')
     changed = structs.replace(namespace, metadata=metadata)
     ctx.view.namespaces.put(changed)
+    emit_namespace(ctx.view, "namespace/update", namespace)
     return Response(changed.describe())
 
 

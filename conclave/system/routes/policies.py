@@ -14,6 +14,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.caller import is_known_to_caller, token_of_caller
 from conclave.core.context.permissions import RESPONSE_WRAPPING, acl_of, find_token, rights_of
 from conclave.core.context.request_context import RequestContext
+from conclave.core.events.emitting import emit
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.lint import warnings_for
@@ -170,8 +171,7 @@ class PolicyOperations(Engine):
     @operation("policies/acl/{name...}", delete=True)
     def delete_policy(self, ctx: RequestContext, name: str) -> Response:
         """Remove a policy."""
-        _store(ctx).delete(name)
-        return Response()
+        return _delete(ctx, name)
 
     @staticmethod
     def _write(ctx: RequestContext, name: str, text: str, body: PolicyWrite | PolicyPatch, expires_ns: int) -> None:
@@ -185,6 +185,7 @@ class PolicyOperations(Engine):
             raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if expires_ns else PLAINER))
         if needs_vault_policies(written.parsed, written.text):
             ctx.require(Feature.VAULT_POLICIES)
+        emit(ctx.view, "policy/write", f"sys/policies/acl/{written.name}", name=written.name, version=written.version)
 
     # the older paths
 
@@ -213,8 +214,7 @@ class PolicyOperations(Engine):
     @operation("policy/{name...}", delete=True)
     def delete_legacy(self, ctx: RequestContext, name: str) -> Response:
         """Remove a policy."""
-        _store(ctx).delete(name)
-        return Response()
+        return _delete(ctx, name)
 
     # permissions of a token
 
@@ -278,6 +278,12 @@ def _below(view: StateView, start: str, *, is_open: bool) -> tuple[Router, str] 
 
 def _store(ctx: RequestContext) -> PolicyStore:
     return PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
+
+
+def _delete(ctx: RequestContext, name: str) -> Response:
+    if deleted := _store(ctx).delete(name):
+        emit(ctx.view, "policy/delete", f"sys/policies/acl/{deleted}", name=deleted)
+    return Response()
 
 
 def _read(ctx: RequestContext, name: str) -> StoredPolicy:

@@ -55,7 +55,7 @@ class Validation:
             copy = vault.jobs.copy_of(mount_uuid, name)
             if copy is None or copy.version != version:
                 return False
-        has_entry = bool(prepared.puts or prepared.deletes)
+        has_entry = bool(prepared.puts or prepared.deletes or prepared.events)
         return (
             vault.is_active
             and (has_entry or vault.replica.has_read_lease())  # one of them must prove that this node leads

@@ -5,6 +5,7 @@ import pytest
 from tests.clients import is_done, rejection
 from tests.engines.aws import conftest
 from tests.engines.aws.world import key_of
+from tests.support.events import recorded
 
 ROTATE = "aws/config/rotate-root"
 moto, world = conftest.moto, conftest.world
@@ -16,6 +17,16 @@ def root_id(world):
 
 def static_key(world):
     return key_of(world.vault.data("aws/static-creds/web"))
+
+
+def test_rotations_and_their_failures_have_events(world):
+    take = recorded(world.vault)
+    world.front.fail("CreateAccessKey", times=1, is_applied=True)
+
+    world.vault.write(ROTATE)
+    world.write(ROTATE)
+
+    assert take() == [("aws/root-rotate-fail", "aws/config/root"), ("aws/root-rotate", "aws/config/root")]
 
 
 def test_a_rotation_replaces_the_key_of_the_mount(world):

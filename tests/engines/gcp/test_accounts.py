@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 from conclave.sdk.connectors.google.credentials import read_credentials
 from tests.clients import is_done, rejection
 from tests.engines.gcp.world import BACKUP, KEYS, NOTHING, ROLESET, SHOP, STATIC, bindings
+from tests.support.events import recorded
 from tests.support.fakes import data_of
 from tests.support.pages import Inputs, signed_in, submit
 from tests.support.providers.google_cloud import SCOPE
@@ -49,11 +50,13 @@ def test_only_other_bindings_and_rotation_replace_the_account(world):
 def test_the_key_for_tokens_is_rotated(world, path, fields):
     email = world.create(path, fields)
     before = world.keys(email)
+    take = recorded(world.vault)
 
     assert is_done(world.vault.write(f"gcp/{path}/rotate-key", {}))
 
     assert len(world.keys(email)) == 1
     assert world.keys(email) != before
+    assert take() == [("gcp/rotate", f"gcp/{path}")]
     assert world.token_owner(f"{path}/token")[0] == email
 
 

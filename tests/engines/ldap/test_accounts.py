@@ -23,6 +23,7 @@ from tests.engines.ldap.world import (
     ldap_world,
     memory_directory,
 )
+from tests.support.events import recorded
 from tests.support.fakes import data_of, request_for, started_standby, started_vault
 
 
@@ -49,6 +50,24 @@ def test_only_the_engine_knows_its_password_after_a_rotation(world: World) -> No
     assert not world.directory.opens(KEEPER, "keeper-0")
     assert "last_bind_password_rotation" in world.vault.data("ldap/config")
     assert is_done(take_over(world))
+
+
+def test_rotations_and_their_failures_have_events(world: World) -> None:
+    take = recorded(world.vault)
+
+    take_over(world)
+    for path in ("ldap/rotate-root", "ldap/rotate-role/web"):
+        world.directory.rejections = 1
+        world.vault.write(path)
+        world.vault.write(path)
+
+    assert take() == [
+        ("ldap/rotate", "ldap/static-cred/web"),
+        ("ldap/root-rotate-fail", "ldap/config"),
+        ("ldap/root-rotate", "ldap/config"),
+        ("ldap/rotate-fail", "ldap/static-cred/web"),
+        ("ldap/rotate", "ldap/static-cred/web"),
+    ]
 
 
 def test_a_rotation_whose_response_was_lost_is_finished_by_itself(world: World) -> None:

@@ -9,6 +9,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from conclave.core.events.demand import want_events
+from conclave.core.events.emitting import emit
+from conclave.core.events.log import CursorExpired, EventLog
 from conclave.formats import import_stream
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
@@ -453,3 +456,20 @@ async def test_the_audit_log_has_the_request_and_the_response_but_not_the_stream
     records = [json.loads(line) for line in file.read_text().splitlines()]
     assert [each["type"] for each in records if each["request"].get("path") == PATH] == ["request", "response"]
     assert "hunter2" not in file.read_text()
+
+
+@on_loop
+async def test_an_import_has_no_events_and_ends_all_cursors(translation):
+    translation.more = lambda run: emit(run.view, "test/import", "path")
+    async with started_vault() as fake:
+        want_events(view := fake.view(), view.now_ns)
+        await fake.commit(view)
+        cursor = EventLog(fake.view()).head()
+
+        assert isinstance(await start(fake), Response)
+        await written(fake, "later")
+
+        log = EventLog(fake.view())
+        assert len(log.after(log.first(), 10)) == 1
+        with pytest.raises(CursorExpired):
+            log.after(cursor, 10)

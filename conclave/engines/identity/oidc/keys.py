@@ -123,6 +123,8 @@ async def _change(ctx: Context, changed: Callable[[Context], Key]) -> Step:
             if len(pairs) < 2:
                 raise Unavailable("the key has just been changed; try again")
             key = structs.replace(key, pairs=pairs, rotated_ns=step.now_ns)
+            if (before := Key.find(step, key.name)) is not None and before.pairs:
+                step.emit("identity/oidc-key-rotate", f"oidc/key/{key.name}", name=key.name)
         return save_key(step, key)
 
     return keep

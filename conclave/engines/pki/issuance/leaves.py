@@ -12,6 +12,7 @@ from conclave.engines.pki.issuance.roles import Role
 from conclave.engines.pki.issuance.rules import NameRules, check_key
 from conclave.engines.pki.issuance.validity import validity
 from conclave.engines.pki.store.catalog import Catalog, Issuer
+from conclave.engines.pki.store.inventory import emit_certificate
 from conclave.sdk import Context, InvalidRequest, MountContext
 
 
@@ -63,8 +64,12 @@ def draft_verbatim(ctx: Context, issuer: Issuer, role: Role, fields: Certificate
     )
 
 
-def keep(ctx: Context, catalog: Catalog, issuer: Issuer, role: Role, certificate: Issued) -> list[Issuer]:
+def keep(
+    ctx: Context, catalog: Catalog, issuer: Issuer, role: Role, certificate: Issued, *, has_key: bool = False
+) -> list[Issuer]:
     """Store a new certificate, unless the role says `no_store`, and return its chain; `catalog` is that of this step.
+
+    `has_key` tells whether the mount has generated its key.
 
     Raises:
         InvalidRequest: the issuer was deleted or revoked while a thread signed the certificate.
@@ -72,6 +77,7 @@ def keep(ctx: Context, catalog: Catalog, issuer: Issuer, role: Role, certificate
     issuer = catalog.signer(issuer.id)
     if not role.no_store:
         certificate.store(ctx, issuer.authority)
+    emit_certificate(ctx, "pki/issue" if has_key else "pki/sign", certificate.serial, certificate.not_after)
     return catalog.chain(issuer)
 
 

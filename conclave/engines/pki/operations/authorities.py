@@ -46,6 +46,7 @@ from conclave.engines.pki.store.catalog import (
     locations_of,
     private_key_of,
 )
+from conclave.engines.pki.store.inventory import emit_certificate
 from conclave.sdk import MULTILINE, Context, Engine, InvalidRequest, MountContext, Response, Step, hints, operation
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.managed_keys import reject_managed_key
@@ -86,6 +87,7 @@ class AuthorityOperations(Engine):
             if catalog.default_follows_latest_issuer:
                 catalog.default_issuer = issuer.id
             catalog.save(step)
+            issuer.emit(step, "pki/issuer-create")
             certificate.store(step, issuer.authority)
             crl.refresh(step, [each.authority for each in catalog.issuers.values() if each.key_id == key.id])
             data = certificate_data(certificate, issuer, [], body.format)
@@ -163,7 +165,7 @@ class AuthorityOperations(Engine):
     @operation("issuer/{issuer_ref}/sign-self-issued", update=SignSelfIssued)
     @operation("root/sign-self-issued", update=SignSelfIssued, sudo=True)
     @hints(title="Sign a self-issued certificate")
-    async def sign_self_issued(self, ctx: Context, body: SignSelfIssued, issuer_ref: str = "") -> Response:
+    async def sign_self_issued(self, ctx: Context, body: SignSelfIssued, issuer_ref: str = "") -> Step:
         """Cross-sign another root, keeping its serial number, validity and extensions."""
         issuer = catalog_of(ctx.storage).signer(issuer_ref or body.issuer_ref or DEFAULT)
         given = load_certificate(first_object(body.certificate, "certificate", "CERTIFICATE"))
@@ -180,7 +182,12 @@ class AuthorityOperations(Engine):
         if not given.is_strict:
             draft.exact_names[SUBJECT_FIELD] = given.subject_der
         certificate = await ctx.in_thread(lambda: draft.sign(key))
-        return Response({"certificate": written_der(certificate.der), "issuing_ca": issuer.pem})
+
+        def respond(step: Context) -> Response:
+            emit_certificate(step, "pki/sign", certificate.serial, certificate.not_after)
+            return Response({"certificate": written_der(certificate.der), "issuing_ca": issuer.pem})
+
+        return respond
 
 
 async def _key_for(ctx: Context, exported: str, body: GenerateRoot | GenerateCsr) -> PrivateKey:

@@ -89,6 +89,8 @@ async def _import(ctx: Context, text: str, field: str, *, accepts_keys: bool) ->
         new = [issuer for issuer, is_new in issuers if is_new]
         _adopt(step, catalog, new)
         catalog.save(step)
+        for issuer in new:
+            issuer.emit(step, "pki/issuer-create")
         key_ids = {key.id for key, is_new in keys if is_new} | {issuer.key_id for issuer in new if issuer.key_id}
         crl.refresh(step, [issuer.authority for issuer in catalog.issuers.values() if issuer.key_id in key_ids])
         mapping = {issuer.id: issuer.key_id for issuer, _ in issuers}

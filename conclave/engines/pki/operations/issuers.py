@@ -75,6 +75,7 @@ class IssuerOperations(Engine):
             revocation_signature_algorithm=_algorithm(issuer, body.revocation_signature_algorithm),
         )
         catalog.save(ctx)
+        issuer.emit(ctx, "pki/issuer-update")
         crl.refresh(ctx, [issuer.authority])
         return self.read_issuer(ctx, issuer.id)
 
@@ -105,6 +106,7 @@ class IssuerOperations(Engine):
             issuer.revoked_ns = ctx.now_ns
             issuer.settings.usage = [usage for usage in issuer.settings.usage if usage != ISSUING]
             catalog.save(ctx)
+            issuer.emit(ctx, "pki/issuer-revoke")
             serial = issuer.certificate.serial_number
             if issuer.parent and earlier_revocation(ctx, serial, issuer.parent) is None:
                 record_revocation(ctx, serial, issuer.not_after, issuer.parent)
@@ -130,6 +132,7 @@ def remove_issuers(ctx: MountContext, catalog: Catalog, issuers: Sequence[Issuer
     """Remove issuers from an editable catalog, and save it."""
     for issuer in issuers:
         del catalog.issuers[issuer.id]
+        issuer.emit(ctx, "pki/issuer-delete")
     for other in catalog.issuers.values():
         other.settings.manual_chain = [each for each in other.settings.manual_chain if each in catalog.issuers]
     if catalog.default_issuer not in catalog.issuers:

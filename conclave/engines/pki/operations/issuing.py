@@ -177,7 +177,7 @@ class _Issuance(Struct, frozen=True):
 
     def respond(self, ctx: MountContext, catalog: Catalog, certificate: Issued, key: NewKey | None = None) -> Response:
         """Store its certificate and return it."""
-        chain = keep(ctx, catalog, self.issuer, self.role, certificate)
+        chain = keep(ctx, catalog, self.issuer, self.role, certificate, has_key=key is not None)
         if self.body.remove_roots_from_chain:
             chain = [each for each in chain if not each.is_root]
         data = certificate_data(certificate, self.issuer, chain, self.body.format)

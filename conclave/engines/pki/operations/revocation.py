@@ -22,6 +22,7 @@ from conclave.engines.pki.store.inventory import (
     CERTIFICATES,
     REVOCATIONS,
     Revocation,
+    emit_certificate,
     find_certificate,
     store_certificate,
 )
@@ -166,6 +167,7 @@ def record_revocation(ctx: Context, serial: int, not_after: int, authority: str,
     position = CrlStore(ctx.storage, authority).append(expires_at, der.crl_entry(serial, revoked_at))
     revocation = Revocation(expires_at, authority, revoked_ns, position)
     REVOCATIONS.put(ctx.storage, serial, revocation, is_dated=ctx.supports(Feature.DATED_CERTIFICATES))
+    emit_certificate(ctx, "pki/revoke", serial, not_after)
     return revocation
 
 

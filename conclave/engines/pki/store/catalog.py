@@ -175,6 +175,10 @@ class Issuer(Struct, array_like=True, dict=True):
         usage = extensions.find(self.certificate, x509.KeyUsage)
         return usage is None or usage.crl_sign
 
+    def emit(self, ctx: Context, event_type: str) -> None:
+        """Record an event about this issuer."""
+        ctx.emit(event_type, f"issuer/{self.id}", issuer_id=self.id, issuer_name=self.name)
+
     def can(self, usage: str) -> bool:
         """Whether it has a key and may be used in this way."""
         return bool(self.key_id) and usage in self.settings.usage
@@ -347,6 +351,8 @@ class Catalog(Struct, array_like=True):
     def save(self, ctx: Context) -> None:
         """Store the changes."""
         self.modified = ctx.now_ns // NANOSECONDS
+        if self.default_issuer != catalog_of(ctx.storage).default_issuer:
+            ctx.emit("pki/default-issuer-change", "config/issuers", issuer_id=self.default_issuer)
         ctx.storage.put(_CATALOG, self)
 
 

@@ -102,6 +102,9 @@ class _Build:
                 store.publish(kind, crl)
             state.crl_number, state.start = crls[DELTA].number, start
             store.save(state)
+            kind = FULL if FULL in crls else DELTA
+            path = f"issuer/{self._issuer.id}/crl" + ("/delta" if kind == DELTA else "")
+            ctx.emit("pki/crl-rotate", path, issuer_id=self._issuer.id, crl_number=crls[kind].number)
         return Response()
 
 

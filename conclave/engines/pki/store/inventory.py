@@ -238,3 +238,9 @@ def _pieces(storage: Storage, directory: str, size: int) -> Iterator[list[str]]:
         yield names
         if not cursor:
             return
+
+
+def emit_certificate(ctx: Context, event_type: str, serial: int, not_after: int) -> None:
+    """Record an event about a certificate, whether or not it is stored."""
+    text = serial_text(serial)
+    ctx.emit(event_type, f"cert/{text}", serial_number=text, not_after=not_after)

@@ -59,10 +59,12 @@ class RootKey(Struct, frozen=True):
     Attributes:
         load: returns the mount's settings.
         store: replaces the key in its configuration, within a step.
+        path: the API path of that configuration, for events.
     """
 
     load: Callable[[Context], AwsSettings]
     store: Callable[[MountContext, Key], None]
+    path: str
 
     async def rotate(self, ctx: MountContext) -> Response:
         """Replace the key, and return the id of the new one.
@@ -75,6 +77,7 @@ class RootKey(Struct, frozen=True):
             settings, earlier = await self._continue(ctx)
             if not settings.access_key:
                 raise InvalidRequest("cannot rotate the root credentials: no access_key and secret_key are configured")
+            ctx.emit_on_failure("aws/root-rotate-fail", self.path)
             rotation = await _create(ctx, settings, is_first=earlier is None)
             assert rotation.new is not None
             response = Response({"access_key": rotation.new.access_key})
@@ -88,6 +91,7 @@ class RootKey(Struct, frozen=True):
 
     async def resume(self, ctx: MountContext) -> None:
         """Finish or roll back an interrupted rotation, as the task `ROOT_TASK`."""
+        ctx.emit_on_failure("aws/root-rotate-fail", self.path)
         async with locked(ctx, [ROOT_TASK], "the access key"):
             await self._continue(ctx)
             await _save(ctx, None)
@@ -133,6 +137,8 @@ class RootKey(Struct, frozen=True):
         def switch(step: MountContext) -> Response:
             if self.load(step).access_key not in (rotation.old_id, new.access_key):
                 raise Unavailable("the configuration was changed during the rotation")
+            if self.load(step).access_key != new.access_key:
+                step.emit("aws/root-rotate", self.path)
             self.store(step, new)
             return Response()
 

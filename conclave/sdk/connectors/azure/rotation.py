@@ -72,6 +72,7 @@ async def rotate_root(ctx: MountContext) -> Response:
     azure = Session(ctx, account_of(ctx))
     if not (ctx.storage.get(ACCOUNT_PATH, Account) or Account()).client_secret:
         raise InvalidRequest("rotate-root needs client_id and client_secret in the mount's config")
+    ctx.emit_on_failure("azure/root-rotate-fail", "config")
     async with _alone(ctx):
         if (await ctx.atomically(lambda step: Response(_is_rotating(step, azure.account)))).data:
             return Response(warnings=["a rotation is already in progress; no further password was added"])
@@ -130,6 +131,7 @@ async def _switch(ctx: MountContext, rotation: Rotation) -> None:
             raise NotReplicated("Azure does not know the mount's new password yet")
         log.warning("a rotation is undone, because Azure rejects the new password", extra={"mount": ctx.mount.path})
         await _undo(ctx, rotation)
+        await ctx.atomically(_emit_failure)
         return
     await ctx.atomically(lambda step: _use(step, rotation))
     for key_id in key_ids:
@@ -137,11 +139,18 @@ async def _switch(ctx: MountContext, rotation: Rotation) -> None:
             await remove_password(azure, object_id, key_id)
 
 
+def _emit_failure(step: MountContext) -> Response:
+    step.emit("azure/root-rotate-fail", "config")
+    return Response()
+
+
 def _use(step: MountContext, rotation: Rotation) -> Response:
     stored = step.storage.get(ACCOUNT_PATH, Account)
     if stored is None or not rotation.is_for(_current(step)):
         raise InvalidRequest("the mount's credentials were changed during a rotation")
     account = structs.replace(stored, client_secret=rotation.secret, expires_ns=rotation.expires_ns)
+    if stored.client_secret != rotation.secret:
+        step.emit("azure/root-rotate", "config")
     step.storage.put(ACCOUNT_PATH, account)
     return Response()
 

@@ -123,12 +123,14 @@ class GoogleMount(Engine):
             raise InvalidRequest("configuration does not have credentials: only a key in config can be rotated")
         if access.previous:
             raise Unavailable("the key from before the last rotation is not deleted yet; try again")
+        ctx.emit_on_failure("gcp/root-rotate-fail", "config")
         new = await create_key(ctx, google, ServiceAccount(old.client_email, old.client_id, old.project_id))
 
         def switch(step: MountContext) -> Response:
             if access_of(step) != access:
                 raise Unavailable("the configuration has just been changed; try again")
             adopt(step, new.key)
+            step.emit("gcp/root-rotate", "config")
             step.storage.put(ACCESS, Access(new.credentials, access.endpoints, old, is_generated=True))
             return retire(step, _key_of(old), step.now_ns + CALL_SECONDS_MAX * NANOSECONDS)
 

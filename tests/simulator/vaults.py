@@ -6,6 +6,7 @@ was restarted, writers write a counter each through any node. What must hold, wh
 * the operator can always unseal every node, in the end also after all have been off at once;
 * a thief who gives earlier key shares to a node, cut off or not, is never served by a state that these shares do not open;
 * a counter never goes back, and no unsealed node fails except with an error that says to retry;
+* the event log has exactly the writes that happened, in order, for a subscriber that changes nodes (`events.py`);
 * no node logs corruption.
 
 One node dies at a time, and the next one when all are unsealed again: a leader that alone has new shares can take them along.
@@ -16,9 +17,11 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from conclave.cluster.replica import NodeState, StateMachine
+from conclave.core.events.demand import want_events
 from conclave.core.node.vault import Vault
 from conclave.core.request.outcomes import Outcome
-from conclave.core.state.state_machine import ReplicatedState
+from conclave.core.state.state_machine import ReplicatedState, result_of
+from conclave.core.state.view import StateView
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Operation, Response
@@ -29,6 +32,7 @@ from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.system.lifecycle import Lifecycle, NodeInfo
 from conclave.system.routes import System
+from tests.simulator.events import EventChecker
 from tests.simulator.nodes import disturbances
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Stuck
@@ -93,6 +97,16 @@ class VaultServer(Server):
         await self.node.start()
         self.lifecycle.announce()
 
+    def view(self) -> StateView:
+        """Return the committed state of its unsealed vault."""
+        return self.vault.view(self.vault.serving_keys(), self.store.reading())
+
+    async def record_events(self) -> None:
+        """Start the recording, as the leader."""
+        transaction = self.store.writing()
+        want_events(self.vault.view(self.vault.serving_keys(), transaction), 1 << 62)
+        await result_of(lambda done: self.store.commit(transaction, done))
+
     @property
     def serves(self) -> bool:
         """Whether it is up and unsealed."""
@@ -122,6 +136,8 @@ class VaultWorld(World):
         self.stolen: VaultServer | None = None
         self.changes = 0
         self.acknowledged = [0] * WRITERS
+        self.events = EventChecker(self.checkers.fail)
+        self.versions: dict[str, int] = {}
 
     async def ask(self, server: VaultServer, operation: Operation, path: str, fields: Any = None) -> Outcome | None:
         """Return a node's response; None if there is none."""
@@ -167,7 +183,7 @@ class VaultWorld(World):
             await self.join(self.server(self.faults))
         await self.wait_until(self.all_serve, 20, "not all serve")
         await self.wait_until(lambda: all(p.is_voter for p in first.node.peers()), 20, "not all vote")
-        assert isinstance(await self.ask(first, Operation.UPDATE, "sys/mounts/secret", {"type": "kv"}), Response)
+        assert isinstance(await self.ask(first, Operation.UPDATE, "sys/mounts/secret", {"type": "kv-v2"}), Response)
 
     def all_serve(self) -> bool:
         """Tell whether every node is unsealed."""
@@ -293,22 +309,32 @@ class VaultWorld(World):
         while not self.is_healing:
             await asyncio.sleep(self.random.uniform(0.0, 0.1))
             sent += 1
-            if isinstance(
-                await self.ask(self.any_server(), Operation.UPDATE, f"secret/{number}", {"n": sent}), Response
-            ):
+            path, earlier_count = f"secret/data/{number}", self.events.acknowledged_count
+            outcome = await self.ask(self.any_server(), Operation.UPDATE, path, {"data": {"n": sent}})
+            if isinstance(outcome, Response):
                 self.acknowledged[number] = sent
+                self.events.acknowledged(path, data_of(outcome)["version"], earlier_count)
             await self.look(self.any_server(), number)
+
+    async def subscribe(self) -> None:
+        """Get a few events from any node, on and on."""
+        while not self.is_healing:
+            await asyncio.sleep(self.random.uniform(0.0, 0.2))
+            if (server := self.any_server()).serves:
+                self.events.follow(server.view(), self.random.choice([1, 3, 50]))
 
     async def look(self, server: VaultServer, number: int) -> bool:
         """Read a counter, and compare it with what was acknowledged before; return whether there was a response."""
         least = self.acknowledged[number]
         if not least:
             return True
-        outcome = await self.ask(server, Operation.READ, f"secret/{number}")
+        outcome = await self.ask(server, Operation.READ, f"secret/data/{number}")
         if not isinstance(outcome, Response):
             return False
-        if data_of(outcome)["n"] < least:
-            self.checkers.fail(f"{server.name} reads {data_of(outcome)['n']} where {least} was acknowledged")
+        read = data_of(outcome)
+        if read["data"]["n"] < least:
+            self.checkers.fail(f"{server.name} reads {read['data']['n']} where {least} was acknowledged")
+        self.versions[f"secret/data/{number}"] = read["metadata"]["version"]
         self.checkers.reads += 1
         return True
 
@@ -336,6 +362,8 @@ def play(seed: int, *, play_seconds: float = PLAY_SECONDS, trace: Callable[[str]
 
 async def _story(world: VaultWorld, play_seconds: float) -> None:
     await world.begin()
+    await world.call(world.servers[0], world.servers[0].record_events())
+    world.keep(world.subscribe(), "subscribe")
     for number in range(WRITERS):
         world.keep(world.write(number), f"writer {number}")
     changing = world.loop.create_task(world.change_keys())
@@ -358,4 +386,5 @@ async def _story(world: VaultWorld, play_seconds: float) -> None:
         for number in range(WRITERS):
             while not await world.look(server, number):
                 await world.wait(0.1)
+        world.events.judge(server.view(), world.versions)
     world.check()

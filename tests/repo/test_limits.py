@@ -120,6 +120,7 @@ from conclave.system.routes.tools import RANDOM_BYTES_MAX
 from conclave.system.webhooks import operations as webhooks
 from conclave.system.webhooks import receiver, sender
 from conclave.system.webhooks import records as webhook_records
+from conclave.system.webhooks.permissions import WRITERS_MAX
 from conclave.system.webhooks.urls import URL_CHARACTERS_MAX
 from conclave.telemetry.traces import export, sampling, spans
 
@@ -281,6 +282,7 @@ FIGURES: dict[str, list[float]] = {
         URL_CHARACTERS_MAX,
         webhooks.CA_CHARACTERS_MAX,
         webhooks.POLICIES_MAX,
+        WRITERS_MAX,
     ],
     "secrets of a webhook": [webhooks.SECRETS_MAX, webhooks.OVERLAP_SECONDS_MAX // 3600],
     "attempt of a webhook": [http_client.CALL_SECONDS_MAX, receiver.ADDRESSES_MAX, http_client.DROPPED_BYTES_MAX],

@@ -662,6 +662,11 @@ SYSTEM_RECORDS = {
     "sys: config/ui/headers/{header}": Record(
         "config/ui/headers/X-A", {"values": ["a"]}, shown={"values": {"value": "sample"}}, unread={"multivalue"}
     ),
+    "sys: events/webhooks/{name}": Record(
+        "events/webhooks/a",
+        {"url": "$outside/in"},
+        samples={"url": "$outside/other", "filter": 'operation == "write"'},
+    ),
     "sys: internal/counters/config": setting(
         "internal/counters/config", samples={"enabled": "enable", "retention_months": 50}
     ),

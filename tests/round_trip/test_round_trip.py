@@ -10,6 +10,7 @@ import pytest
 from msgspec import Struct, inspect
 
 from conclave.engines import REGISTRY as ENGINES
+from conclave.formats.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Operation
 from conclave.system.routes import System, tools
@@ -93,6 +94,7 @@ def faults(name: str, declared: type[Struct], outside: str, fault_of: Callable[[
                 vault = stack.enter_context(client())
                 system: Any = vault.fake.pipeline.engines["system"]
                 system.diagnostics = Diagnostics(introspection=False, raw_storage=True)
+                system.webhooks.rules = AddressRules(["127.0.0.1"])
             trial = Trial(vault, mount, record, outside)
             found += [f"{field}: {fault}" for field in values if (fault := fault_of(trial, field, values[field]))]
     return "\n".join(found)

@@ -1,7 +1,7 @@
 """sys/events/webhooks: the settings of webhooks, their status, their secrets, and test deliveries.
 
-A webhook outlives the token that writes it, so writing needs `sudo`, as an orphan token does. Each write gives it the
-permissions of that token: otherwise a new URL would get the events of the earlier writer.
+A webhook outlives the token that writes it, so writing needs `sudo`, as an orphan token does. `permissions.py` has the
+rules for its events.
 """
 
 import base64
@@ -26,7 +26,7 @@ from conclave.sdk.fields.marks import MULTILINE, common, keeps_omitted, redacted
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
 from conclave.system.lifecycle import Lifecycle
-from conclave.system.webhooks.permissions import acls_of, writer_of
+from conclave.system.webhooks.permissions import acls_of, may_see_nothing, with_writer
 from conclave.system.webhooks.records import DIRECTORY, Gap, Secret, Webhook, WebhookStore, progress_of
 from conclave.system.webhooks.service import Webhooks
 
@@ -60,7 +60,7 @@ class WebhookWrite(Struct):
         None
     )
     policies: Annotated[
-        list[str] | None, Meta(description="Send only events that these policies allow, too, beside the writer's.")
+        list[str] | None, Meta(description="Send only events that these policies allow, too, beside the writers'.")
     ] = None
     ca_cert: Annotated[
         str | None, Meta(description="The authorities of the receiver, in PEM; by default the system's."), MULTILINE
@@ -92,7 +92,6 @@ class WebhookOperations(Engine):
         from conclave.system.webhooks.urls import Url  # noqa: PLC0415
 
         webhook = _existing(ctx, name)
-        writer = webhook.writer
         return Response(
             {
                 "ca_cert": webhook.ca_cert,
@@ -103,9 +102,10 @@ class WebhookOperations(Engine):
                 "policies": webhook.policies,
                 "previous_secret_expires": _overlap_end(webhook, ctx.now_ns),
                 "url": Url.parse(webhook.url).shown,
-                "writer_entity_id": writer.entity_id,
-                "writer_name": writer.display_name,
-                "writer_policies": writer.policies,
+                "writers": [
+                    {"display_name": each.display_name, "entity_id": each.entity_id, "policies": each.policies}
+                    for each in webhook.writers
+                ],
             }
         )
 
@@ -127,11 +127,10 @@ class WebhookOperations(Engine):
         return lambda step: self._store_webhook(core_context(step), name, body)
 
     def _store_webhook(self, ctx: RequestContext, name: str, body: WebhookWrite) -> Response:
-        store, policies = WebhookStore(ctx.view), PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
+        store = WebhookStore(ctx.view)
         before = store.get(name)
         webhook = self._changed(ctx, before, body)
-        for missing in (policy for policy in webhook.policies if not policies.exists(policy)):
-            ctx.warn(f"the policy {missing!r} does not exist, and allows no events")
+        self._warn_of_permissions(ctx, webhook)
         if before is not None:
             store.update(name, webhook)
             return Response()
@@ -141,14 +140,22 @@ class WebhookOperations(Engine):
         store.create(name, webhook, head)
         return Response({"secret": _shown(webhook.secrets[0])})
 
+    def _warn_of_permissions(self, ctx: RequestContext, webhook: Webhook) -> None:
+        policies = PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
+        for missing in (policy for policy in webhook.policies if not policies.exists(policy)):
+            ctx.warn(f"the policy {missing!r} does not exist, and allows no events")
+        if ctx.token_record and may_see_nothing(ctx.view, ctx.token_record, self.lifecycle.vault.pipeline.caches):
+            ctx.warn('this token has the capability "subscribe" on no path, so the webhook gets no events')
+        if len(webhook.writers) > 1:
+            ctx.warn("the webhook gets only events that all its writers may see; send its url, too, to replace them")
+
     def _changed(self, ctx: RequestContext, before: Webhook | None, body: WebhookWrite) -> Webhook:
         """Return a webhook with the fields of a request, or raise `InvalidRequest`."""
         from conclave.system.events.selection import Selection  # noqa: PLC0415
         from conclave.system.webhooks.urls import Url  # noqa: PLC0415
 
         assert ctx.token_record is not None, "the operation needs a token"
-        writer = writer_of(ctx.token_record)
-        before = before or Webhook(ctx.random(16).hex(), [Secret(ctx.random(KEY_BYTES))], writer)
+        before = before or Webhook(ctx.random(16).hex(), [Secret(ctx.random(KEY_BYTES))], [])
         url = before.url if body.url is None else clean_value(body.url)
         if not url:
             raise InvalidRequest("missing url")
@@ -159,13 +166,13 @@ class WebhookOperations(Engine):
         Url.parse(url).check(self.webhooks.rules)
         webhook = structs.replace(
             before,
-            writer=writer,
+            writers=with_writer(before.writers if body.url is None else [], ctx.token_record),
             url=url,
             event_types=_cleaned(body.event_types, before.event_types) or ["*"],
             paths=_cleaned(body.paths, before.paths),
             filter=before.filter if body.filter is None else clean_value(body.filter),
             policies=sorted({policy.lower() for policy in _cleaned(body.policies, before.policies)}),
-            ca_cert=before.ca_cert if body.ca_cert is None else clean_value(body.ca_cert),
+            ca_cert=before.ca_cert if body.ca_cert is None else clean_value(body.ca_cert) and body.ca_cert,
         )
         Selection(webhook.event_types, webhook.paths, expression=webhook.filter)
         if len(webhook.policies) > POLICIES_MAX:

@@ -1,32 +1,51 @@
-"""The events that a webhook may see: those to which the writer of its settings could subscribe now.
+"""The events that a webhook may see: those that each of its writers may see now.
 
-A webhook keeps the names of all policies of its writer's token, because a subset could lack a rule that denies. Their
+A webhook keeps the names of all policies of a writer's token, because a subset could lack a rule that denies. Their
 documents, and the policies of the writer's entity, are read at each delivery. `Webhook.policies` can only narrow that.
+
+A write with a URL replaces the writers, so that the new receiver does not get their events. Any other write adds its
+writer, so that neither it nor the owner of the receiver gains the other's permissions.
 """
+
+from typing import Final
 
 from conclave.core.context.caches import Caches
 from conclave.core.policy.acl import Acl
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
-from conclave.sdk.errors import PermissionDenied
+from conclave.sdk.errors import InvalidRequest, PermissionDenied
 from conclave.system.webhooks.records import Webhook, Writer
 
+WRITERS_MAX: Final = 16
 
-def writer_of(token: TokenRecord) -> Writer:
-    return Writer(token.namespace_id, token.policies, token.entity_id, token.display_name)
+
+def with_writer(writers: list[Writer], token: TokenRecord) -> list[Writer]:
+    """Return the writers and that of a token, or raise `InvalidRequest` if they are too many."""
+    new = Writer(token.namespace_id, token.policies, token.entity_id, token.display_name)
+    others = [each for each in writers if _token_of(each) != _token_of(new)]
+    if len(others) >= WRITERS_MAX:
+        raise InvalidRequest(f"a webhook has at most {WRITERS_MAX} writers; send its url, too, to replace them")
+    return [*others, new]
 
 
 def acls_of(webhook: Webhook, view: StateView, caches: Caches) -> list[Acl]:
     """Return the permissions in the webhook's namespace, of which an event must satisfy all.
 
     Raises:
-        PermissionDenied: a token of the writer would be rejected.
+        PermissionDenied: a token of a writer would be rejected.
     """
-    writer = webhook.writer
-    token = TokenRecord("", "", writer.policies, "", 0, entity_id=writer.entity_id, namespace_id=writer.namespace_id)
-    if not caches.rights_of_token(view, token).is_good:
-        raise PermissionDenied("the entity that wrote this webhook is disabled or deleted; write the webhook again")
-    acls = [caches.acl(view, token)]
+    tokens = [_token_of(writer) for writer in webhook.writers]
+    if not all(caches.rights_of_token(view, token).is_good for token in tokens):
+        raise PermissionDenied("the entity of a writer is disabled or deleted; write the webhook's url again")
     if webhook.policies:
-        acls.append(caches.acl(view, TokenRecord("", "", webhook.policies, "", 0, namespace_id=view.namespace.id)))
-    return acls
+        tokens.append(_token_of(Writer(view.namespace.id, webhook.policies, "", "")))
+    return [caches.acl(view, token) for token in tokens]
+
+
+def may_see_nothing(view: StateView, token: TokenRecord, caches: Caches) -> bool:
+    """Tell whether a token has no rule with the capability `subscribe`."""
+    return not caches.acl(view.above(token.namespace_id), token).subscribed_paths
+
+
+def _token_of(writer: Writer) -> TokenRecord:
+    return TokenRecord("", "", writer.policies, "", 0, entity_id=writer.entity_id, namespace_id=writer.namespace_id)

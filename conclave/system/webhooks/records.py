@@ -35,7 +35,7 @@ class Secret(Struct, frozen=True, array_like=True):
 
 
 class Writer(Struct, frozen=True, array_like=True):
-    """The token that has last written a webhook's settings, without anything that could be used to log in."""
+    """A token that has written a webhook's settings, without anything that could be used to log in."""
 
     namespace_id: str
     policies: list[str]
@@ -49,12 +49,13 @@ class Webhook(Struct, frozen=True, array_like=True):
     Attributes:
         id: never used again, unlike its name.
         secrets: the current one first.
-        policies: those that an event must satisfy in addition to the writer's.
+        writers: the one that has sent the URL, and all later ones.
+        policies: those that an event must satisfy in addition to the writers'.
     """
 
     id: str
     secrets: list[Secret]
-    writer: Writer
+    writers: list[Writer]
     url: str = ""
     event_types: list[str] = []
     paths: list[str] = []

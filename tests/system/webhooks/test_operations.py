@@ -195,10 +195,10 @@ def test_no_task_is_left_after_the_last_webhook(stand):
 
 
 def test_stored_records_keep_their_form():
-    webhook = records.Webhook("i", [records.Secret(b"k")], records.Writer("n", ["p"], "e", "d"), "u")
+    webhook = records.Webhook("i", [records.Secret(b"k")], [records.Writer("n", ["p"], "e", "d")], "u")
     progress = records.Progress(Cursor(1, 2), gap=records.Gap(Cursor(3, 4), Cursor(5, 6), 7))
 
     assert msgspec.msgpack.encode([webhook, records.Registration("n", "a"), progress]).hex(" ") == (
-        "93 9a a1 69 91 92 c4 01 6b 00 94 a1 6e 91 a1 70 a1 65 a1 64 a1 75 90 90 a0 90 a0 c2 93 a1 6e a1 61 00 "
+        "93 9a a1 69 91 92 c4 01 6b 00 91 94 a1 6e 91 a1 70 a1 65 a1 64 a1 75 90 90 a0 90 a0 c2 93 a1 6e a1 61 00 "
         "9b 92 01 02 00 00 00 00 00 00 a0 00 a0 94 92 03 04 92 05 06 07 c2"
     )

@@ -176,17 +176,37 @@ def test_policies_only_narrow_what_the_writer_may_see(stand):
     assert stand.names_up_to("a-seen") == ["a-seen"]
 
 
-def test_waiting_events_get_the_current_policies_of_the_last_writer(stand):
+def test_waiting_events_get_the_current_policies_of_a_later_writer(stand):
     stand.policy("manage", MANAGE + "\n" + subscribe("a"))
     stand.create()
     stand.vault.write(f"{HOOK}/pause")
     stand.put("a", "b", "c")
 
-    assert is_done(stand.vault.write(HOOK, token=stand.vault.new_token(policies=["manage"]).client_token))
+    stand.vault.write(HOOK, token=stand.vault.new_token(policies=["manage"]).client_token)
     stand.policy("manage", subscribe("c"))
     stand.vault.write(f"{HOOK}/resume")
 
     assert stand.names_up_to("c") == ["c"]
+
+
+def test_only_a_write_with_the_url_replaces_the_earlier_writers(stand):
+    stand.policy("manage", MANAGE + "\n" + subscribe("a"))
+    stand.create(token=stand.vault.new_token(policies=["manage"]).client_token)
+
+    assert "all its writers" in stand.vault.write(HOOK, {"paths": "*"}).warnings[0]
+    stand.put("hidden", "a")
+    assert stand.names_up_to("a") == ["a"]
+
+    assert is_done(stand.vault.write(HOOK, {"url": stand.receiver.url}))
+    stand.put("b")
+    assert stand.names_up_to("b") == ["a", "b"]
+
+
+def test_a_writer_that_may_see_no_event_is_warned(stand):
+    stand.policy("manage", MANAGE)
+    token = stand.vault.new_token(policies=["manage"]).client_token
+
+    assert "gets no events" in stand.vault.write(HOOK, {"url": stand.receiver.url}, token=token).warnings[0]
 
 
 def test_events_wait_while_the_entity_of_the_writer_is_disabled(stand):

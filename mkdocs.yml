@@ -84,6 +84,7 @@ nav:
       - Operate:
           - Choose a storage: guides/operate/storage.md
           - Health, signals and logs: guides/operate/health.md
+          - Dashboard and alerts: guides/operate/monitoring.md
           - Traces: guides/operate/traces.md
           - Restarts and upgrades: guides/operate/upgrades.md
           - Cluster members: guides/operate/members.md

@@ -2,20 +2,20 @@
 
 import json
 import os
-import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import kubernetes_validate
 import pytest
+import yaml
 
 import conclave
 from conclave.config.reader import Loaded, load
 from conclave.config.schema import ExternalStorage, Listener, RaftStorage
-from conclave.telemetry.metrics import Metrics, prometheus_name
+from conclave.telemetry.monitoring import ALERTS, DASHBOARD
 from tests.e2e.chart.rendering import CHART, HA, KUBERNETES, POSTGRESQL, TLS, Manifests, NotRendered, render
-from tests.kubernetes.api_server import Json
+from tests.kubernetes.api_server import NAMESPACE, Json
 
 OWN = Path(__file__).parent / "values"
 DIRECTORIES = [Path(each) for each in (OWN, os.environ.get("CHART_VALUES")) if each]
@@ -254,13 +254,43 @@ def test_hooks_are_deleted_after_their_success() -> None:
     assert policies == ["before-hook-creation,hook-succeeded"] * 2
 
 
-def test_alerts_use_metrics_that_exist() -> None:
+def test_alerts_are_those_of_the_package_for_the_pods_of_the_release() -> None:
     manifests = render(POSTGRESQL, "serverTelemetry.prometheusRules.defaultRules=true")
     (group,) = manifests["PrometheusRule", "vault"]["spec"]["groups"]
 
-    used = {name for rule in group["rules"] for name in re.findall(r"vault_\w+", rule["expr"])}
+    pods = f'namespace="{NAMESPACE}",pod=~"vault-[0-9]+"'
+    packed = {rule["alert"]: rule["expr"] for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]}
+    queries = {rule["alert"]: rule["expr"] for rule in group["rules"]}
 
-    assert {"vault_store_available"} < used <= {prometheus_name(metric.name) for metric in Metrics()}
+    assert queries.pop("ConclaveMemberDown").startswith(f"(sum(up{{{pods}}}) or vector(0)) < ")
+    assert all(query.count(pods) == query.count("vault_") for query in queries.values())
+    assert {name: query.replace(f"{{{pods}}}", "").replace(f"{pods},", "") for name, query in queries.items()} == {
+        name: query for name, query in packed.items() if name != "ConclaveMemberDown"
+    }
+
+
+def test_the_dashboard_has_the_label_of_the_sidecar() -> None:
+    found = render("serverTelemetry.grafanaDashboard.enabled=true")["ConfigMap", "vault-dashboard"]
+
+    assert found["metadata"]["labels"]["grafana_dashboard"] == "1"
+    assert found["data"] == {"conclave.json": DASHBOARD.read_text()}
+    assert ("ConfigMap", "vault-dashboard") not in render()
+
+
+def test_traces_get_their_block_and_their_headers_from_a_secret() -> None:
+    values = ("endpoint=http://127.0.0.1:4318", "sampleRatio=0", "headersSecret=otel")
+    manifests = render(HA, *(f"serverTelemetry.traces.{value}" for value in values))
+    (text,) = manifests["Secret", "vault-config"]["stringData"].values()
+    variables = manifests["StatefulSet", "vault"]["spec"]["template"]["spec"]["containers"][0]["env"]
+
+    assert 'traces {\n  endpoint = "http://127.0.0.1:4318"\n  sample_ratio = "0"\n}' in text
+    source = {"secretKeyRef": {"name": "otel", "key": "headers"}}
+    assert {"name": "OTEL_EXPORTER_OTLP_TRACES_HEADERS", "valueFrom": source} in variables
+
+
+def test_traces_are_rejected_if_the_chart_cannot_add_their_block() -> None:
+    with pytest.raises(NotRendered, match="put a traces block into your own"):
+        render("serverTelemetry.traces.endpoint=http://127.0.0.1:4318", "server.existingConfigSecret=own")
 
 
 @pytest.mark.parametrize(

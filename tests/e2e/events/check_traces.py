@@ -140,6 +140,29 @@ def test_no_process_records_a_trace_that_the_client_does_not_sample(cluster, col
     assert collector.trace(unsampled) == []
 
 
+def test_each_request_of_a_connection_has_its_own_trace(cluster, collector):
+    with lines_to(cluster.nodes[0], cluster.token, 2) as lines:
+        for line in lines * 2:
+            trace_id = os.urandom(16).hex()
+            response = line.ok("GET", "auth/token/lookup-self", headers={"traceparent": f"00-{trace_id}-{PARENT}-01"})
+
+            spans = whole(collector, trace_id, "engine")
+
+            assert {span.attributes["conclave.request.id"] for span in spans} == {response["request_id"]}
+
+
+def test_the_span_of_a_subscription_ends_when_its_stream_begins(cluster, collector):
+    with lines_to(cluster.nodes[1], cluster.token, 2) as lines:
+        for line in lines:
+            trace_id = os.urandom(16).hex()
+            headers = {"Accept": "text/event-stream", "traceparent": f"00-{trace_id}-{PARENT}-01"}
+            line.send("GET", f"sys/events/subscribe/{MARKER}", headers=headers)
+
+            with line.connection.getresponse() as response:
+                assert response.status == 200
+                assert whole(collector, trace_id, "policy", "engine")
+
+
 def test_a_denial_is_named_but_is_no_failure(cluster, collector):
     status, _, trace_id = send(cluster, "GET", "secret/data/app", **{"X-Vault-Token": f"hvs.{MARKER}"})
 

@@ -1,41 +1,105 @@
-{{- $pods := printf `{namespace=%q,pod=~"%s-[0-9]+"}` (include "conclave.namespace" .) (include "conclave.fullname" .) }}
-- alert: ConclaveNoActiveNode
-  expr: absent(vault_core_active{{ $pods }} == 1)
-  for: 1m
-  labels: {severity: critical}
-  annotations: {summary: No pod is active. Requests fail.}
-- alert: ConclaveSealed
-  expr: vault_core_unsealed{{ $pods }} == 0
-  for: 5m
-  labels: {severity: warning}
-  annotations: {summary: A pod is sealed.}
-- alert: ConclaveMemberDown
-  expr: (sum(up{{ $pods }}) or vector(0)) < {{ include "conclave.replicas" . }}
-  for: 5m
-  labels: {severity: warning}
-  annotations: {summary: "A pod is missing, or gives no metrics."}
-- alert: ConclaveMemberUnhealthy
-  expr: vault_autopilot_node_healthy{{ $pods }} == 0
-  for: 5m
-  labels: {severity: warning}
-  annotations: {summary: A member does not keep up with the leader.}
-{{- if include "conclave.usesStore" . }}
-- alert: ConclaveStoreUnavailable
-  expr: vault_store_available{{ $pods }} == 0
-  for: 1m
-  labels: {severity: critical}
-  annotations: {summary: "A pod cannot use the external store. Repair the store, and do not restart the pods."}
-{{- end }}
-- alert: ConclaveFrequentElections
-  expr: sum(increase(vault_raft_state_leader{{ $pods }}[15m])) > 5
-  labels: {severity: warning}
-  annotations: {summary: "The leader changes often. Check disks, network and CPU limits."}
-- alert: ConclaveAuditFailure
-  expr: increase(vault_audit_log_request_failure{{ $pods }}[5m]) + increase(vault_audit_log_response_failure{{ $pods }}[5m]) > 0
-  labels: {severity: critical}
-  annotations: {summary: An audit device cannot write.}
-- alert: ConclaveIrrevocableLeases
-  expr: vault_expire_num_irrevocable_leases{{ $pods }} > 0
-  for: 1h
-  labels: {severity: warning}
-  annotations: {summary: Expired credentials cannot be revoked.}
+# Alert rules for Conclave. The nodes of one cluster share the labels job and namespace.
+groups:
+  - name: conclave
+    rules:
+      - alert: ConclaveNoActiveNode
+        expr: max by (job, namespace) (vault_core_active) == 0 or absent(vault_core_active)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node is active. Requests fail."
+          runbook: docs/guides/operate/troubleshooting.md#conclavenoactivenode
+      - alert: ConclaveSealed
+        expr: vault_core_unsealed == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is sealed."
+          runbook: docs/guides/operate/troubleshooting.md#conclavesealed
+      - alert: ConclaveMemberDown
+        expr: up == 0 and on (job, namespace) last_over_time(vault_core_active[1d])
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node is missing, or gives no metrics."
+          runbook: docs/guides/operate/troubleshooting.md#conclavememberdown
+      - alert: ConclaveMemberUnhealthy
+        expr: vault_autopilot_node_healthy == 0 and on (job, namespace, instance) vault_core_active == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} does not keep up with the leader."
+          runbook: docs/guides/operate/troubleshooting.md#conclavememberunhealthy
+      - alert: ConclaveStoreUnavailable
+        expr: vault_store_available == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the external store. Repair the store, and do not restart the nodes."
+          runbook: docs/guides/operate/troubleshooting.md#conclavestoreunavailable
+      - alert: ConclaveFrequentElections
+        expr: sum by (job, namespace) (increase(vault_raft_state_leader[15m])) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader changes often. Check disks, network and CPU limits."
+          runbook: docs/guides/operate/troubleshooting.md#conclavefrequentelections
+      - alert: ConclaveSlowCommits
+        expr: rate(vault_raft_commitTime_sum[5m]) / rate(vault_raft_commitTime_count[5m]) > 250
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Commits take more than 250 ms on average."
+          runbook: docs/guides/operate/troubleshooting.md#conclaveslowcommits
+      - alert: ConclaveWorkerRestarts
+        expr: increase(vault_runtime_worker_restarts[15m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "Workers of {{ $labels.instance }} end repeatedly."
+          runbook: docs/guides/operate/troubleshooting.md#conclaveworkerrestarts
+      - alert: ConclaveAuditFailure
+        expr: increase(vault_audit_log_request_failure[5m]) + increase(vault_audit_log_response_failure[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "An audit device of {{ $labels.instance }} cannot write."
+          runbook: docs/guides/operate/troubleshooting.md#conclaveauditfailure
+      - alert: ConclaveAuditCheckpointsFail
+        expr: increase(vault_audit_checkpoint_failure[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot commit the checkpoints of its audit chain."
+          runbook: docs/guides/operate/troubleshooting.md#conclaveauditcheckpointsfail
+      - alert: ConclaveIrrevocableLeases
+        expr: vault_expire_num_irrevocable_leases > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Expired credentials cannot be revoked."
+          runbook: docs/guides/operate/troubleshooting.md#conclaveirrevocableleases
+      - alert: ConclaveProviderUnhealthy
+        expr: vault_auth_provider_healthy == 0 and vault_auth_provider_consecutive_failures > 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.mount_point }} cannot reach its provider. Logins fail."
+          runbook: docs/guides/operate/troubleshooting.md#conclaveproviderunhealthy
+      - alert: ConclaveWebhookBehind
+        expr: vault_webhook_lag_seconds > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The webhook {{ $labels.webhook }} is more than 15 minutes behind."
+          runbook: docs/guides/operate/troubleshooting.md#conclavewebhookbehind
+      - alert: ConclaveWebhookMissedEvents
+        expr: increase(vault_webhook_gaps[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A webhook has missed events."
+          runbook: docs/guides/operate/troubleshooting.md#conclavewebhookmissedevents
+      - alert: ConclaveSecretsOverdue
+        expr: max by (job, namespace, kind) (vault_reports_findings{kind=~"expired-secret|overdue-secret"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Secrets have expired, or are overdue for rotation."
+          runbook: docs/guides/operate/troubleshooting.md#conclavesecretsoverdue

@@ -1,7 +1,17 @@
 {{- $values := .Values.serverTelemetry.prometheusRules }}
 {{- $rules := list }}
 {{- if or $values.enabled .Values.global.serverTelemetry.prometheusOperator }}{{ $rules = $values.rules | default list }}{{ end }}
-{{- if $values.defaultRules }}{{ $rules = concat $rules (tpl (.Files.Get "files/alerts.yaml") . | fromYamlArray) }}{{ end }}
+{{- if $values.defaultRules }}
+  {{- /* Limit each metric to this release. A pod that does not exist has no `up`, so count against the replicas. */}}
+  {{- $pods := printf `namespace=%q,pod=~"%s-[0-9]+"` (include "conclave.namespace" .) (include "conclave.fullname" .) }}
+  {{- range (first (.Files.Get "files/alerts.yaml" | fromYaml).groups).rules }}
+    {{- $query := regexReplaceAll `(vault_\w+)(?:\{([^}]*)\})?` .expr (print "${1}{" $pods ",${2}}") | replace ",}" "}" }}
+    {{- if eq .alert "ConclaveMemberDown" }}
+      {{- $query = printf "(sum(up{%s}) or vector(0)) < %s" $pods (include "conclave.replicas" $) }}
+    {{- end }}
+    {{- $rules = append $rules (set . "expr" $query) }}
+  {{- end }}
+{{- end }}
 {{- if $rules }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

@@ -14,6 +14,6 @@ injector: {replicas: 2, podDisruptionBudget: {maxUnavailable: 1}, metrics: {enab
 ui: {enabled: true, serviceType: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]}
 csi: {enabled: true}
 snapshotAgent: {enabled: true, s3CredentialsSecret: s3}
-serverTelemetry: {serviceMonitor: {enabled: true}, prometheusRules: {defaultRules: true}}
+serverTelemetry: {serviceMonitor: {enabled: true}, prometheusRules: {defaultRules: true}, grafanaDashboard: {enabled: true}}
 extraObjects:
   - {apiVersion: v1, kind: ConfigMap, metadata: {name: "{{ .Release.Name }}-extra"}}

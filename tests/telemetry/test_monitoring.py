@@ -1,0 +1,40 @@
+"""The dashboard and the alert rules agree with the code, the chart and the manual. `make test-events` runs their queries."""
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
+from conclave.telemetry.monitoring import ALERTS, DASHBOARD
+from tests.e2e.processes.nodes import conclave
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+@pytest.mark.parametrize("file", [ALERTS, DASHBOARD], ids=lambda file: file.name)
+def test_the_command_and_the_chart_have_the_same_file(file):
+    printed = subprocess.check_output(conclave("monitoring", file.name.partition(".")[0]))
+
+    assert printed == file.read_bytes() == (ROOT / "deploy/helm/conclave/files" / file.name).read_bytes()
+
+
+def test_queries_use_metrics_that_exist():
+    names = {prometheus_name(metric.name) for metric in Metrics()}
+    names |= {
+        prometheus_name(f"{m.name}_{end}") for m in Metrics() if isinstance(m, Summary) for end in ("sum", "count")
+    }
+
+    assert set(re.findall(r"vault_\w+", ALERTS.read_text() + DASHBOARD.read_text())) - names == set()
+
+
+def test_each_alert_names_its_section_in_the_manual():
+    page = "docs/guides/operate/troubleshooting.md"
+    sections = re.findall(r"^### (Conclave\w+)$", (ROOT / page).read_text(), re.MULTILINE)
+    (group,) = yaml.safe_load(ALERTS.read_text())["groups"]
+
+    runbooks = {rule["alert"]: rule["annotations"]["runbook"] for rule in group["rules"]}
+
+    assert runbooks == {name: f"{page}#{name.lower()}" for name in sections}

@@ -6,7 +6,7 @@ audit, quotas, namespaces and forwarding apply, and a page sees the JSON that an
 
 import asyncio
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final, NamedTuple, Self
 from urllib.parse import quote, urlencode
@@ -19,6 +19,7 @@ from conclave.api.listener_context import Caller, ListenerContext
 from conclave.api.protocol import envelope, translate
 from conclave.sdk.engine import Download, Request, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Redirected, RequestError, permission_denied
+from conclave.sdk.messages import Stream
 
 PAGE_NAMES: Final = 100
 """Names on one page of a list."""
@@ -168,6 +169,14 @@ class ApiClient:
             return Permissions(None)
         return Permissions({path: reply.data[whole[path]] for path in paths})
 
+    async def subscribe(self, route: str, paths: Sequence[str]) -> Download:
+        """Return the server-sent events of some path patterns, from now on."""
+        request = self._request("GET", route, {}, 0)
+        request.stream = Stream(last_event_id="", paths=tuple(paths))
+        events = (await self._send(request, route)).download
+        assert events is not None, "this route responds with a stream"
+        return events
+
     async def call(
         self,
         method: str,
@@ -187,6 +196,9 @@ class ApiClient:
             text = encode_json(body)
             translate.check_length(request, len(text), self._listener.request_bytes_max)
             translate.take_body(request, text)
+        return await self._send(request, path)
+
+    async def _send(self, request: Request, path: str) -> Reply:
         began_seconds = time.perf_counter()
         try:
             async with asyncio.timeout(self._listener.request_seconds_max):

@@ -2,13 +2,14 @@
 
 from collections.abc import Iterable
 from typing import Any, Final
+from urllib.parse import urlencode
 
 from msgspec import Struct
 from starlette.requests import Request as HttpRequest
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from conclave.api.listener_context import Caller, ListenerContext
-from conclave.api.ui import csrf, navigation, rendering, session
+from conclave.api.ui import changes, csrf, navigation, rendering, session
 from conclave.api.ui.addresses import address_of
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.cookies import Cookies
@@ -42,6 +43,7 @@ class PageContext:
         mounts: those that the token sees; empty on pages that need no session.
         subject: the mount that the page is about.
         tabs: those of the subject that the token may open.
+        changes_address: the stream of the page's events; empty if it does not follow any.
     """
 
     def __init__(self, listener: ListenerContext, request: HttpRequest) -> None:
@@ -63,6 +65,8 @@ class PageContext:
         self.sidebar: dict[str, list[navigation.Entry]] = {}
         self.subject: Mount | None = None
         self.tabs: list[Tab] = []
+        self.changes_address = ""
+        self._may_subscribe = False
 
     async def load_mounts(self) -> None:
         """Fetch the mounts, the entries of the sidebar and the tabs, which also checks the session's token.
@@ -75,9 +79,23 @@ class PageContext:
         if self.subject is not None:
             await self.subject.load_engine()
         tabs = tabs_of(self.subject) if self.subject else []
-        permissions = await self.api.permissions([*navigation.NEEDED_PATHS, *(tab.path for tab in tabs if tab.needs)])
+        permissions = await self.api.permissions(
+            [*navigation.NEEDED_PATHS, *changes.ROUTES, *(tab.path for tab in tabs if tab.needs)]
+        )
+        self._may_subscribe = bool(changes.route_for(permissions))
         self.tabs = [tab for tab in tabs if tab.is_allowed(permissions)]
         self.sidebar = navigation.sidebar(self.mounts, permissions, is_in_root=not self.namespace)
+
+    def follow(self, *patterns: str) -> None:
+        """Have the open page updated after the events of some paths. The result of an action is never replaced."""
+        if self._may_subscribe and not self.is_post:
+            query = urlencode([("path", each) for each in (*patterns, *changes.MOUNTS)])
+            self.changes_address = self.url(changes.PATH) + ("&" if self.namespace else "?") + query
+
+    @property
+    def is_background(self) -> bool:
+        """Whether a script refreshes the page. That neither extends the session nor uses up a notice."""
+        return not self.is_post and "x-background" in self.request.headers
 
     @property
     def mount(self) -> Mount:
@@ -122,8 +140,10 @@ class PageContext:
 
     def render(self, template: str, /, *, status: int = 200, **values: Any) -> Response:
         """Return a page; its template gets these values, and this context as `ctx`."""
-        notice = self.cookies.get("notice", Notice)
-        self.cookies.delete("notice")
+        notice = None
+        if not self.is_background:
+            notice = self.cookies.get("notice", Notice)
+            self.cookies.delete("notice")
         view = self.query.get("view", "")
         common = {
             "ctx": self,

@@ -128,4 +128,5 @@ async def _resume_session(ctx: PageContext) -> None:
         raise PermissionDenied(
             "your token cannot be used from this address or in this namespace, or its entity is disabled"
         ) from None
-    ctx.session = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)
+    if not ctx.is_background:
+        ctx.session = await session.keep_alive(ctx.session, ctx.api, ctx.cookies)

@@ -9,6 +9,7 @@ from conclave.api.ui.routing import page
 
 @page("")
 async def home(ctx: PageContext) -> Response:
+    ctx.follow()
     engines = [(mount, navigation.icon_of(mount)) for mount in navigation.secrets_engines(ctx.mounts)]
     permissions = await ctx.api.permissions(["sys/mounts", "sys/mounts/new"])
     can_list, can_enable = permissions.allows("sys/mounts", "read"), permissions.allows("sys/mounts/new", "update")

@@ -67,6 +67,7 @@ METHODS: Final = Table("sys/auth", AUTH_PREFIX, "Auth methods", "auth method", "
 @page("sys/auth")
 @page("sys/mounts")
 async def list_mounts(ctx: PageContext) -> Response:
+    ctx.follow()
     table = _table(ctx)
     after = ctx.query.get("after", "")
     mounts = [mount for mount in _mounts(table, await ctx.api.read(table.path)) if mount.path > after]

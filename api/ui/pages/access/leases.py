@@ -29,8 +29,11 @@ _OF_TOKEN: Final = re.compile(r"/h[0-9a-f]{64}[^/]*\Z")
 @page("sys/leases/lookup")
 @page("sys/leases/lookup/{name...}")
 async def show(ctx: PageContext, name: str = "") -> Response:
+    source = name.rpartition("/")[0]  # the events of a lease have the path that has issued it
     if not name or name.endswith("/"):
+        ctx.follow(f"{source}*")
         return await _render_prefix(ctx, name, _lookup_form())
+    ctx.follow(source or name)
     return await _render_lease(ctx, name, related.renewal_form())
 
 

@@ -61,6 +61,7 @@ class Certificates(NamedTuple):
 
 @page("", engine="pki")
 async def start(ctx: PageContext) -> Response:
+    ctx.follow(f"{ctx.mount.path}*")
     paths = ["certs/", "issuers/", "keys/", _GENERATE_ROOT, _GENERATE_INTERMEDIATE, _IMPORT]
     overview = await overview_of(ctx, ROLES, paths=paths, limit=ROLES_SHOWN)
     known = await _issuer_details(ctx)
@@ -118,6 +119,7 @@ async def certificate(ctx: PageContext, serial: str) -> Response:
         return ctx.render("engines/pki/crl.html", name=serial, pem=data["certificate"])
     described, now = describe(data["certificate"], data["revocation_time"]), time.time()
     summary = described.summary
+    ctx.follow(f"{ctx.mount.path}cert/{summary.serial}")
     may_revoke = (await Rights.of(ctx, ["revoke"])).allows("revoke", "update")
     issuer_serials = [each["serial_number"] for each in (await _issuer_details(ctx)).values()] if summary.is_ca else []
     is_revocable = summary.state(now) not in ("revoked", "expired") and summary.serial not in issuer_serials

@@ -33,6 +33,7 @@ class Entry(NamedTuple):
 
 async def folder_page(ctx: PageContext, folder: str) -> Response:
     store = Store(ctx)
+    store.follow(folder)
     list_path = store.path("metadata", folder)
     permissions = await ctx.api.permissions(
         [list_path, *store.paths_above(folder), *store.paths_of(folder + _ANY_NAME)]

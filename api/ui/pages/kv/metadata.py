@@ -33,6 +33,7 @@ async def show_metadata(ctx: PageContext, name: str) -> Response:
     if is_folder(name):
         return await folder_page(ctx, name)
     secret = await open_secret(ctx, name)
+    secret.store.follow(name)
     metadata = await secret.metadata()
     if not metadata and await secret.is_also_folder():
         return ctx.redirect(secret.store.url(f"{name}/"))

@@ -114,6 +114,11 @@ class Store:
         area = "metadata" if is_folder(name) else "data"
         return self.ctx.url(self.path(area, name) if name else self.mount.path, **query)
 
+    def follow(self, name: str) -> None:
+        """Have the open page updated when a secret changes, or any secret below a folder."""
+        if self.mount.kind != "cubbyhole":
+            self.ctx.follow(self.path("+", f"{name}*" if is_folder(name) else name))
+
     def paths_of(self, name: str) -> list[str]:
         """Return the paths that decide on the rights at a name."""
         return list(dict.fromkeys(self.path(area, name) for area, _ in self._needs.values()))

@@ -31,6 +31,7 @@ def _versions(metadata: dict[str, Any]) -> list[Version]:
 @page("metadata/{name...}", view="versions", engine=VERSIONED)
 async def list_versions(ctx: PageContext, name: str) -> Response:
     secret = await open_secret(ctx, name)
+    secret.store.follow(name)
     metadata = await ctx.api.read(secret.path("metadata"))
     after = version_in(ctx.query, "after")
     versions = [each for each in _versions(metadata) if not after or each.number < after]

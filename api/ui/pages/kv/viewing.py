@@ -25,6 +25,7 @@ async def show_secret(ctx: PageContext, name: str) -> Response:
     if is_folder(name):
         return await folder_page(ctx, name)
     secret = await Store(ctx).secret(name, _WRAP, *_EXPLANATIONS)
+    secret.store.follow(name)
     version = version_in(ctx.query) if secret.store.is_versioned else 0
     shown = newest = await secret.look()
     if newest.state in ("missing", "unknown") and await secret.is_also_folder() and not await secret.is_listed():

@@ -29,6 +29,7 @@ BUILT_IN: Final = {
 
 @page("sys/policies/acl")
 async def list_policies(ctx: PageContext) -> Response:
+    ctx.follow(f"{POLICIES}*")
     listing = await ctx.api.listing(POLICIES, ctx.query.get("after", ""))
     permissions = await ctx.api.permissions([ACCESS, EXPLAIN, *(POLICIES + name for name in ("new", *listing.names))])
     return ctx.render(
@@ -53,6 +54,7 @@ async def show_policy(ctx: PageContext, name: str) -> Response:
         return await list_policies(ctx)
     policy = await read_policy(ctx, name)
     name, path = policy["name"], POLICIES + policy["name"]
+    ctx.follow(path)
     permissions = await ctx.api.permissions([POLICIES, path, EXPLAIN])
     lines = lines_of(policy["policy"])
     return ctx.render(

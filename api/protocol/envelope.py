@@ -208,8 +208,10 @@ def _envelope(request: Request, outcome: Response) -> bytes:
 
 
 def _mount_type(request: Request, outcome: Response) -> str:
-    """Return the type to show. Vault Proxy would cache a response of type `kv` until an event arrives, and there are none."""
-    return "" if request.is_from_proxy and outcome.mount_type == "kv" else outcome.mount_type
+    """Return the type to show. Vault Proxy caches a response of type `kv` until an event arrives, even if none can."""
+    return (
+        "" if request.is_from_proxy and not request.is_followed and outcome.mount_type == "kv" else outcome.mount_type
+    )
 
 
 def _doubled(data: bytes) -> bytes:

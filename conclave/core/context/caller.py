@@ -2,10 +2,12 @@
 
 from conclave.core.context.permissions import acl_of, check_token_use, find_token, rejection_of_unknown, rights_of
 from conclave.core.context.request_context import RequestContext
+from conclave.core.events.emitting import is_recording
 from conclave.core.policy.acl import Acl
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.text import clean_value
+from conclave.sdk.engine import Operation
 from conclave.sdk.errors import PermissionDenied
 
 
@@ -19,6 +21,17 @@ def has_sudo(ctx: RequestContext) -> bool:
     """Whether the client's token has `sudo` at the path of the request."""
     acl = ctx.acl
     return acl is not None and not {"root", "sudo"}.isdisjoint(acl.capabilities(ctx.request.path))
+
+
+def follows_secret(ctx: RequestContext) -> bool:
+    """Whether a request reads the values of a key/value secret, and its token may get the events of their changes."""
+    acl, location = ctx.acl, ctx.plan.location
+    if acl is None or ctx.request.operation is not Operation.READ or not is_recording(ctx.view):
+        return False
+    is_versioned = location.mount is not None and location.mount.engine_key == "kv-v2"
+    if is_versioned and not location.relative_path.startswith("data/"):
+        return False
+    return acl.may_subscribe(location.path, "kv-v2/data-write" if is_versioned else "kv-v1/write")
 
 
 def acl_of_caller(ctx: RequestContext, below: StateView | None = None) -> Acl | None:

@@ -64,7 +64,7 @@ def test_the_proxy_logs_in_again_when_its_token_is_revoked(pair: Pair, agents: A
 
 
 @pytest.mark.parametrize("pair", ["vault-at-conclave"], indirect=True)
-def test_vaults_proxy_caches_no_static_secret_because_no_event_would_update_it(pair: Pair, agents: Agents) -> None:
+def test_vaults_proxy_caches_no_static_secret_without_the_right_to_its_events(pair: Pair, agents: Agents) -> None:
     pair.run("kv", "put", "secret/cached", "value=first")
     port, _ = start_proxy(pair, agents, cache={"cache_static_secrets": True})
     wait_until(lambda: proxied(port, "secret/data/cached") == "first", "the proxy serves")

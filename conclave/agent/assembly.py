@@ -1,5 +1,7 @@
 """Connects the configured parts of an agent or proxy."""
 
+from functools import partial
+
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.auth.sinks import Sink
 from conclave.agent.config import Config, Persist
@@ -8,11 +10,14 @@ from conclave.agent.metrics import Metrics
 from conclave.agent.options import Options
 from conclave.agent.process import Process, start_logging
 from conclave.agent.proxy.api_proxy import ApiProxy
-from conclave.agent.proxy.cache import Cache
+from conclave.agent.proxy.cache import Cache, miss
+from conclave.agent.proxy.static_cache import StaticCache
 from conclave.agent.server_settings import Upstreams
+from conclave.agent.subscription import Subscription
 from conclave.agent.templates.programs import Child, Commands
 from conclave.agent.templates.runner import Templates
 from conclave.agent.templates.sources import Sources
+from conclave.agent.upstream import Upstream
 
 
 def run(options: Options) -> int:
@@ -42,9 +47,12 @@ class _Agent:
     def run(self) -> int:
         return self._process.run(self._name.capitalize(), self._assemble, self._is_done)
 
+    @property
+    def _exits_early(self) -> bool:
+        return self._config.exit_after_auth and not self._config.exec  # in exec mode, it exits with its child
+
     def _is_done(self) -> bool:
-        exits_early = self._config.exit_after_auth and not self._config.exec  # in exec mode, it exits with its child
-        return exits_early and self._metrics.is_authenticated and all(each.is_complete for each in self._outputs)
+        return self._exits_early and self._metrics.is_authenticated and all(each.is_complete for each in self._outputs)
 
     def _assemble(self) -> None:
         config, upstreams, process = self._config, self._upstreams, self._process
@@ -53,19 +61,35 @@ class _Agent:
             auth = AutoAuth(config.auto_auth, upstreams.auth, self._metrics)
             self._outputs += [Sink(each, auth, upstreams.auth) for each in config.auto_auth.sink]
             if config.template or config.env_template:
-                sources = Sources(config, auth, upstreams.templating, self._metrics)
+                events = self._subscription(upstreams.templating, auth, "*", "kv*")
+                sources = Sources(config, auth, upstreams.templating, self._metrics, events)
                 self._add_templates(auth, sources)
             process.workers += [auth, *self._outputs]
-        cache = Cache(upstreams.proxying, auth, self._metrics)
         is_caching = config.cache and not config.cache.disable_caching_dynamic_secrets
+        events = self._subscription(upstreams.proxying, auth, "lease*") if is_caching and config.listener else None
+        cache = Cache(upstreams.proxying, auth, self._metrics, events)
         if is_caching:
             process.workers.append(cache)
-        proxy = ApiProxy(
-            self._name, config, upstreams.proxying, auth, cache if is_caching else None, self._metrics, process.stop
-        )
+        leased = cache if is_caching else None
+        static = self._static_cache(auth, leased)
+        proxy = ApiProxy(self._name, config, upstreams.proxying, auth, leased, static, self._metrics, process.stop)
         if config.cache and config.cache.persist:
             self._add_persistence(config.cache.persist, auth, sources, cache)
         process.listen(proxy.respond)
+
+    def _subscription(self, upstream: Upstream, auth: AutoAuth | None, *types: str) -> Subscription | None:
+        if auth is None or self._config.vault.disable_events or self._exits_early:
+            return None
+        subscription = Subscription(upstream, auth, types)
+        self._process.workers.append(subscription)
+        return subscription
+
+    def _static_cache(self, auth: AutoAuth | None, leased: Cache | None) -> StaticCache | None:
+        settings, upstream = self._config.cache, self._upstreams.proxying
+        if not (settings and settings.cache_static_secrets and (events := self._subscription(upstream, auth, "kv*"))):
+            return None
+        forward = leased.send if leased else partial(miss, self._metrics, upstream)
+        return StaticCache(settings, upstream, forward, events, self._metrics)
 
     def _add_templates(self, auth: AutoAuth, sources: Sources) -> None:
         config = self._config

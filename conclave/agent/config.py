@@ -43,6 +43,7 @@ class Vault(Struct, frozen=True):
     tls_server_name: str = ""
     tls_skip_verify: bool = False
     retry: Retry = Retry()
+    disable_events: bool = False
 
 
 class AppRole(Struct, frozen=True):
@@ -228,6 +229,11 @@ class Persist(Struct, frozen=True):
 class Cache(Struct, frozen=True):
     auto_auth_mode: AutoAuthMode = field(default="false", name="use_auto_auth_token")
     disable_caching_dynamic_secrets: bool = False
+    cache_static_secrets: bool = False
+    refresh_seconds: Interval = field(default=10.0, name="static_secret_token_capability_refresh_interval")
+    refresh_behavior: Literal["optimistic", "pessimistic"] = field(
+        default="optimistic", name="static_secret_token_capability_refresh_behavior"
+    )
     persist: Persist | None = None
 
 

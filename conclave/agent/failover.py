@@ -7,7 +7,7 @@ import enum
 import logging
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from typing_extensions import override
@@ -72,11 +72,13 @@ class Nodes:
 
     Attributes:
         down_since: the monotonic time since which all nodes are down; None if they are not.
+        down_followers: called when a node has gone down.
     """
 
     def __init__(self, upstreams: list[Upstream]) -> None:
         self.members = [Node(upstream, self) for upstream in upstreams]
         self.down_since: float | None = None
+        self.down_followers: list[Callable[[], object]] = []
         self._is_known = threading.Event()
         self._lock = threading.Lock()
 
@@ -114,6 +116,8 @@ class Nodes:
         address = shown_address(node.address)
         if state is State.DOWN:
             log.warning("node is unavailable", extra={"address": address, "reason": reason})
+            for follower in self.down_followers:
+                follower()
         else:
             log.info("node is available", extra={"address": address, "state": state.name.lower()})
         if before is State.ACTIVE or state is State.DOWN:

@@ -5,9 +5,10 @@ A request is never repeated here, because it may have had its effect. One redire
 
 import http.client
 import json
+import socket
 import ssl
-from collections.abc import Generator, Mapping
-from contextlib import closing
+from collections.abc import Callable, Generator, Mapping
+from contextlib import closing, suppress
 from typing import Any, Final, NamedTuple, TypeAlias
 from urllib.parse import quote, urlsplit
 
@@ -27,6 +28,8 @@ from conclave.client.responses import json_object
 from conclave.client.settings import Settings
 from conclave.client.tls import tls_context
 
+EVENTS_PATH: Final = "sys/events/subscribe/"
+EVENT_STREAM: Final = "text/event-stream"
 _STREAMED: Final = ("/sys/monitor", "/sys/storage/raft/snapshot")
 """Responses without a limit on their size."""
 
@@ -43,12 +46,19 @@ class Request(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """An HTTP response, with either a body or a stream."""
+    """An HTTP response, with a body, a stream or a tunnel.
+
+    Attributes:
+        abort: ends the stream; from any thread.
+        tunnel: the connection after a switch to WebSocket. The receiver must close it.
+    """
 
     status: int
     headers: tuple[tuple[str, str], ...] = ()
     body: bytes = b""
     stream: Generator[bytes, None, None] | None = None
+    abort: Callable[[], object] | None = None
+    tunnel: Exchange | None = None
 
 
 class TlsContextCache:
@@ -117,25 +127,30 @@ class Upstream:
             AgentError: there is no valid response.
         """
         headers = {
-            "user-agent": f"Conclave Agent/{__version__}",
-            "x-vault-request": "true",
-            "x-vault-token": token,
             "x-vault-namespace": self.settings.namespace if namespace is None else namespace,
             "x-vault-wrap-ttl": f"{wrap_seconds:.0f}s" if wrap_seconds else "",
-            "x-vault-mfa": ",".join(self.settings.mfa),
         }
         target = "/v1/" + quote(path, safe="/?&=%:@+,", errors="surrogateescape")
         data = b"" if body is None else json.dumps(body).encode()
-        request = Request(method, target, {name: value for name, value in headers.items() if value}, data)
-        reply = self.send(request, timeout_seconds)
-        response = json_object(reply.body)
+        reply = self.send(Request(method, target, self.headers_for(token, headers), data), timeout_seconds)
         if reply.status >= 300:
-            cause = "; ".join(map(str, response.get("errors") or ())) or http.client.responses.get(reply.status, "")
-            cause = " ".join(cause.split())
-            raise Rejected(f"{method} {path}: {reply.status} {cause}", reply.status, cause)
+            raise rejection_of(reply, method, path)
+        response = json_object(reply.body)
         if reply.body.strip() and not response:
             raise AgentError(f"{method} {path}: the response is not a JSON object")
         return response
+
+    def headers_for(self, token: str, more: Mapping[str, str]) -> dict[str, str]:
+        """Return the headers of one of the agent's own requests, without the empty ones."""
+        headers = {
+            "user-agent": f"Conclave Agent/{__version__}",
+            "x-vault-request": "true",
+            "x-vault-token": token,
+            "x-vault-namespace": self.settings.namespace,
+            "x-vault-mfa": ",".join(self.settings.mfa),
+            **more,
+        }
+        return {name: value for name, value in headers.items() if value}
 
     def send(self, request: Request, timeout_seconds: float = 0) -> Reply:
         """Send a request as it is; a timeout replaces that of the settings.
@@ -168,6 +183,10 @@ class Upstream:
             if sent.method == "GET" and status == 200 and urlsplit(sent.url).path.endswith(_STREAMED):
                 exchange.sock.settimeout(None)
                 return Reply(status, headers, stream=_pieces(exchange))
+            if status == 200 and (exchange.response.getheader("content-type") or "").startswith(EVENT_STREAM):
+                return Reply(status, headers, stream=_pieces(exchange), abort=lambda: _shut_down(exchange.sock))
+            if status == 101:
+                return Reply(status, headers, tunnel=exchange)
             with exchange as response:
                 return Reply(status, headers, _whole(response))
         except NoResponse as error:
@@ -177,6 +196,18 @@ class Upstream:
             raise AgentError(str(error)) from error
         except ValueError:  # its message quotes the header
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None
+
+
+def rejection_of(reply: Reply, method: str, path: str) -> Rejected:
+    """Return the error for an unwanted response."""
+    errors = json_object(reply.body).get("errors") or ()
+    cause = " ".join(("; ".join(map(str, errors)) or http.client.responses.get(reply.status, "")).split())
+    return Rejected(f"{method} {path}: {reply.status} {cause}", reply.status, cause)
+
+
+def _shut_down(sock: socket.socket) -> None:
+    with suppress(OSError):
+        socket.socket.shutdown(sock, socket.SHUT_RDWR)  # below TLS, whose state belongs to the reading thread
 
 
 def _whole(response: http.client.HTTPResponse) -> bytes:

@@ -12,6 +12,7 @@ from conclave.agent.config import Config, Listener
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
 from conclave.agent.proxy.cache import Cache
+from conclave.agent.proxy.static_cache import StaticCache
 from conclave.agent.upstream import Reply, Request, Upstream
 from conclave.client.responses import json_object
 
@@ -37,6 +38,7 @@ class ApiProxy:
         upstream: Upstream,
         auth: AutoAuth | None,
         cache: Cache | None,
+        static_cache: StaticCache | None,
         metrics: Metrics,
         quit_: Callable[[], object],
     ) -> None:
@@ -44,9 +46,10 @@ class ApiProxy:
         self._auto_auth_mode = config.auto_auth_mode
         prepends = config.api_proxy and config.api_proxy.prepend_configured_namespace
         self._namespace = upstream.settings.namespace if prepends else ""
-        self._send = (cache or upstream).send
+        self._send = (static_cache or cache or upstream).send
         self._auth = auth
         self._cache = cache
+        self._static_cache = static_cache
         self._metrics = metrics
         self._quit = quit_
         self._has_token = threading.Event()
@@ -88,6 +91,8 @@ class ApiProxy:
                 self._cache.clear(*(str(fields.get(name) or "") for name in ("type", "value", "namespace")))
         except AgentError as error:
             return rejection(400, str(error))
+        if self._static_cache:
+            self._static_cache.clear()
         return Reply(200)
 
     def _forward(self, request: Request) -> Reply:

@@ -2,7 +2,7 @@
 
 Only an identical request with the same token gets a cached response. A lease or child token is cached only if the agent
 manages the token that obtained it, because it is revoked with that token. Revocations that pass through the agent evict their
-entries.
+entries, and so do the events of leases.
 Source: Vault's page "Agent caching".
 """
 
@@ -22,6 +22,8 @@ from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import AgentError
 from conclave.agent.leases import Lease, lease_of, renewed
 from conclave.agent.metrics import Metrics
+from conclave.agent.mounts import Subject
+from conclave.agent.subscription import Change, Subscription
 from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import Reply, Request, Upstream
 from conclave.client.responses import json_object
@@ -68,7 +70,9 @@ class Entry(Struct, frozen=True):
 class Cache(Worker):
     """The cache of proxied requests; its thread renews the entries."""
 
-    def __init__(self, upstream: Upstream, auth: AutoAuth | None, metrics: Metrics) -> None:
+    def __init__(
+        self, upstream: Upstream, auth: AutoAuth | None, metrics: Metrics, events: Subscription | None = None
+    ) -> None:
         super().__init__()
         self._upstream = upstream
         self._auth = auth
@@ -77,6 +81,9 @@ class Cache(Worker):
         self._in_flight: dict[bytes, threading.Event] = {}
         self._lock = threading.RLock()
         self._has_warned = False
+        self._events = events
+        if events:
+            events.followers.append(self._follow_event)
 
     def send(self, request: Request) -> Reply:
         """Serve a request from the cache or the server. Identical requests wait for the first, and share its lease.
@@ -84,13 +91,7 @@ class Cache(Worker):
         Raises:
             AgentError: the server does not respond.
         """
-        head = [
-            request.method,
-            request.target,
-            sorted(each for each in request.headers.items() if each[0] not in _NOT_IN_KEY),
-        ]
-        key = hashlib.sha256(repr(head).encode() + request.body).digest()
-        own = threading.Event()
+        key, own = key_of(request), threading.Event()
         first = self._in_flight.setdefault(key, own)
         try:
             if first is not own:
@@ -139,6 +140,9 @@ class Cache(Worker):
         for entry in self.entries():
             if time.time() >= entry.lease.due_at and entry.key in self._entries:
                 self._renew(entry)
+        if self._events:
+            paths = {entry.lease.lease_id.rpartition("/")[0] for entry in self.entries()}
+            self._events.watch(Subject((path,), is_nested=True) for path in paths if path)
         return min((entry.lease.due_at for entry in self.entries()), default=NEVER)
 
     def _renew(self, entry: Entry) -> None:
@@ -153,19 +157,16 @@ class Cache(Worker):
         entry, now = self._entries.get(key), time.time()
         if entry is None or entry.lease.expires_at <= now or not self._manages(entry.parent):
             return None
-        self._metrics.count("cache.hit")
-        headers = {"Content-Type": "application/json", "Cache-Control": "no-store", "X-Cache": "HIT"}
-        return Reply(200, (*headers.items(), ("Age", str(int(now - entry.stored_at)))), entry.body)
+        return hit(self._metrics, entry.body, entry.stored_at)
 
     def _forward(self, key: bytes, request: Request) -> Reply:
-        self._metrics.count("cache.miss")
         now, path = time.time(), unquote(request.target.partition("?")[0])
-        reply = self._upstream.send(request)
+        reply = miss(self._metrics, self._upstream, request)
         if reply.status < 300 and request.method in ("PUT", "POST"):
             self._follow_revocation(path, request)
         if reply.status == 200 and not _NEVER_CACHED.search(path):
             self._store(key, path, request, reply.body, now)
-        return reply._replace(headers=(*reply.headers, ("X-Cache", "MISS")))
+        return reply
 
     def _store(self, key: bytes, path: str, request: Request, body: bytes, now: float) -> None:
         response, token = json_object(body), request.headers.get("x-vault-token", "")
@@ -196,6 +197,11 @@ class Cache(Worker):
         if not token or (self._auth and token == self._auth.token):
             return True
         return any(entry.lease.token == token and not entry.lease.lease_id for entry in self.entries())
+
+    def _follow_event(self, change: Change) -> None:
+        if change.type in ("lease/revoked", "lease/expired"):
+            digest = change.metadata.get("lease_id_sha256")
+            self._evict(lambda entry: hashlib.sha256(entry.lease.lease_id.encode()).hexdigest() == digest)
 
     def _follow_revocation(self, path: str, request: Request) -> None:
         found = _REVOCATION.search(path)
@@ -237,6 +243,26 @@ class Cache(Worker):
                     del self._entries[entry.key]
                 tokens = {entry.lease.token for entry in evicted if not entry.lease.lease_id}
                 evicted = [entry for entry in self.entries() if entry.requester in tokens]
+
+
+def key_of(request: Request) -> bytes:
+    """Return a hash that only identical requests with the same token share."""
+    headers = sorted(each for each in request.headers.items() if each[0] not in _NOT_IN_KEY)
+    return hashlib.sha256(repr([request.method, request.target, headers]).encode() + request.body).digest()
+
+
+def hit(metrics: Metrics, body: bytes, stored_at: float) -> Reply:
+    """Return a response from a cache."""
+    metrics.count("cache.hit")
+    headers = {"Content-Type": "application/json", "Cache-Control": "no-store", "X-Cache": "HIT"}
+    return Reply(200, (*headers.items(), ("Age", str(int(time.time() - stored_at)))), body)
+
+
+def miss(metrics: Metrics, upstream: Upstream, request: Request) -> Reply:
+    """Return the server's response to a request that no cache has."""
+    metrics.count("cache.miss")
+    reply = upstream.send(request)
+    return reply._replace(headers=(*reply.headers, ("X-Cache", "MISS")))
 
 
 def _namespace(name: str | None) -> str:

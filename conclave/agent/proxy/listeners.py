@@ -2,13 +2,14 @@
 
 import http.client
 import logging
+import selectors
 import socket
 import ssl
 import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
 
 import h11
@@ -17,8 +18,9 @@ from conclave.agent import config
 from conclave.agent.errors import AgentError
 from conclave.agent.proxy.api_proxy import rejection
 from conclave.agent.threads import described
-from conclave.agent.upstream import Reply, Request
+from conclave.agent.upstream import EVENTS_PATH, Reply, Request
 from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
+from conclave.client.connection import COPY_BYTES, Exchange
 from conclave.config.addresses import split
 
 log = logging.getLogger(__name__)
@@ -143,8 +145,11 @@ class Listener:
             while request := connection.receive():
                 self._busy.add(sock)
                 reply = self._respond(self._settings, request)
-                if reply.stream:  # it may never end, so `close` does not wait for it
+                if reply.stream or reply.tunnel:  # it may never end, so `close` does not wait for it
                     self._busy.discard(sock)
+                if reply.tunnel:
+                    connection.relay(reply, reply.tunnel)
+                    return
                 connection.send(reply, has_body=request.method != "HEAD")
                 self._busy.discard(sock)
         except h11.RemoteProtocolError as error:
@@ -185,6 +190,8 @@ class _Connection:
             body += piece.data
             self._check_size(len(body))
         forwarded = {name: value for name, value in headers.items() if name not in _NOT_FORWARDED}
+        if headers.get("upgrade", "").lower() == "websocket" and f"/{EVENTS_PATH}".encode() in head.target:
+            forwarded |= {"connection": "Upgrade", "upgrade": "websocket"}
         return Request(head.method.decode(), head.target.decode(), forwarded, bytes(body))
 
     def send(self, reply: Reply, *, has_body: bool = True) -> None:
@@ -206,6 +213,18 @@ class _Connection:
             self._put(h11.Data(piece))
         self._put(h11.EndOfMessage())
 
+    def relay(self, reply: Reply, tunnel: Exchange) -> None:
+        """Confirm a switch to WebSocket, and pass bytes both ways until one side closes."""
+        with closing(tunnel.connection), closing(tunnel.response):
+            headers = [(name.encode(), value.strip().encode("latin-1")) for name, value in reply.headers]
+            self._put(h11.InformationalResponse(status_code=101, headers=headers, reason="Switching Protocols"))
+            tunnel.sock.setblocking(False)
+            with suppress(ssl.SSLWantReadError):  # frames that were read together with the head
+                self._sock.sendall(tunnel.response.fp.read1())
+            tunnel.sock.settimeout(SILENCE_SECONDS_MAX)
+            tunnel.sock.sendall(self._http.trailing_data[0])
+            _relay(self._sock, tunnel.sock)
+
     def discard_input(self) -> None:
         """Read on for a moment: closing with unread input would reset the connection before the client sees the response."""
         deadline = time.monotonic() + 1
@@ -225,3 +244,18 @@ class _Connection:
     def _put(self, *events: h11.Event) -> None:
         if data := b"".join(self._http.send(event) or b"" for event in events):
             self._sock.sendall(data)
+
+
+def _relay(first: socket.socket, second: socket.socket) -> None:
+    """Copy both ways in one thread, because threads cannot share a TLS connection."""
+    peers = {first: second, second: first}
+    with selectors.DefaultSelector() as selector:
+        for sock in peers:
+            selector.register(sock, selectors.EVENT_READ, sock)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        while True:
+            decrypted = [sock for sock in peers if isinstance(sock, ssl.SSLSocket) and sock.pending()]
+            for sock in decrypted or [key.data for key, _ in selector.select()]:
+                if not (piece := sock.recv(COPY_BYTES)):
+                    return
+                peers[sock].sendall(piece)

@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 STOP_SECONDS_MAX: Final = 30.0
 """The time between the stop signal and SIGKILL."""
-SETTLE_SECONDS: Final = 2.0
+SETTLE_SECONDS: Final = 0.5
 """Secrets that change within this time cause one restart."""
 
 

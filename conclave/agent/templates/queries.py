@@ -6,6 +6,7 @@ Source: "Renewals and updating secrets" in the documentation of Vault Agent's te
 import logging
 import random
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Literal
 
@@ -13,9 +14,10 @@ from msgspec import Struct, field
 
 from conclave.agent.config import TemplateConfig
 from conclave.agent.errors import AgentError, Rejected, is_final
+from conclave.agent.failover import Failover
 from conclave.agent.leases import Lease, lease_of
+from conclave.agent.mounts import Mount, Subject
 from conclave.agent.templates.certificates import rendered_certificate
-from conclave.agent.templates.mounts import Mount
 from conclave.agent.upstream import Document, Upstream
 from conclave.formats.gotemplate.values import text_of
 from conclave.formats.text import TextError, read_file
@@ -23,6 +25,8 @@ from conclave.formats.text import TextError, read_file
 log = logging.getLogger(__name__)
 
 FILE_POLL_SECONDS: Final = 2.0
+QUICK_SECONDS_MAX: Final = 5.0
+"""For reads that another node can repeat: a frozen node holds back all templates for this long."""
 
 
 class Query(Struct, frozen=True):
@@ -55,9 +59,12 @@ class Fetcher:
     def __init__(self, upstream: Upstream, settings: TemplateConfig) -> None:
         self._upstream = upstream
         self._settings = settings
+        self._quick_seconds = QUICK_SECONDS_MAX if isinstance(upstream, Failover) else 0
 
-    def fetch(self, query: Query, token: str, *, is_first: bool) -> Result:
-        """Return the current result of a query.
+    def fetch(
+        self, query: Query, token: str, *, is_first: bool, on_subject: Callable[[Subject | None], object]
+    ) -> Result:
+        """Return the current result of a query. `on_subject` gets its subject, even if the secret is missing.
 
         Raises:
             AgentError: there is none.
@@ -68,6 +75,10 @@ class Fetcher:
         if is_first and query.destination and (rendered := self._rendered(query, now)):
             return rendered
         mount = Mount() if query.kind == "certificate" else self._mount(query.path.partition("?")[0], token)
+        if query.kind in ("read", "list"):
+            path, is_list = query.path.partition("?")[0], query.kind == "list"
+            path = mount.list_path(path) if is_list else mount.data_path(path)
+            on_subject(mount.subject(path, is_list=is_list))
         response = self._request(query, mount, token)
         for warning in response.get("warnings") or ():
             log.warning("the server warns", extra={"path": query.path, "warning": warning})
@@ -88,7 +99,8 @@ class Fetcher:
 
     def _mount(self, path: str, token: str) -> Mount:
         try:
-            return Mount.of(self._upstream.call("GET", f"sys/internal/ui/mounts/{path}", token))
+            target = f"sys/internal/ui/mounts/{path}"
+            return Mount.of(self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds))
         except AgentError as error:
             if not is_final(error):
                 raise
@@ -105,7 +117,7 @@ class Fetcher:
             mount.list_path(path) + "?list=true" if query.kind == "list" else mount.data_path(path) + mark + parameters
         )
         try:
-            return self._upstream.call("GET", target, token)
+            return self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds if mount.is_kv else 0)
         except Rejected as error:
             if error.status != 404:
                 raise

@@ -76,6 +76,7 @@ class Templates(Worker):
         self._variables: dict[bytes, bytes] = {}
         self._are_delivered = False
         auth.followers.append(self.wake)
+        sources.followers.append(self.wake)
 
     @property
     def is_complete(self) -> bool:
@@ -92,9 +93,9 @@ class Templates(Worker):
                 job.note_change(time.time())
         updated = [job.settings for job in self._jobs if time.time() >= job.due_at and self._render(job)]
         self._commands.add([each for each in updated if isinstance(each, FileTemplate)])
+        self._sources.keep_only({query for job in self._jobs for query in job.used})
         if self._gives_up and (fault := self._sources.exhausted_error):
             raise AgentError(fault)
-        self._sources.keep_only({query for job in self._jobs for query in job.used})
         self._are_delivered = all(job.is_delivered for job in self._jobs)
         if self._child and self._are_delivered and updated:
             self._child.set_variables(dict(self._variables))

@@ -1,11 +1,14 @@
 """Keeps the inputs of templates current: renews them, fetches them again, and retries after failures.
 
-A failure never removes a result, so files keep their last good content. Only the templates' thread changes this state.
+A failure never removes a result, so files keep their last good content. An event only moves the next fetch forward.
+Only the templates' thread changes this state; that of the events leaves it notes.
 """
 
 import logging
+import threading
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
+from typing import Final
 
 from msgspec import Struct
 
@@ -14,11 +17,16 @@ from conclave.agent.config import Config
 from conclave.agent.errors import AgentError, Rejected
 from conclave.agent.leases import renewed
 from conclave.agent.metrics import Metrics
+from conclave.agent.mounts import Subject
+from conclave.agent.subscription import Subscription
 from conclave.agent.templates.queries import Fetcher, Query, Result
 from conclave.agent.threads import NEVER, backoff_seconds
 from conclave.agent.upstream import Document, Upstream
 
 log = logging.getLogger(__name__)
+
+BURST_SECONDS: Final = 0.25
+"""The least time between a fetch and the next one that an event causes."""
 
 
 class Unavailable(Exception):
@@ -31,18 +39,35 @@ class _Entry(Struct):
     due_at: float = 0.0
     failures: int = 0
     fault: str = ""
+    fetched_at: float = 0.0
+    subject: Subject | None = None
 
 
 class Sources:
-    """The results of all queries in use."""
+    """The results of all queries in use.
 
-    def __init__(self, config: Config, auth: AutoAuth, upstream: Upstream, metrics: Metrics) -> None:
+    Attributes:
+        followers: called when an event needs a `refresh`.
+    """
+
+    def __init__(
+        self, config: Config, auth: AutoAuth, upstream: Upstream, metrics: Metrics, events: Subscription | None = None
+    ) -> None:
+        self.followers: list[Callable[[], object]] = []
         self._auth = auth
         self._upstream = upstream
         self._metrics = metrics
         self._fetcher = Fetcher(upstream, config.template_config)
         self._retries_max = upstream.settings.retries_max or config.vault.retry.retries_max
         self._entries: dict[Query, _Entry] = {}
+        self._events = events
+        self._outdated: set[Subject] = set()
+        self._lock = threading.Lock()
+        if events:
+            events.followers.append(lambda change: self._note(lambda subject: subject.covers(change.name)))
+            events.gap_followers.append(
+                lambda missed: self._note(lambda subject: any(each.includes(subject) for each in missed))
+            )
 
     @property
     def due_at(self) -> float:
@@ -70,7 +95,11 @@ class Sources:
     def refresh(self) -> set[Query]:
         """Renew or fetch the results that are due; return the queries with a new response."""
         changed = set()
+        with self._lock:
+            outdated, self._outdated = self._outdated, set()
         for query, entry in self._entries.items():
+            if entry.subject in outdated:
+                entry.due_at = min(entry.due_at, entry.fetched_at + BURST_SECONDS)
             old = entry.result
             # Leases are revoked with their token. A certificate without a lease outlives it.
             outlives_token = query.kind == "certificate" and old and not old.lease and not entry.failures
@@ -82,8 +111,10 @@ class Sources:
         return changed
 
     def keep_only(self, queries: Collection[Query]) -> None:
-        """Forget all other queries; their leases expire."""
+        """Forget all other queries; their leases expire. Watch the rest."""
         self._entries = {query: entry for query, entry in self._entries.items() if query in queries}
+        if self._events:
+            self._events.watch(entry.subject for entry in self._entries.values() if entry.subject)
 
     def leased(self) -> list[tuple[Query, Result]]:
         """Return the results with a lease of the current token; from any thread."""
@@ -102,6 +133,15 @@ class Sources:
                     result, self._auth.token, 0 if result.lease.is_renewable else result.due_at
                 )
 
+    def _note(self, test: Callable[[Subject], bool]) -> None:
+        """Mark subjects as outdated; from any thread."""
+        subjects = {entry.subject for entry in self._entries.copy().values() if entry.subject and test(entry.subject)}
+        with self._lock:
+            self._outdated |= subjects
+        if subjects:
+            for follower in self.followers:
+                follower()
+
     def _renew(self, entry: _Entry) -> bool:
         if entry.failures or not entry.result or not entry.result.lease:
             return False
@@ -111,9 +151,12 @@ class Sources:
         return lease is not None
 
     def _fetch(self, query: Query, entry: _Entry) -> None:
-        token = self._auth.token
+        def on_subject(subject: Subject | None) -> None:
+            entry.subject = subject or entry.subject  # a disabled mount may come back
+
+        token, entry.fetched_at = self._auth.token, time.time()
         try:
-            entry.result = self._fetcher.fetch(query, token, is_first=entry.result is None)
+            entry.result = self._fetcher.fetch(query, token, is_first=entry.result is None, on_subject=on_subject)
         except AgentError as error:
             entry.failures += 1
             pause = backoff_seconds(entry.failures)

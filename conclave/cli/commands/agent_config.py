@@ -57,7 +57,8 @@ exec {{
 def generate_config(call: Call) -> int:
     """Write a configuration that runs a program with secrets in its environment.
 
-    The field `user` of the secret `db` becomes the variable DB_USER. The file is agent.hcl by default.
+    The field `user` of the secret `db` becomes the variable DB_USER. The file is agent.hcl by default. The program gets
+    new values at once if the token may read sys/events/subscribe/* and subscribe to the secrets; otherwise within 5 minutes.
 
         $ conclave agent generate-config -type=env-template -exec="./app serve" -path=secret/db
     """
@@ -91,7 +92,7 @@ def generate_config(call: Call) -> int:
 
 def _variables(call: Call, path: str) -> Iterator[tuple[str, str]]:
     """Yield the name and template of a variable for each field of the secrets at a path."""
-    from conclave.agent.templates.mounts import Mount
+    from conclave.agent.mounts import Mount
 
     start = path.removesuffix("/*")
     mount = Mount.of(call.client.fetch("GET", f"sys/internal/ui/mounts/{start}"))

@@ -1,5 +1,6 @@
 """Which responses the cache keeps, and what evicts them."""
 
+import hashlib
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -8,6 +9,7 @@ import pytest
 
 from conclave.agent.metrics import Metrics
 from conclave.agent.proxy.cache import Cache
+from conclave.agent.subscription import Change
 from conclave.agent.upstream import Request
 from tests.agent.stand import upstream
 from tests.support.outside import OutsideServer
@@ -75,6 +77,16 @@ def test_a_revocation_evicts_its_entries(cache: Cache, path: str, body: object, 
     send(cache, path, body=body)
 
     assert sorted(entry.path.rpartition("/")[2] for entry in cache.entries()) == left.split()
+
+
+@pytest.mark.parametrize(
+    ("kind", "lease_id", "verdict"),
+    [("revoked", b"db/creds/1", "MISS"), ("revoked", b"db/creds/2", "HIT"), ("renewed", b"db/creds/1", "HIT")],
+)
+def test_the_event_of_a_revocation_evicts_its_lease(cache: Cache, kind: str, lease_id: bytes, verdict: str) -> None:
+    cache._follow_event(Change(f"lease/{kind}", "db/creds", {"lease_id_sha256": hashlib.sha256(lease_id).hexdigest()}))
+
+    assert send(cache, "db/creds", "child") == verdict
 
 
 def test_a_path_can_be_cleared(cache: Cache) -> None:

@@ -1,0 +1,80 @@
+"""Completes paths of the versioned key/value engine, so that `secret/app` means `secret/data/app`.
+
+It also names the events that concern a path.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+
+class Subject(NamedTuple):
+    """Something whose changes have events.
+
+    Attributes:
+        patterns: of the events' paths. `+` stands for a section such as `data`, and a last `*` for the rest of a name.
+        is_nested: whether it may be in a namespace below that of the agent. Then equal paths in other namespaces count too,
+            which only costs a read.
+    """
+
+    patterns: tuple[str, ...]
+    is_nested: bool = False
+
+    def covers(self, name: str) -> bool:
+        """Tell whether a name with `+` as its section belongs to this subject."""
+        return any(name.startswith(each[:-1]) if each.endswith("*") else name == each for each in self.patterns)
+
+    def includes(self, other: "Subject") -> bool:
+        return (self.is_nested or not other.is_nested) and all(map(self.covers, other.patterns))
+
+
+EVERYTHING: Final = Subject(("*",), is_nested=True)
+
+
+class Mount(NamedTuple):
+    """The mount of a path; the default stands for an unknown one."""
+
+    path: str = ""
+    is_kv: bool = False
+    is_versioned: bool = False
+
+    @classmethod
+    def of(cls, response: Mapping[str, Any]) -> "Mount":
+        """Read the response of sys/internal/ui/mounts/PATH."""
+        data = response.get("data") or {}
+        is_kv = data.get("type") in ("kv", "generic")
+        return cls(data.get("path", ""), is_kv, is_kv and (data.get("options") or {}).get("version") == "2")
+
+    def data_path(self, path: str) -> str:
+        """Return the path that reads or writes a secret."""
+        return self._completed(path, "data/", ("data/", "metadata/", "subkeys/"))
+
+    def list_path(self, path: str) -> str:
+        """Return the path that lists a directory."""
+        return self._completed(path, "metadata/", ("metadata/",), end="/")
+
+    def subject(self, path: str, *, is_list: bool = False) -> Subject | None:
+        """Return the subject of a complete path; None unless it is that of key/value secrets or a static credential."""
+        rest = self._below(path)
+        section, _, name = rest.partition("/")
+        if not self.path or not (self.is_kv or (section in ("static-cred", "static-creds") and not is_list)):
+            return None
+        if self.is_versioned or not self.is_kv:
+            rest = f"+/{name}"
+        pattern = (self.path + rest).rstrip("/") + ("/*" if is_list else "")
+        depth = self.path.count("/")  # "a/b/" may be the mount "b/" of the namespace "a/", whose events say "b/"
+        return Subject(tuple(pattern.split("/", skipped)[-1] for skipped in range(depth)), is_nested=depth > 1)
+
+    def is_secret(self, path: str) -> bool:
+        """Tell whether a complete path reads the values of a key/value secret."""
+        return self.is_kv and (not self.is_versioned or self._below(path).startswith("data/"))
+
+    def _below(self, path: str) -> str:
+        return f"/{path}/".partition(f"/{self.path}")[2].strip("/")
+
+    def _completed(self, path: str, section: str, complete: tuple[str, ...], end: str = "") -> str:
+        if not self.is_versioned:
+            return path
+        namespace, mount, rest = f"/{path}/".partition(f"/{self.path}")
+        if not mount or (rest.removesuffix("/") + end).startswith(complete):
+            return path
+        return (namespace + mount + section + rest).strip("/")

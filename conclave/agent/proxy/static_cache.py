@@ -1,0 +1,178 @@
+"""Caches key/value secrets while events tell of their changes. Source: Vault's page "Static secret caching".
+
+A response is served only to the token that has read it, and only for the refresh interval: no event tells that a token has
+lost a right. Then the next request goes to the server, which checks the token again.
+"""
+
+import logging
+import re
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Final, NamedTuple, TypeAlias
+from urllib.parse import quote, unquote
+
+from conclave.agent import config
+from conclave.agent.errors import AgentError
+from conclave.agent.metrics import Metrics
+from conclave.agent.mounts import EVERYTHING, Mount, Subject
+from conclave.agent.proxy.cache import BYTES_MAX, ENTRIES_MAX, hit, key_of
+from conclave.agent.subscription import Subscription
+from conclave.agent.threads import NEVER
+from conclave.agent.upstream import Reply, Request, Upstream
+from conclave.client.responses import json_object
+
+log = logging.getLogger(__name__)
+
+OUTAGE_SECONDS_MAX: Final = 300.0
+"""For how long after its refresh was due a secret is served while the server is unavailable."""
+VERDICT_SECONDS: Final = 60.0
+"""For how long the proxy remembers whether it gets the events of a path."""
+DROPS_REMEMBERED: Final = 256
+"""A response is not cached if more changes have arrived while it was on its way."""
+_READ: Final = re.compile(r"/v1/[^?]*[^?/](\?(version=\d+)?)?")
+_CHANGE_OF_RIGHTS: Final = re.compile(r"/(revoke|identity/(entity|group)|sys/(polic|mounts|auth|remount|namespaces))")
+
+_Test: TypeAlias = Callable[[Subject], bool]
+
+
+class _Entry(NamedTuple):
+    subject: Subject
+    body: bytes
+    stored_at: float
+    expires_at: float  # not even served during an outage
+
+
+class StaticCache:
+    """The cache of key/value secrets, in front of `forward`; for any thread."""
+
+    def __init__(
+        self,
+        settings: config.Cache,
+        upstream: Upstream,
+        forward: Callable[[Request], Reply],
+        events: Subscription,
+        metrics: Metrics,
+    ) -> None:
+        self._settings = settings
+        self._upstream = upstream
+        self._forward = forward
+        self._events = events
+        self._metrics = metrics
+        self._entries: dict[bytes, _Entry] = {}
+        self._verdicts: dict[tuple[str, str], tuple[Subject | None, float]] = {}
+        self._drops: deque[_Test] = deque(maxlen=DROPS_REMEMBERED)
+        self._drop_count = 0
+        self._has_warned = False
+        self._lock = threading.Lock()
+        events.followers.append(lambda change: self._drop(lambda subject: change.name in subject.patterns))
+        events.gap_followers.append(lambda _: self.clear())
+        events.watch([EVERYTHING])
+
+    def send(self, request: Request) -> Reply:
+        """Serve a request from the cache or the server.
+
+        Raises:
+            AgentError: the server does not respond.
+        """
+        if request.method == "GET" and _READ.fullmatch(request.target):
+            return self._read(request)
+        try:
+            return self._forward(request)
+        finally:  # the writer's next read may come before the event
+            path = _path_of(request)
+            if request.method in ("PUT", "POST", "PATCH", "DELETE"):
+                is_general = _CHANGE_OF_RIGHTS.search(f"/{path}") is not None
+                self._drop(lambda subject: is_general or path.endswith(subject.patterns[0].rpartition("/")[2]))
+
+    def clear(self) -> None:
+        """Evict everything."""
+        self._verdicts = {}
+        self._drop(lambda _: True)
+
+    def _read(self, request: Request) -> Reply:
+        key, now, drop_count = key_of(request), time.time(), self._drop_count
+        entry, is_live = self._entries.get(key), self._events.is_live
+        if entry and is_live and now < min(entry.stored_at + self._settings.refresh_seconds, entry.expires_at):
+            return hit(self._metrics, entry.body, entry.stored_at)
+        try:
+            reply = self._forward(request)
+        except AgentError:
+            if stale := self._during_outage(key):
+                return stale
+            raise
+        if reply.status >= 500:
+            return self._during_outage(key) or reply
+        with self._lock:
+            self._entries.pop(key, None)
+        if reply.status == 200 and is_live and (entry := self._entry_for(request, reply.body, now)):
+            self._store(key, entry, drop_count)
+        return reply
+
+    def _during_outage(self, key: bytes) -> Reply | None:
+        entry = self._entries.get(key)
+        if entry is None or self._settings.refresh_behavior == "pessimistic" or time.time() >= entry.expires_at:
+            return None
+        return hit(self._metrics, entry.body, entry.stored_at)
+
+    def _entry_for(self, request: Request, body: bytes, now: float) -> _Entry | None:
+        """Return an entry for a response; None if it may change without an event, or the token's uses are counted."""
+        response, token = json_object(body), request.headers.get("x-vault-token", "")
+        metadata = (response.get("data") or {}).get("metadata")
+        if response.get("mount_type") not in ("kv", "generic"):
+            return None
+        if isinstance(metadata, dict) and metadata.get("deletion_time"):
+            return None
+        namespace = request.headers.get("x-vault-namespace", "")
+        try:
+            if (subject := self._subject(namespace, _path_of(request), token)) is None:
+                return None
+            limits = self._upstream.call("GET", "sys/internal/ui/token", token, namespace=namespace)["data"]
+        except AgentError:
+            return None
+        token_seconds = NEVER if limits["ttl"] is None else limits["ttl"] - 1  # it is rounded
+        seconds = min(token_seconds, self._settings.refresh_seconds + OUTAGE_SECONDS_MAX)
+        return None if limits["num_uses"] else _Entry(subject, body, now, now + seconds)
+
+    def _subject(self, namespace: str, path: str, token: str) -> Subject | None:
+        """Return the subject of a path, if the proxy's own token gets its events."""
+        subject, until = self._verdicts.get((namespace, path), (None, 0.0))
+        if time.time() < until:
+            return subject
+        mount = Mount.of(
+            self._upstream.call("GET", f"sys/internal/ui/mounts/{quote(path)}", token, namespace=namespace)
+        )
+        subject = mount.subject(path) if mount.is_secret(path) else None
+        whole, home = f"{namespace.strip('/')}/{path}".lstrip("/"), self._upstream.settings.namespace
+        if subject and not (whole.startswith(home) and self._events.lacking("subscribe", [whole[len(home) :]]) == []):
+            subject = None
+            if not self._has_warned:
+                self._has_warned = True
+                log.info('a secret is not cached: the token needs the capability "subscribe"', extra={"path": whole})
+        if len(self._verdicts) >= ENTRIES_MAX:
+            self._verdicts = {}
+        self._verdicts[namespace, path] = subject, time.time() + VERDICT_SECONDS
+        return subject
+
+    def _store(self, key: bytes, entry: _Entry, drop_count: int) -> None:
+        """Keep an entry, unless it has changed since its request began. The oldest ones make room."""
+        with self._lock:
+            since = self._drop_count - drop_count
+            if since > len(self._drops) or any(self._drops[-1 - back](entry.subject) for back in range(since)):
+                return
+            self._entries[key] = entry
+            size = sum(len(each.body) for each in self._entries.values())
+            while len(self._entries) > ENTRIES_MAX or size > BYTES_MAX:
+                size -= len(self._entries.pop(next(iter(self._entries))).body)
+
+    def _drop(self, test: _Test) -> None:
+        with self._lock:
+            self._drops.append(test)
+            self._drop_count += 1
+            for key in [key for key, entry in self._entries.items() if test(entry.subject)]:
+                del self._entries[key]
+
+
+def _path_of(request: Request) -> str:
+    return unquote(request.target.partition("?")[0]).removeprefix("/v1/")

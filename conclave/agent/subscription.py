@@ -1,0 +1,255 @@
+"""Follows the server's events with the agent's token, as server-sent events.
+
+Events only make the agent act earlier. Its timers stay, because policies may withhold any event without a sign.
+"""
+
+import http.client
+import logging
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import closing
+from typing import Final, NamedTuple
+from urllib.parse import quote, urlencode
+
+from typing_extensions import override
+
+from conclave.agent.auth.auto_auth import AutoAuth
+from conclave.agent.errors import AgentError, Rejected, Unsent, is_final
+from conclave.agent.failover import SEALED, Failover
+from conclave.agent.mounts import Subject
+from conclave.agent.threads import NEVER, Worker, backoff_seconds
+from conclave.agent.upstream import EVENT_STREAM, EVENTS_PATH, Reply, Request, Upstream, rejection_of
+from conclave.client.errors import ServerError
+from conclave.client.events import FrameReader
+from conclave.client.responses import json_object
+
+log = logging.getLogger(__name__)
+
+SILENCE_SECONDS_MAX: Final = 25.0
+"""The server sends a checkpoint every 10 s."""
+RECONNECT_SECONDS_MAX: Final = 1.0
+"""The longest pause while the server is down or sealed. These attempts reach no audit log."""
+REFUSED_SECONDS: Final = 300.0
+"""The pause if the server has no events, or the token's capabilities do not allow them."""
+DENIED_SECONDS: Final = 3600.0
+"""The pause after a request that the audit log shows as denied."""
+PATTERNS_MAX: Final = 128
+QUERY_CHARACTERS_MAX: Final = 4000
+"""Beyond these limits, the agent subscribes to all that its token may see. Load balancers reject long addresses."""
+
+
+class Change(NamedTuple):
+    """An event; `name` is its path as `Subject.covers` takes it."""
+
+    type: str
+    name: str
+    metadata: dict[str, str]
+
+
+class _Scope(NamedTuple):
+    token: str = ""
+    subjects: frozenset[Subject] = frozenset()
+
+
+class Subscription(Worker):
+    """One stream of events, which exists while there is something to watch. Its thread calls the followers.
+
+    Args:
+        types: patterns of event types; the first that the token may subscribe to applies.
+
+    Attributes:
+        is_live: whether events are arriving.
+        followers: called with each event.
+        gap_followers: called with the subjects whose events may have been missed until now.
+    """
+
+    def __init__(self, upstream: Upstream, auth: AutoAuth, types: Sequence[str]) -> None:
+        super().__init__()
+        self.is_live = False
+        self.followers: list[Callable[[Change], object]] = []
+        self.gap_followers: list[Callable[[frozenset[Subject]], object]] = []
+        self._upstream = upstream
+        self._auth = auth
+        self._types = types
+        self._subjects: frozenset[Subject] = frozenset()
+        self._followed = _Scope()  # `_cursor` continues its events
+        self._cursor = ""
+        self._types_left: list[str] = []
+        self._tried_token = ""
+        self._retry_at = 0.0
+        self._failures = 0
+        self._notices: set[str] = set()
+        self._abort: Callable[[], object] | None = None
+        self._lock = threading.Lock()
+        auth.followers.append(self._reconnect)
+        if isinstance(upstream, Failover):  # a frozen node would only be noticed by its silence
+            upstream.nodes.down_followers.append(self._reconnect)
+
+    def watch(self, subjects: Iterable[Subject]) -> None:
+        """Replace the subjects; from any thread."""
+        before, self._subjects = self._subjects, _widest(set(subjects))
+        if self._subjects != before:
+            self._reconnect()
+
+    def lacking(self, capability: str, paths: Collection[str]) -> list[str] | None:
+        """Return the paths at which the agent's token lacks a capability; None if it may not ask.
+
+        Raises:
+            AgentError: the server is unavailable.
+        """
+        try:
+            response = self._upstream.call("PUT", "sys/capabilities-self", self._auth.token, {"paths": list(paths)})
+        except AgentError as error:
+            if is_final(error):
+                return None
+            raise
+        granted = response.get("data") or {}
+        return [path for path in paths if {"root", capability}.isdisjoint(granted.get(path) or ())]
+
+    @override
+    def step(self) -> float:
+        scope = self._wanted()
+        if not (scope.token and scope.subjects):
+            return NEVER
+        if scope.token != self._tried_token:
+            self._tried_token, self._types_left, self._retry_at = scope.token, [], 0.0
+        if time.time() >= self._retry_at:
+            try:
+                pause = self._subscribe(scope)
+            except AgentError as error:
+                pause = self._pause_after(error)
+            self._retry_at = time.time() + pause
+        return self._retry_at
+
+    def _wanted(self) -> _Scope:
+        return _Scope(self._auth.token, self._subjects)
+
+    def _reconnect(self) -> None:
+        with self._lock:
+            if self._abort:
+                self._abort()
+        self.wake()
+
+    def _subscribe(self, scope: _Scope) -> float:
+        """Follow a stream to its end, and return the pause before the next one."""
+        if scope.token != self._followed.token:  # it may see events that the last token did not
+            self._cursor = ""
+        self._types_left = self._types_left or self._allowed_types()
+        if not self._types_left:
+            self._notice_missing_right()
+            return REFUSED_SECONDS
+        reply = self._upstream.send(self._request(scope), SILENCE_SECONDS_MAX)
+        if reply.stream is None:
+            raise rejection_of(reply, "GET", EVENTS_PATH + self._types_left[0])
+        with closing(reply.stream):
+            self._follow(reply, scope)
+        self._failures += 1
+        return backoff_seconds(self._failures, 0.1, RECONNECT_SECONDS_MAX)
+
+    def _allowed_types(self) -> list[str]:
+        """Ask first, so that a token without the right leaves no denied request in the audit log."""
+        denied = self.lacking("read", [EVENTS_PATH + each for each in self._types]) or ()
+        return [each for each in self._types if EVENTS_PATH + each not in denied]
+
+    def _request(self, scope: _Scope) -> Request:
+        wanted = (pattern for subject in scope.subjects for pattern in subject.patterns)
+        patterns = sorted({"".join(each.partition("*")[:2]) for each in wanted})  # a name may contain `*`
+        query = urlencode([("path", pattern) for pattern in patterns], errors="surrogateescape")
+        if len(patterns) > PATTERNS_MAX or len(query) > QUERY_CHARACTERS_MAX:
+            query = "path=*"
+        if any(each.is_nested for each in scope.subjects):
+            query += "&namespaces=*"
+        headers = {"accept": EVENT_STREAM, "last-event-id": self._cursor}
+        target = f"/v1/{EVENTS_PATH}{quote(self._types_left[0], safe='*')}?{query}"
+        return Request("GET", target, self._upstream.headers_for(scope.token, headers))
+
+    def _follow(self, reply: Reply, scope: _Scope) -> None:
+        assert reply.stream is not None, "the caller has checked it"
+        with self._lock:
+            self._abort = reply.abort
+        try:
+            if scope != self._wanted():
+                return
+            self._begin(scope)
+            reader = FrameReader()
+            for piece in reply.stream:
+                for frame in reader.feed(piece):
+                    if frame.name == "error":  # the response to the next request has the cause, too
+                        return
+                    self._take(frame.data)
+                    self._cursor = frame.id or self._cursor
+        except (OSError, http.client.HTTPException) as error:
+            log.debug("the stream of events has ended", extra={"reason": type(error).__name__})
+        except (LookupError, TypeError, AttributeError, ValueError, ServerError):
+            self._cursor = ""
+            raise Rejected("an event has an unknown format", 400) from None
+        finally:
+            self.is_live = False
+            with self._lock:
+                self._abort = None
+
+    def _begin(self, scope: _Scope) -> None:
+        """Report what was read before this stream covered it."""
+        missed = scope.subjects - self._followed.subjects if self._cursor else scope.subjects
+        if not self._cursor:
+            log.info("following events", extra={"type": self._types_left[0]})
+        if missed:
+            for follower in self.gap_followers:
+                follower(missed)
+        self._followed, self._failures, self.is_live = scope, 0, True
+
+    def _take(self, data: str) -> None:
+        if not (body := json_object(data.encode()).get("data")):
+            return
+        event_type, metadata = body["event_type"], body["event"]["metadata"]
+        path, mount = metadata["path"], (body.get("plugin_info") or {}).get("mount_path", "")
+        if mount and path.startswith(mount) and not event_type.startswith("kv-v1/"):
+            path = f"{mount}+/{path.removeprefix(mount).partition('/')[2]}"
+        for follower in self.followers:
+            follower(Change(event_type, path, metadata))
+
+    def _pause_after(self, error: AgentError) -> float:
+        self._failures += 1
+        status = error.status if isinstance(error, Rejected) else 0
+        if status == 410:
+            self._cursor = ""
+            return RECONNECT_SECONDS_MAX / 10
+        if status == 403:
+            return self._pause_after_denial(error)
+        if is_final(error):
+            self._notice(f"the server does not offer them ({error})")
+            return REFUSED_SECONDS
+        log.debug("no events for now", extra={"reason": str(error)})
+        is_down = isinstance(error, Unsent) or SEALED in str(error)
+        if is_down:
+            self._failures = min(
+                self._failures, 4
+            )  # an outage must not lengthen the pause during the election after it
+        return backoff_seconds(self._failures, 0.1, RECONNECT_SECONDS_MAX if is_down else REFUSED_SECONDS)
+
+    def _pause_after_denial(self, error: AgentError) -> float:
+        if "invalid token" in str(error):
+            self._auth.report_denied(self._tried_token)
+            return DENIED_SECONDS  # a new token ends the pause
+        del self._types_left[:1]
+        if self._types_left:
+            return 0
+        self._notice_missing_right()
+        return DENIED_SECONDS
+
+    def _notice_missing_right(self) -> None:
+        self._notice(f'the token needs the capability "read" at {EVENTS_PATH}{self._types[0]}')
+
+    def _notice(self, reason: str) -> None:
+        if reason not in self._notices:
+            self._notices.add(reason)
+            log.info("polling instead of following events", extra={"reason": reason})
+
+
+def _widest(subjects: set[Subject]) -> frozenset[Subject]:
+    """Leave out the secrets of watched directories, so that a new one needs no new stream."""
+    directories = [each for each in subjects if each.patterns[0].endswith("*")]
+    return frozenset(
+        each for each in subjects if not any(other != each and other.includes(each) for other in directories)
+    )

@@ -29,7 +29,7 @@ class Run:
         self._new_mac = keyed_hash(key).copy
         self._new_digest = sha256(prefix).copy
         self._prefix_bytes = len(prefix)
-        self._name = f"{start.log}.{node_tag(start.node_id)}.{start.run}".encode()
+        self._hashed = f'%b,"chain":"{start.log}.{node_tag(start.node_id)}.{start.run}.%d.%d.%b.'.encode()
         self._last = self._due = (0, link_to(previous))  # number and MAC
 
     def write(self, device: Device, line: bytes, *, is_verification: bool = False) -> None:
@@ -40,8 +40,7 @@ class Run:
         """
         number, previous = self._last
         members = line[:-2]
-        length = self._prefix_bytes + len(members)
-        hashed = b'%b,"chain":"%b.%d.%d.%b.' % (members, self._name, number + 1, length, previous)
+        hashed = self._hashed % (members, number + 1, self._prefix_bytes + len(members), previous)
         digest, keyed = self._new_digest(), self._new_mac()
         digest.update(hashed)
         keyed.update(digest.digest())

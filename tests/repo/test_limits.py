@@ -23,6 +23,7 @@ from conclave.core.audit.chain import verdict
 from conclave.core.audit.chain.links import CLAIMS_MAX
 from conclave.core.audit.chain.scanning import INTERRUPTIONS_MAX
 from conclave.core.audit.chain.table import RUNS_MAX
+from conclave.core.events import demand
 from conclave.core.identity import attributes, mfa, templates
 from conclave.core.identity.groups import GROUPS_ABOVE_MAX
 from conclave.core.policy import parameter_rules, policies
@@ -287,6 +288,12 @@ FIGURES: dict[str, list[float]] = {
     "secrets of a webhook": [webhooks.SECRETS_MAX, webhooks.OVERLAP_SECONDS_MAX // 3600],
     "attempt of a webhook": [http_client.CALL_SECONDS_MAX, receiver.ADDRESSES_MAX, http_client.DROPPED_BYTES_MAX],
     "pause after a failed attempt": [sender.PAUSE_SECONDS_MAX, sender.RETRY_AFTER_SECONDS_MAX],
+    "retention of events": [
+        demand.LogSettings().retention_seconds,
+        demand.RETENTION_SECONDS_MIN,
+        demand.RETENTION_SECONDS_MAX // 86_400,
+    ],
+    "size of the event log": [demand.LogSettings().size_bytes_max, demand.SIZE_BYTES_MIN, demand.SIZE_BYTES_MAX],
     "request while the store is failing": [STORE_HOLD_SECONDS_MAX, StoreTiming().call_seconds],
     "PostgreSQL": [libpq.HOSTS_MAX, table.NAME_BYTES_MAX - len(table.SUFFIX), int(statements.LOCK_TIMEOUT[:-1])],
     "nodes without `ha_enabled`": [CUT_OFF_SILENCES * StoreTiming().silence_seconds],

@@ -1,4 +1,4 @@
-"""Webhooks on three real nodes: the guide's examples, the death of the leader, and a restored snapshot."""
+"""Webhooks on real nodes: the examples of the guide, the death of the leader, a restore, and an external store."""
 
 import re
 import signal
@@ -12,7 +12,9 @@ import pytest
 from standardwebhooks import Webhook
 
 from tests.e2e.processes.nodes import Cluster, environment, free_ports, wait_until
+from tests.e2e.stores.deployment import deployed
 from tests.support.receivers import receiving
+from tests.support.stores.postgresql import PostgresStore, storage_block
 
 GUIDE = (Path(__file__).resolve().parents[3] / "docs/guides/operate/webhooks.md").read_text("utf-8")
 HOOK = "sys/events/webhooks/app"
@@ -125,3 +127,25 @@ def test_the_receiver_is_told_of_a_restore(cluster, receiver):
     wait_until(lambda: "later" in receiver.names, "the later event arrives")
     assert [each.type for each in receiver.requests] == ["kv-v2/data-write", "webhook/gap", "kv-v2/data-write"]
     wait_until(lambda: (status_of(cluster)["gap"] or {}).get("delivered"), "the status shows the gap")
+
+
+def test_waiting_events_outlast_all_nodes_on_an_external_store(tmp_path, request):
+    postgres = PostgresStore()
+    request.addfinalizer(postgres.remove)
+    block = storage_block(postgres.new_url())
+    with receiving() as receiver, deployed(tmp_path, block, "ab", blocks("hcl")[0]) as site:
+        site.set_up()
+        site.must(site.standby(), "PUT", HOOK, {"url": receiver.url, "paths": "secret/*"})
+        receiver.is_responding.clear()
+        for name in "abc":
+            site.must(site.standby(), "PUT", f"secret/{name}", {"value": "v"})
+        wait_until(lambda: receiver.requests, "a delivery is in progress")
+
+        site.restart()
+        receiver.is_responding.set()
+        for node in site.nodes:
+            wait_until(lambda node=node: node.status().get("initialized"), f"{node.name} has loaded its state")
+        site.unseal(*site.nodes)
+
+        wait_until(lambda: "c" in receiver.names, "the last event arrives")
+        assert list(dict.fromkeys(receiver.names)) == ["a", "b", "c"]

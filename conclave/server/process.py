@@ -11,17 +11,20 @@ If one of the last three arrives before the server is ready, it takes effect aft
 import contextlib
 import io
 import os
+import resource
 import signal
 import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 if TYPE_CHECKING:
     import asyncio
 
 Action: TypeAlias = Callable[[], object]
+
+OPEN_FILES: Final = 65_536
 
 
 class Signals:
@@ -59,6 +62,18 @@ def show(text: str) -> None:
     """Print a message before the log starts. A closed reader must not stop the server."""
     with contextlib.suppress(OSError):
         print(text, flush=True)  # noqa: T201  (there is no log yet)
+
+
+def open_files_limit() -> int:
+    """Return the limit of open files after `raise_open_files_limit`; below 0 if there is none."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return soft if soft < 0 else max(soft, OPEN_FILES if hard < 0 else min(hard, OPEN_FILES))
+
+
+def raise_open_files_limit() -> None:
+    """Raise the soft limit as far as the hard one allows. It is often 1,024, and each subscriber keeps a connection."""
+    with contextlib.suppress(OSError, ValueError):  # some systems have a lower maximum than they report
+        resource.setrlimit(resource.RLIMIT_NOFILE, (open_files_limit(), resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 
 
 def open_streams() -> None:

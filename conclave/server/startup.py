@@ -8,13 +8,14 @@ import os
 
 import conclave
 from conclave.server.options import Options
-from conclave.server.process import Signals, open_streams, show
+from conclave.server.process import Signals, open_streams, raise_open_files_limit, show
 
 
 def main(options: Options) -> int:
     """Run a node until a signal stops it; return the exit code of its process."""
     signals = Signals()
     open_streams()
+    raise_open_files_limit()
     show(f"==> Conclave v{conclave.__version__} is starting as process {os.getpid()}")
     from conclave.server.main import serve  # noqa: PLC0415  (it imports every package; see above)
 

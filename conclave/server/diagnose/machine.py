@@ -1,7 +1,6 @@
 """Checks of the machine: the limit of open files, disk space, and the files that the server writes."""
 
 import os
-import resource
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ from conclave.config.schema import ExternalStorage, ServerConfig
 from conclave.server.declared_audit import check
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.directories import cache_parent
+from conclave.server.process import open_files_limit
 from conclave.server.settings import declared_devices
 
 OPEN_FILES_MIN: Final = 4096
@@ -23,8 +23,8 @@ _STREAMS: Final = ("stdout", "discard")
 
 
 def open_files(_config: ServerConfig, name: str) -> Iterator[Result]:
-    """Check this process's limit, which a server started in the same way would have."""
-    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    """Check the limit that a server would have, if it were started in the same way."""
+    limit = open_files_limit()
     if 0 <= limit < OPEN_FILES_MIN:
         advice = "Raise it: LimitNOFILE=65536 for systemd, or ulimit -n 65536."
         yield Result(name, Status.WARN, f"only {limit} files and connections can be open", advice)

@@ -6,6 +6,8 @@ nothing, and yet each change applies to the next event.
 """
 
 from collections.abc import Collection
+from functools import partial
+from os.path import commonprefix
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from typing_extensions import override
@@ -13,13 +15,14 @@ from typing_extensions import override
 from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
+from conclave.core.node.local import SUBSCRIPTIONS
 from conclave.core.policy.acl import Acl
 from conclave.core.request.authorization import Authorizer
 from conclave.core.request.namespace_routing import NOT_FOUND, check_open
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import valid_until_ns
-from conclave.sdk.engine import Request
-from conclave.sdk.errors import NotFound
+from conclave.sdk.engine import Operation, Request
+from conclave.sdk.errors import NotFound, permission_denied
 from conclave.storage.state.overlay import PREFIX_BYTES, Overlay
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import WriteSet
@@ -27,6 +30,8 @@ from conclave.storage.state.writeset import WriteSet
 T = TypeVar("T")
 
 NEVER_NS: Final = 1 << 63
+RULES_MAX: Final = 256
+"""A token with more rules for events is indexed by their common start."""
 
 
 class Access(NamedTuple):
@@ -50,7 +55,10 @@ class Access(NamedTuple):
 
     def paths(self) -> list[str]:
         """Return patterns that cover all full paths with permitted events."""
-        return [self.home + path for path in self.acl.subscribed_paths]
+        paths = self.acl.subscribed_paths
+        if len(paths) > RULES_MAX:
+            paths = [commonprefix(paths) + "*"]  # noqa: RUF071  (characters are meant)
+        return [self.home + path for path in paths]
 
 
 class Checker:
@@ -61,7 +69,7 @@ class Checker:
         self._caches = Caches()  # They do not follow the feed, so they cache no records: only compiled policies.
         self._authorizer = Authorizer(self._caches, node.pipeline.runtime)
 
-    def check(self, plan: Plan, request: Request) -> Access:
+    def check(self, plan: Plan, request: Request, types: Collection[str]) -> Access:
         """Return what the token of a subscription may see now.
 
         Raises:
@@ -74,6 +82,10 @@ class Checker:
         check_open(view)
         record = self._authorizer.reauthorize(plan, request, view, None)
         assert record is not None, "a subscription needs a token"
+        if len(types) > 1:  # A rule for `kv*` also covers the path `kv,lease*`.
+            allows = partial(self._caches.acl(view, record).check, parameters=request.parameters)
+            if not all(allows(SUBSCRIPTIONS + each, Operation.READ) for each in types):
+                raise permission_denied()
         home = view.above(record.namespace_id)
         acl = self._caches.acl(home, record)
         until_ns = min(valid_until_ns(home.area(AREA_TOKENS), record) or NEVER_NS, acl.expires_ns or NEVER_NS)

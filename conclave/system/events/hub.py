@@ -91,13 +91,13 @@ class Hub(Owner):
         Raises:
             RequestError: the cursor is too old, there are too many subscribers, or the recording cannot be started.
         """
+        if self._node.event_demand.is_due() or self._head() is None:
+            await self._node.event_demand.renew()
         if wish.cursor is not None:
             self._events_after(wish.cursor, 0)
-        elif self._head() is None or self._node.event_demand.is_due():
-            await self._node.event_demand.renew()
         if len(self._subscribers) >= SUBSCRIBERS_MAX:
             raise TooManyRequests(f"this node already has {SUBSCRIBERS_MAX} subscribers; try another one")
-        access, start = self._checker.check(wish.plan, wish.request), wish.cursor or self._head()
+        access, start = self._checker.check(wish.plan, wish.request, wish.selection.types), wish.cursor or self._head()
         if start is None or self._node.is_stopping:
             raise Unavailable(STOPPING if start else "the recording of events has been interrupted; try again")
         if not self._subscribers:
@@ -353,8 +353,9 @@ class Hub(Owner):
 
     def _check(self, subscriber: Subscriber) -> None:
         self._stale.discard(subscriber)
+        wish = subscriber.wish
         try:
-            access = self._checker.check(subscriber.wish.plan, subscriber.wish.request)
+            access = self._checker.check(wish.plan, wish.request, wish.selection.types)
         except RequestError as error:
             self._end([subscriber], error)
             return

@@ -1,0 +1,252 @@
+"""Subscribers get each event once and in order, live or from a cursor, or learn why not."""
+
+import asyncio
+import json
+
+import pytest
+
+from conclave.sdk.errors import Gone, InvalidRequest, TooManyRequests, Unavailable
+from conclave.system.events import hub
+from conclave.system.events.subscriber import Subscriber
+from tests.support.fakes import FakeReplica, data_of, on_loop, started_standby, started_vault
+from tests.support.subscriptions import ROUTE, Listener, new_token, put, request, rule, settle, subscribe
+from tests.system.snapshot_files import come_true, restore, saved
+
+
+@pytest.fixture
+def quick_timers(monkeypatch):
+    monkeypatch.setattr(hub, "TICK_SECONDS", 0.001)
+
+
+@on_loop
+async def test_a_subscriber_gets_its_cursor_and_then_the_later_events():
+    async with started_vault() as fake:
+        await put(fake, "before")
+        response = await request(fake)
+        listener = Listener(response)
+
+        await put(fake, "b", "a")
+
+    assert listener.frames[0] == (response.headers["X-Conclave-Cursor"], "", "")
+    assert listener.paths == ["secret/data/b", "secret/data/a"]
+    event = listener.events[0]
+    assert event["id"] == event["cursor"] == event["data"]["event"]["id"] == listener.frames[1].id
+    assert (event["source"], event["data"]["event_type"]) == ("vault://test", "kv-v2/data-write")
+    assert event["data"]["plugin_info"]["plugin"] == "kv"
+    assert "hidden value" not in str(listener.frames)
+
+
+@on_loop
+async def test_the_first_subscriber_on_a_standby_starts_the_recording():
+    async with started_vault() as leader, started_standby(leader) as standby:
+        token = await new_token(leader, ROUTE + rule("secret/*"))
+        listener = await subscribe(standby, token=token)
+
+        await put(leader, "a")
+
+        assert listener.names == ["a"]
+        assert data_of(await leader.read("sys/events/config"))["recording"]
+
+
+@on_loop
+async def test_subscribers_catch_up_from_any_cursor_while_writes_go_on(monkeypatch):
+    monkeypatch.setattr(hub, "PIECE_EVENTS", 3)
+    names = [str(number) for number in range(40)]
+    async with started_vault() as leader, started_standby(leader) as standby:
+        first = await subscribe(leader)
+        await put(leader, *names[:20])
+
+        late = {at: await subscribe(standby, last_event_id=first.frames[at].id) for at in (0, 7, 8, 19, 20)}
+        await put(leader, *names[20:30])
+        await come_true(lambda: all(each.names[-1:] == ["29"] for each in late.values()))
+        await put(leader, *names[30:])
+        await come_true(lambda: all(each.names[-1:] == ["39"] for each in late.values()))
+
+    assert {at: each.names for at, each in late.items()} == {at: names[at:] for at in late}
+
+
+@on_loop
+async def test_a_reader_that_lags_too_far_loses_nothing(monkeypatch):
+    monkeypatch.setattr(hub, "UNREAD_ROWS_MAX", 2)
+    async with started_vault() as fake:
+        listener = await subscribe(fake)
+
+        await asyncio.gather(*(fake.write(f"secret/data/{name}", {"data": {}}) for name in "abcdefg"))
+        await put(fake, "h")
+        await come_true(lambda: "h" in listener.names)
+
+    assert listener.names == list("abcdefgh")
+
+
+@pytest.mark.usefixtures("quick_timers")
+@on_loop
+async def test_checkpoints_move_a_quiet_subscribers_cursor():
+    async with started_vault() as fake:
+        busy, quiet = await subscribe(fake), await subscribe(fake, paths=["secret/data/other"])
+
+        await put(fake, "a")
+
+        await come_true(lambda: quiet.cursor == busy.events[0]["id"])
+        assert quiet.events == []
+
+
+@on_loop
+async def test_a_trimmed_cursor_is_too_old():
+    async with started_vault() as fake:
+        listener = await subscribe(fake)
+        await put(fake, "a", "b")
+        fake.clock.advance(3700)
+        await fake.vault.event_demand.renew()
+        while await fake.vault.background.step():
+            pass
+
+        assert isinstance(await request(fake, query={"cursor": listener.frames[0].id}), Gone)
+        await subscribe(fake, query={"cursor": listener.frames[0].id}, last_event_id=listener.cursor)
+
+
+@on_loop
+async def test_a_restore_ends_the_streams_as_too_old():
+    async with started_vault() as fake:
+        listener = await subscribe(fake)
+        content = await saved(fake)
+        await put(fake, "a")
+
+        await restore(fake, content)
+
+        assert await listener.end() == 410
+        later = await subscribe(fake)
+        await put(fake, "b")
+        assert later.names == ["b"]
+
+
+@on_loop
+async def test_a_slow_subscriber_is_ended_and_delays_nobody(monkeypatch):
+    monkeypatch.setattr(hub, "WAITING_MAX", 3)
+    monkeypatch.setattr(hub, "PIECE_EVENTS", 2)
+    async with started_vault() as fake:
+        unread, quick = await request(fake), await subscribe(fake)
+
+        for name in "abcde":
+            await put(fake, name)
+
+        slow = Listener(unread)
+        assert (await slow.end(), quick.names) == (429, list("abcde"))
+        resumed = await subscribe(fake, last_event_id=slow.cursor)
+        await come_true(lambda: resumed.names == list("abcde"))
+        assert fake.pipeline.metrics.event_streams_ended.values == {("too_slow",): 1}
+
+
+@on_loop
+async def test_a_sealed_node_ends_its_streams():
+    async with started_vault() as fake:
+        listener = await subscribe(fake)
+
+        fake.vault.seal()
+
+        assert await listener.end() == 503
+
+
+@pytest.mark.usefixtures("quick_timers")
+@on_loop
+async def test_a_node_that_is_cut_off_ends_its_streams_and_claims_no_expiry():
+    async with started_vault() as leader, started_standby(leader) as standby:
+        listener = await subscribe(standby)
+
+        standby.replica.has_quorum = False
+
+        assert await listener.end() == 503
+        assert isinstance(await request(standby, last_event_id="7" + "0" * 15 + "-1"), Unavailable)
+
+
+@on_loop
+async def test_subscribers_of_other_paths_are_not_looked_at(monkeypatch):
+    async with started_vault() as fake:
+        for number in range(3):
+            await subscribe(fake, paths=[f"secret/data/team{number}/*"])
+            await subscribe(fake, token=await new_token(fake, ROUTE + rule(f"secret/+/t{number}/*"), f"p{number}"))
+        await subscribe(fake, "lease/*")
+        asked = []
+        monkeypatch.setattr(Subscriber, "wants", lambda *arguments: asked.append(arguments))
+        monkeypatch.setattr(hub.Checker, "check", lambda *arguments: asked.append(arguments))
+
+        await put(fake, "team/a", "t7/a")
+        await fake.write("auth/token/create")
+        await fake.write("identity/entity", {"name": "other"})
+        await settle()
+
+        assert asked == []
+
+
+@on_loop
+async def test_nothing_runs_after_the_last_subscriber():
+    async with started_vault() as fake:
+        await settle()
+        before = asyncio.all_tasks()
+        listener = await subscribe(fake)
+
+        listener.download.close()
+        await settle()
+
+        assert asyncio.all_tasks() <= before
+        assert fake.pipeline.metrics.event_subscribers.value == 0
+
+
+@on_loop
+async def test_the_number_of_subscribers_is_limited(monkeypatch):
+    monkeypatch.setattr(hub, "SUBSCRIBERS_MAX", 1)
+    async with started_vault() as fake:
+        await subscribe(fake)
+
+        assert isinstance(await request(fake), TooManyRequests)
+
+
+@on_loop
+async def test_invalid_requests_are_rejected():
+    async with started_vault() as fake:
+        outcomes = [
+            await fake.read("sys/events/subscribe/kv*"),
+            await request(fake, wrap_ttl_seconds=60),
+            await request(fake, last_event_id="17"),
+            await request(fake, paths=[""]),
+            await request(fake, query={"filter": "path =="}),
+            await request(fake, query={"json": "perhaps"}),
+            await fake.write("sys/events/config", {"retention": 0}),
+        ]
+
+        assert [type(each) for each in outcomes] == [InvalidRequest] * len(outcomes)
+        assert not data_of(await fake.read("sys/events/config"))["recording"]
+
+
+@on_loop
+async def test_subscriptions_wait_for_the_upgrade_of_all_nodes():
+    async with started_vault() as fake:
+        older = fake.replica.network["older"] = FakeReplica("older")
+        older.protocol = 1
+
+        assert "once every node of the cluster is upgraded" in str(await request(fake))
+
+
+@on_loop
+async def test_omitted_settings_stay():
+    async with started_vault() as fake:
+        await fake.write("sys/events/config", {"retention": "2h"})
+        await fake.write("sys/events/config", {"max_bytes": 1 << 20})
+
+        settings = data_of(await fake.read("sys/events/config"))
+
+    assert settings == {"max_bytes": 1 << 20, "recording": False, "retention": 7200}
+
+
+@pytest.mark.parametrize("uses", [0, 3])
+@on_loop
+async def test_a_subscription_is_audited_once(tmp_path, uses):
+    log = tmp_path / "audit.log"
+    async with started_vault() as fake:
+        token = await new_token(fake, ROUTE, num_uses=uses)
+        await fake.write("sys/audit/file", {"type": "file", "options": {"file_path": str(log)}})
+
+        await subscribe(fake, token=token)
+        await put(fake, "a")
+
+    records = [json.loads(line) for line in log.read_text().splitlines()]
+    assert [each["type"] for each in records if "events" in each["request"].get("path", "")] == ["request", "response"]

@@ -107,6 +107,7 @@ nav:
           - When something goes wrong: guides/operate/troubleshooting.md
       - Clients:
           - Agent and proxy: guides/clients/agent.md
+          - Events: guides/clients/events.md
           - Terraform and client libraries: guides/clients/terraform.md
       - Plugins:
           - Write a plugin: guides/plugins/writing.md

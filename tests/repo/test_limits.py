@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from conclave.agent.proxy import cache, listeners
-from conclave.api import connection, listener_context
+from conclave.api import connection, listener_context, streaming, websocket
 from conclave.api.protocol import head, translate
 from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
@@ -108,6 +108,7 @@ from conclave.storage.barrier import tree
 from conclave.system import access
 from conclave.system import seals as seal_services
 from conclave.system.backup import founding
+from conclave.system.events import filters, hub, selection, subscriber
 from conclave.system.importing import imports as snapshot_imports
 from conclave.system.importing import marker
 from conclave.system.reports import survey
@@ -277,6 +278,15 @@ FIGURES: dict[str, list[float]] = {
     ],
     "claims": [claims.TEMPLATE_CHARACTERS_MAX, claims.CLAIMS_BYTES_MAX],
     "parameter of `authorize` or `token`": [authorize.PARAMETER_CHARACTERS_MAX],
+    "subscribers": [hub.SUBSCRIBERS_MAX],
+    "patterns of a subscription": [
+        selection.PATTERNS_MAX,
+        selection.PATTERN_CHARACTERS_MAX,
+        translate.STREAM_QUERY_FIELDS_MAX,
+    ],
+    "`filter`": [filters.FILTER_CHARACTERS_MAX, filters.DEPTH_MAX],
+    "slow subscriber": [subscriber.WAITING_MAX, streaming.STALLED_SECONDS_MAX],
+    "message to the server over a WebSocket": [websocket.MESSAGE_BYTES_MAX],
     "webhooks": [webhook_records.WEBHOOKS_EACH_MAX, webhook_records.WEBHOOKS_MAX],
     "settings of a webhook": [
         webhooks.NAME_CHARACTERS_MAX,

@@ -55,7 +55,9 @@ def subscribers(fake):
 
 async def raw(fake, headers, version="1.1"):
     reader, writer = await asyncio.open_connection("127.0.0.1", fake.port)
-    head = f"GET /v1/sys/events/subscribe/* HTTP/{version}\r\nHost: a\r\nX-Vault-Token: {fake.root}\r\n{headers}\r\n\r\n"
+    head = (
+        f"GET /v1/sys/events/subscribe/* HTTP/{version}\r\nHost: a\r\nX-Vault-Token: {fake.root}\r\n{headers}\r\n\r\n"
+    )
     writer.write(head.encode())
     return reader, writer
 

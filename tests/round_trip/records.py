@@ -691,6 +691,7 @@ SYSTEM_RECORDS = {
         {"policy": PASSWORD_POLICY},
         samples={"policy": PASSWORD_POLICY.replace("20", "30"), "entropy_source": "platform"},
     ),
+    "sys: events/config": setting("events/config", samples={"max_bytes": 1 << 20}),
     "sys: quotas/config": setting("quotas/config"),
     "sys: quotas/rate-limit/{name}": Record(
         "quotas/rate-limit/a",

@@ -9,6 +9,7 @@ import msgspec
 
 from conclave.core.events.emitting import Event
 from conclave.core.events.log import Cursor
+from conclave.core.routing.mounts import is_auth_path
 from conclave.core.state.view import StateView
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.errors import Gone, NotFound, PermissionDenied, RequestError, TooManyRequests, kind_of
@@ -52,7 +53,7 @@ def to_json(cursor: Cursor, namespace_path: str, event: Event, source: str) -> b
 def plugin_info(event: Event) -> dict[str, str]:
     """Describe the mount of an event."""
     info = {
-        "mount_class": "auth" if event.mount_path.startswith("auth/") else "secret",
+        "mount_class": "auth" if is_auth_path(event.mount_path) else "secret",
         "mount_accessor": event.mount_accessor,
         "mount_path": event.mount_path,
         "plugin": event.mount_type,

@@ -75,6 +75,7 @@ class Hub(Owner):
         self._beating: set[Subscriber] = set()  # their heartbeat is due
         self._tick = 0
 
+        self._kept_view: StateView | None = None
         self._source = ""
         self._position = _BEFORE_ALL  # of the last event that the live reader has begun to deliver
         self._unread: deque[bytes] = deque()  # keys of rows
@@ -164,7 +165,7 @@ class Hub(Owner):
     def _stop(self) -> None:
         while self._stops:
             self._stops.pop()()
-        self._checker = Checker(self._node)  # drops the compiled policies
+        self._checker, self._kept_view = Checker(self._node), None  # A sealed node keeps neither policies nor keys.
 
     async def _guarded(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run a task. If it cannot go on, all streams end, so that their clients move to another node."""
@@ -368,7 +369,13 @@ class Hub(Owner):
         return self._position if is_current else EventLog(self._view()).head()
 
     def _view(self) -> StateView:
-        return self._node.view(self._node.serving_keys(), self._node.store.reading())
+        """Return the committed state. Readers need no current time, so one view serves for all events."""
+        keys = self._node.serving_keys()
+        if self._kept_view is None or self._kept_view.barrier is not keys.barrier:
+            view = self._node.view(keys, self._node.store.reading())
+            self._kept_view = view if self._subscribers else None
+            return view
+        return self._kept_view
 
 
 async def _run(steps: Iterable[None]) -> None:

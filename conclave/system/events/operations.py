@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 CURSOR_HEADER: Final = "X-Conclave-Cursor"
 NO_STREAM: Final = 'a subscription needs a WebSocket, or the header "Accept: text/event-stream"'
 LAST_USE: Final = "this was the last use of the token, and a subscription needs one that stays valid"
+_MISSPELLED: Final = {"paths": "path", "namespace": "namespaces", "filters": "filter", "last_event_id": "cursor"}
+"""A stream cannot warn of unknown parameters, and without these it would have other events than the client expects."""
 
 
 class SubscribeFields(Struct):
@@ -81,6 +83,8 @@ class EventOperations(Engine):
         stream = ctx.request.stream
         if stream is None:
             raise InvalidRequest(NO_STREAM)
+        for name in _MISSPELLED.keys() & ctx.request.query.keys():
+            raise InvalidRequest(f'unknown parameter "{name}"; use "{_MISSPELLED[name]}"')
         if ctx.request.wrap_ttl_seconds:
             raise InvalidRequest("a subscription cannot be wrapped")
         if (

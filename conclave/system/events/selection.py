@@ -40,6 +40,8 @@ class Selection:
         self.namespaces = _checked("namespace", filter(None, (clean_value(each).strip("/") for each in namespaces)))
         if not self.types:
             raise InvalidRequest("did not specify eventType to subscribe to")
+        if any(each.endswith("/") for each in self.types):
+            raise InvalidRequest('no event type ends in "/"; "kv-v2/*" selects all types of an engine')
         if any("+" in each.partition("*")[2].split("/")[1:] for each in self.paths):
             raise InvalidRequest('in a path pattern, "+" cannot follow "*"')
         self._wild_paths = [each for each in self.paths if "*" in each or "+" in each]

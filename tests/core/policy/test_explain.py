@@ -100,3 +100,12 @@ def test_explanations_agree_with_decisions_and_grants_are_exact(part: int) -> No
             different = {key for key, allowed in changed.items() if allowed != before[key]}
             assert different <= {(path, operation)}
             assert Acl.compile([*policies, parse_policy("grant", found.grant)]).check(path, operation)
+
+
+def test_a_proposed_rule_keeps_the_events_of_the_rule_that_it_outranks() -> None:
+    text = 'path "secret/*" { capabilities = ["subscribe"] subscribe_event_types = ["kv*"] }'
+
+    acl = Acl.compile([parse_policy("p", f"{text}\n{asked(text).grant}")])
+
+    assert acl.check("secret/data/app", Operation.READ)
+    assert acl.may_subscribe("secret/data/app", "kv-v2/data-write")

@@ -45,3 +45,15 @@ def test_warnings_come_only_on_request() -> None:
 
 def test_the_directories_are_those_of_the_engine() -> None:
     assert {each.pattern.partition("/")[0] for each in Kv.declarations()} == {*KV_V2_DIRECTORIES, "{path...}"}
+
+
+@pytest.mark.parametrize(
+    "half", ['capabilities = ["subscribe"]', 'capabilities = ["read"] subscribe_event_types = ["*"]']
+)
+def test_a_rule_for_events_needs_the_capability_and_types(half: str) -> None:
+    with client() as vault:
+        vault.write("sys/policies/acl/p", {"policy": f'path "secret/data/*" {{ {half} }}'})
+
+        (warning,) = vault.data("sys/policies/acl/p", query={"check": "all"})["findings"]
+
+    assert "grants no events" in warning

@@ -39,7 +39,9 @@ def subscribers(cluster):
 def following(cluster, program, token):
     node = cluster.nodes[0]
     address = f"https://127.0.0.1:{node.api_port}"
-    variables = environment(cluster.directory, VAULT_ADDR=address, VAULT_TOKEN=token, VAULT_CACERT=str(node.authority.file))
+    variables = environment(
+        cluster.directory, VAULT_ADDR=address, VAULT_TOKEN=token, VAULT_CACERT=str(node.authority.file)
+    )
     command = [*program, "events", "subscribe", "-filter=data_path != secret/data/other", "kv*"]
     with subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
@@ -58,7 +60,9 @@ def test_a_command_prints_permitted_events_until_its_token_is_revoked(cluster, p
     (node,) = cluster.nodes
     policy = ROUTE + rule("secret/data/*") + rule("secret/data/hidden", capabilities=["deny"])
     node.request("PUT", "sys/policies/acl/reader", {"policy": policy}, cluster.token)
-    token = node.request("POST", "auth/token/create", {"policies": ["reader"]}, cluster.token)[1]["auth"]["client_token"]
+    token = node.request("POST", "auth/token/create", {"policies": ["reader"]}, cluster.token)[1]["auth"][
+        "client_token"
+    ]
 
     with following(cluster, program, token) as process:
         for name in ("a", "hidden", "other", "b"):

@@ -193,7 +193,9 @@ async def test_a_stream_ends_with_its_namespace(action, status):
         await add_namespace(fake, "team")
         listener = await subscribe(fake, prefix="team/")
 
-        await (fake.write("sys/namespaces/api-lock/lock/team") if action == "lock" else fake.delete("sys/namespaces/team"))
+        await (
+            fake.write("sys/namespaces/api-lock/lock/team") if action == "lock" else fake.delete("sys/namespaces/team")
+        )
 
         assert await listener.end() == status
 
@@ -243,7 +245,9 @@ def random_pattern(chance):
 def random_rules(chance):
     """Return the capabilities of some paths, and the event types of all these rules."""
     choices = [["subscribe"], ["list", "subscribe"], ["read", "subscribe"], ["read", "list"], ["deny"]]
-    return {random_pattern(chance): chance.choice(choices) for _ in range(chance.randint(1, 6))}, chance.sample(TYPES, 2)
+    return {random_pattern(chance): chance.choice(choices) for _ in range(chance.randint(1, 6))}, chance.sample(
+        TYPES, 2
+    )
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -265,7 +269,9 @@ async def test_a_subscriber_gets_exactly_the_paths_that_its_token_may_see(seed):
             await put(fake, name)
             for number, token in enumerate(tokens):
                 told = data_of(await fake.write("sys/capabilities", {"token": token, "path": f"secret/data/{name}"}))
-                if "subscribe" in told["capabilities"] and any(matches_glob(t, "kv-v2/data-write") for t in types[number]):
+                if "subscribe" in told["capabilities"] and any(
+                    matches_glob(t, "kv-v2/data-write") for t in types[number]
+                ):
                     expected[number].append(f"secret/data/{name}")
         await settle()
 

@@ -208,6 +208,8 @@ async def test_invalid_requests_are_rejected():
             await request(fake, wrap_ttl_seconds=60),
             await request(fake, last_event_id="17"),
             await request(fake, paths=[""]),
+            await request(fake, "*/"),
+            await request(fake, query={"paths": "secret/*"}),
             await request(fake, query={"filter": "path =="}),
             await request(fake, query={"json": "perhaps"}),
             await fake.write("sys/events/config", {"retention": 0}),

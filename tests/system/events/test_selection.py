@@ -24,7 +24,9 @@ def test_paths_match_like_their_regular_expressions_and_the_index_finds_them():
     for _ in range(60):
         path = "/".join(chance.choices(["a", "ab", "b", "a+", "+"], k=chance.randint(1, 4)))
         matching = {number for number, each in selections.items() if each.matches(Event("kv", path))}
-        assert matching == {number for number, each in selections.items() if re.fullmatch(regex_of(each.paths[0]), path)}
+        assert matching == {
+            number for number, each in selections.items() if re.fullmatch(regex_of(each.paths[0]), path)
+        }
         assert matching <= index.find(path, "kv")
         assert index.find(path, "lease") == set()
 

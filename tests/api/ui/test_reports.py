@@ -25,6 +25,18 @@ def test_the_page_and_the_download_show_what_the_token_may_see(site, person):
     assert download.headers["content-disposition"].startswith("attachment")
 
 
+def test_certificates_link_to_their_pages(site, admin):
+    mount = site.mount("pki")
+    site.write(f"{mount}/root/generate/internal", common_name="ca", key_type="ec", ttl="2h")
+    site.write(f"{mount}/roles/r", allow_any_name=True, key_type="ec", ttl="1h")
+    site.write(f"{mount}/issue/r", common_name="a.example.com")
+
+    links = links_of(admin.get(reports.FINDINGS, params={"path": f"{mount}/"}))
+
+    pages = [link for link in links if link.startswith((f"/ui/{mount}/cert/", f"/ui/{mount}/issuer/"))]
+    assert [admin.get(link.removeprefix("/ui/")).status_code for link in pages] == [200, 200]
+
+
 def test_a_bad_filter_comes_back_with_its_error(admin):
     response = admin.get(reports.FINDINGS, params={"unused_for": "soon"})
 

@@ -8,7 +8,7 @@ from conclave.engines import totp
 from conclave.engines.kubernetes_signer import config as signer_config
 from conclave.engines.kubernetes_signer import external_keys, keyring, rules
 from conclave.engines.kv.authors import Author
-from conclave.engines.kv.records import Secret, Version
+from conclave.engines.kv.records import Secret, Upkeep, Version
 from conclave.engines.ssh.issuers import Issuer, Issuers
 from conclave.engines.ssh.passwords import Password
 from conclave.engines.ssh.roles import Role
@@ -47,9 +47,11 @@ SECRET = Secret(
     older_data={2: b"[]"},
     authors={1: Author("a", "o", "c", is_entity=True)},
     updated_by=1,
+    upkeep=Upkeep("o", 1, 2),
 )
 SECRET_SETTINGS = "04c30881a161a16209c3" + "c4027b7d" + "8102c4025b5d"
-SECRET_BYTES = "9f01020302" + "8202950500c2000003950607c30102" + SECRET_SETTINGS + "810194a161a16fa163c3" + "01"
+SECRET_FIELDS = "01020302" + "8202950500c2000003950607c30102" + SECRET_SETTINGS + "810194a161a16fa163c3" + "01"
+SECRET_BYTES = "dc0010" + SECRET_FIELDS + "93a16f0102"
 
 PUBLIC, PUBLIC_BYTES = keyring.Public("i", "a", "p"), "93a169a161a170"
 KEYRING = keyring.Keyring(keyring.Key(PUBLIC, KeyPair({}, b"k"), 1, 2, 3), None, [keyring.Retired(PUBLIC, 4, 5, 6)])
@@ -83,6 +85,10 @@ def test_a_record_has_this_layout(record: Struct, written: str) -> None:
     assert msgspec.msgpack.decode(bytes.fromhex(written), type=type(record)) == record
 
 
+def test_a_secret_without_owner_and_deadlines_opens() -> None:
+    assert msgspec.msgpack.decode(bytes.fromhex("9f" + SECRET_FIELDS), type=Secret).upkeep is None
+
+
 def test_a_key_of_release_0_1_0_opens() -> None:
     assert msgspec.msgpack.decode(bytes.fromhex("9f" + KEY_FIELDS), type=Key) == KEY
 
@@ -99,4 +105,4 @@ def test_a_secret_without_authors_opens() -> None:
 
     opened = msgspec.msgpack.decode(bytes.fromhex(written), type=Secret)
 
-    assert opened == msgspec.structs.replace(SECRET, versions=versions, authors={}, updated_by=0)
+    assert opened == msgspec.structs.replace(SECRET, versions=versions, authors={}, updated_by=0, upkeep=None)

@@ -10,8 +10,10 @@ from conclave.core.audit.broker import AuditDevice
 from conclave.core.quotas.lease_counts import LeaseQuota
 from conclave.core.quotas.rate_limits import RateLimit
 from conclave.core.tokens.store import RevokedPrefix, RevokedPrefixes
+from conclave.core.uses.times import UseTimes
 from conclave.storage.barrier.keyring import DataKey, Keyring
 from conclave.storage.state.writeset import Stage, WriteSet
+from conclave.system.reports.settings import ReportSettings
 
 
 def test_a_write_set_has_this_layout() -> None:
@@ -44,6 +46,13 @@ def test_membership_changes_have_this_layout() -> None:
     assert encode_conf_change(single) == (EntryKind.CONF_CHANGE, bytes.fromhex("920103"))
     assert encode_conf_change(several) == (EntryKind.CONF_CHANGE_V2, bytes.fromhex("93" + "91920303" + "00" + "c4016d"))
     assert encode_conf_change(ConfChangeV2()) == (EntryKind.CONF_CHANGE_V2, b"")
+
+
+def test_the_records_of_reports_have_this_layout() -> None:
+    assert msgspec.msgpack.encode(UseTimes(used_ns=1, until_ns=2, created_ns=3)).hex() == "93010203"
+    assert (
+        msgspec.msgpack.encode(ReportSettings(7)).hex() == "9607" + "cd0e10" + "3c" + "00" + "ce0076a700" + "ce00278d00"
+    )
 
 
 def test_a_keyring_has_this_layout() -> None:

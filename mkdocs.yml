@@ -208,4 +208,4 @@ nav:
           - "0028: plugins are Python packages in the server's process": internals/adr/0028-plugins.md
           - "0029: events are rows in the replicated state": internals/adr/0029-event-log.md
           - "0030: audit chains per node and run, verified without the key": internals/adr/0030-audit-chain.md
-          - "0030: read times are notes in memory": internals/adr/0030-read-times.md
+          - "0031: read times are notes in memory": internals/adr/0031-read-times.md

@@ -3,5 +3,5 @@
 * `notes.py`: the uses that one process has seen, in memory
 * `times.py`: their stored form, which is deleted with its secret or role
 
-The reasons are in docs/internals/adr/0030-read-times.md.
+The reasons are in docs/internals/adr/0031-read-times.md.
 """

@@ -71,6 +71,10 @@ class LoadFailed(Exception):
     """The load could not be generated, or got error responses."""
 
 
+class NoResponse(LoadFailed):
+    """The load ended before the first response."""
+
+
 class Target(Struct, frozen=True):
     """The request to send.
 
@@ -147,6 +151,8 @@ class Running:
             LoadFailed: a response was an error.
         """
         out, errors = self._process.communicate(timeout=seconds_max)
+        if self._process.returncode == -signal.SIGINT:
+            raise NoResponse(f"{self._what}: wrk was stopped while it started")
         if self._process.returncode != 0:
             raise LoadFailed(f"wrk: {errors or out}")
         return _understood(out, self._what)
@@ -210,7 +216,7 @@ def _understood(out: str, what: str) -> Load:
             f"{what}: {figures['bad_status']} rejected, {figures['failed']} failed of {figures['requests']}"
         )
     if not figures["requests"]:
-        raise LoadFailed(f"{what}: no request got a response")
+        raise NoResponse(f"{what}: no request got a response")
     return Load(
         requests=figures["requests"],
         seconds=figures["seconds"],

@@ -16,11 +16,7 @@ from bench.reporting import results
 from bench.reporting.tables import Row, Table
 
 BASE_PORT: Final = 25_400
-FIGURES: Final[tuple[str, ...]] = (
-    # One module on each line.
-    "read_times",
-    "audit_chain",
-)
+FIGURES: Final = ("subscribers", "delay", "read_times", "audit_chain")
 HEADS: Final = ("figure", "baseline", "measured", "ratio", "95 % interval", "range of the rounds", "limit")
 
 

@@ -11,11 +11,12 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from bench.harness import load
-from bench.harness.load import LoadOptions, Target
+from bench.harness.load import LoadOptions, NoResponse, Target
 from bench.harness.nodes import Cluster, NodeProcess, Program, children_of
 
 CONNECTIONS: Final = 32
 WARM_UP_ROUNDS: Final = 2
+STALL_SECONDS_MAX: Final = 4.0
 _Z_95: Final = 1.96
 
 
@@ -97,6 +98,16 @@ def compare(name: str, off: Side, on: Side, plan: Plan, *, cost_max: float) -> l
 
 
 def _sample(side: Side, seconds: float) -> _Sample:
+    """Measure one side; again and for longer if a stall of the machine has swallowed the whole measurement."""
+    try:
+        return _measured(side, seconds)
+    except NoResponse:
+        if seconds >= STALL_SECONDS_MAX:
+            raise
+    return _sample(side, 2 * seconds)
+
+
+def _measured(side: Side, seconds: float) -> _Sample:
     side.switch()
     address = (side.node or side.cluster.leader).address
     options = LoadOptions(CONNECTIONS, math.ceil(seconds) + 1)

@@ -85,6 +85,7 @@ def _run(options: argparse.Namespace, directory: Path, *, has_wires: bool) -> Ve
         has_wires=has_wires,
         has_small_disks=has_small_disks,
         has_clocks=options.has_clocks,
+        has_subscribers=bool(options.chaos),
         workers=options.workers,
     ) as run:
         if options.kills:

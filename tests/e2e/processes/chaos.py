@@ -7,7 +7,8 @@ says which a run without a plan draws from. Beside what `history.judge` says, a 
 * any log of a node holds a traceback, or any file of its data something that clients have sent,
 * a node's memory or files have grown beyond their bounds,
 * a token ended early, late or not for good because a clock jumped,
-* a worker process was not replaced or ended without a fault, or workers carried too little of the load.
+* a worker process was not replaced or ended without a fault, or workers carried too little of the load,
+* a subscriber did not get exactly the writes, in order (`tests.e2e.events.deliveries`).
 """
 
 import asyncio
@@ -28,6 +29,7 @@ from msgspec import Struct, field
 
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.state.store import TABLES
+from tests.e2e.events.subscribers import Subscribers
 from tests.e2e.processes.faults import SickDisk, SmallDisk, WallClock, rot, rot_records, wipe
 from tests.e2e.processes.history import judge, judge_unfinished
 from tests.e2e.processes.load import MOUNT, Load, places_of, read_everything
@@ -139,6 +141,7 @@ class Run:
         self.wires = wires
         self.runtime = runtime
         self.workers = WorkerWatch(runtime.workers, load)
+        self.subscribers: Subscribers | None = None
         self.places = load.places
         self.chooser = chooser
         self.harm_seconds = HARM_SECONDS
@@ -492,6 +495,9 @@ class Run:
         reads, versions = asyncio.run(read_everything(self.places, self.cluster.token, self._written_keys()))
         history.operations += reads
         complaints = [*judge(history, versions), *self._bounds()]
+        if self.subscribers is not None:
+            complaints += self.subscribers.judge(self.cluster.leader(), versions)
+            self.notes += self.subscribers.notes
         for node in self.cluster.nodes:
             complaints += self._canaries(node)
         return self._verdict(complaints, seconds)
@@ -614,6 +620,7 @@ def running(
     has_wires: bool = True,
     has_small_disks: bool = False,
     has_clocks: bool = False,
+    has_subscribers: bool = False,
     workers: int = 1,
 ) -> Iterator[Run]:
     """Yield a run on a new cluster, and end all of it.
@@ -636,21 +643,25 @@ def running(
         ]
         if wires is not None:
             wires.connect(cluster.nodes)
-        run = Run(cluster, stack.enter_context(under_load(cluster, seed)), wires, around, chooser)
+        load, subscribers = stack.enter_context(under_load(cluster, seed, has_subscribers=has_subscribers))
+        run = Run(cluster, load, wires, around, chooser)
+        run.subscribers = subscribers
         run.wait_accepted(run.began_at)
         yield run
 
 
 @contextlib.contextmanager
-def under_load(cluster: Cluster, seed: int) -> Iterator[Load]:
-    """Start a cluster and a load on it, and end both."""
+def under_load(cluster: Cluster, seed: int, *, has_subscribers: bool) -> Iterator[tuple[Load, Subscribers | None]]:
+    """Start a cluster, subscribers and a load on it, and end them."""
     try:
         cluster.start()
         body = {"max_versions": VERSIONS_MAX}
         status, response = cluster.leader().request("POST", f"{MOUNT}/config", body, cluster.token)
         assert status in (200, 204), response
-        with Load(places_of(cluster.nodes), cluster.token, canary=f"canary{secrets.token_hex(8)}", seed=seed) as load:
-            yield load
+        load = Load(places_of(cluster.nodes), cluster.token, canary=f"canary{secrets.token_hex(8)}", seed=seed)
+        subscribers = Subscribers(load, cluster.leader(), seed) if has_subscribers else None
+        with subscribers.running() if subscribers else contextlib.nullcontext(), load:
+            yield load, subscribers
     finally:
         cluster.stop()
 

@@ -358,7 +358,8 @@ def running_on(
         cluster = StoreCluster(directory)
         cluster.nodes = [StoreNode(directory, name, members, runtime.environment(name), plant) for name in NAMES]
         wires.connect(cluster.nodes)
-        with under_load(cluster, seed) as load:
+        with under_load(cluster, seed, has_subscribers=True) as (load, subscribers):
             run = StoreRun(cluster, load, members, runtime, random.Random(seed))
+            run.subscribers = subscribers
             run.wait_accepted(run.began_at)
             yield run

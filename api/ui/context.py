@@ -9,7 +9,7 @@ from starlette.requests import Request as HttpRequest
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from conclave.api.listener_context import Caller, ListenerContext
-from conclave.api.ui import changes, csrf, navigation, rendering, session
+from conclave.api.ui import csrf, navigation, rendering, session
 from conclave.api.ui.addresses import address_of
 from conclave.api.ui.client import ApiClient
 from conclave.api.ui.cookies import Cookies
@@ -80,17 +80,17 @@ class PageContext:
             await self.subject.load_engine()
         tabs = tabs_of(self.subject) if self.subject else []
         permissions = await self.api.permissions(
-            [*navigation.NEEDED_PATHS, *changes.ROUTES, *(tab.path for tab in tabs if tab.needs)]
+            [*navigation.NEEDED_PATHS, *navigation.EVENT_ROUTES, *(tab.path for tab in tabs if tab.needs)]
         )
-        self._may_subscribe = bool(changes.route_for(permissions))
+        self._may_subscribe = bool(navigation.events_route(permissions))
         self.tabs = [tab for tab in tabs if tab.is_allowed(permissions)]
         self.sidebar = navigation.sidebar(self.mounts, permissions, is_in_root=not self.namespace)
 
     def follow(self, *patterns: str) -> None:
         """Have the open page updated after the events of some paths. The result of an action is never replaced."""
         if self._may_subscribe and not self.is_post:
-            query = urlencode([("path", each) for each in (*patterns, *changes.MOUNTS)])
-            self.changes_address = self.url(changes.PATH) + ("&" if self.namespace else "?") + query
+            query = urlencode([("path", each) for each in (*patterns, *navigation.MOUNT_EVENTS)])
+            self.changes_address = self.url(navigation.CHANGES_PATH) + ("&" if self.namespace else "?") + query
 
     @property
     def is_background(self) -> bool:

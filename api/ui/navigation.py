@@ -9,6 +9,12 @@ from conclave.api.ui.mounts import Mount
 MOUNTS_SHOWN_MAX: Final = 10
 """The start page lists all."""
 
+CHANGES_PATH: Final = "sys/internal/ui/changes"
+"""The stream of events for an open page."""
+EVENT_ROUTES: Final = ("sys/events/subscribe/*", "sys/events/subscribe/kv*")
+MOUNT_EVENTS: Final = ("sys/mounts/*", "sys/auth/*")
+"""The paths of the events that change the sidebar."""
+
 
 class Entry(NamedTuple):
     """A link, shown if the token has a capability at one of some API paths, or always if there are none."""
@@ -116,3 +122,8 @@ def current(sections: dict[str, list[Entry]], path: str) -> Entry | None:
         if (f"{path}/".startswith(prefix) if prefix else not path)
     )
     return max(matches, default=(0, None))[1]
+
+
+def events_route(permissions: Permissions) -> str:
+    """Return the path at which the token may subscribe; "" if none is known. Trying would fill the audit log with denials."""
+    return next((path for path in EVENT_ROUTES if permissions.is_known and permissions.allows(path, "read")), "")

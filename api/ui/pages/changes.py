@@ -1,19 +1,37 @@
-"""The stream of events for an open page."""
+"""The stream of events for an open page (`static/changes.js`). It is the API's, with the session's token."""
 
+from starlette.requests import Request as HttpRequest
 from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
+from typing_extensions import override
 
-from conclave.api.ui import changes
+from conclave.api.downloads import send_download
+from conclave.api.ui import navigation
 from conclave.api.ui.context import PageContext
 from conclave.api.ui.routing import page
+from conclave.sdk.engine import Download
 from conclave.sdk.errors import InvalidRequest
 
 
-@page(changes.PATH, authenticated=False)  # resuming the session would extend it
+class EventResponse(Response):
+    """Server-sent events, until the browser leaves or the API ends them."""
+
+    def __init__(self, events: Download) -> None:
+        super().__init__(media_type="text/event-stream", headers={"x-accel-buffering": "no"})
+        del self.headers["content-length"]
+        self._events = events
+
+    @override
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await send_download(self._events, self.raw_headers, HttpRequest(scope, receive), send)
+
+
+@page(navigation.CHANGES_PATH, authenticated=False)  # resuming the session would extend it
 async def stream(ctx: PageContext) -> Response:
     """Send the events of the paths in the query. Without a session or the right, there is no content."""
     if ctx.request.method != "GET" or "text/event-stream" not in ctx.request.headers.get("accept", ""):
         raise InvalidRequest("this address is a stream for the scripts of other pages")
-    route = changes.route_for(await ctx.api.permissions(changes.ROUTES)) if ctx.session else ""
+    route = navigation.events_route(await ctx.api.permissions(navigation.EVENT_ROUTES)) if ctx.session else ""
     if not route:
         return Response(status_code=204)
-    return changes.EventResponse(await ctx.api.subscribe(route, ctx.query.getlist("path")))
+    return EventResponse(await ctx.api.subscribe(route, ctx.query.getlist("path")))

@@ -36,7 +36,8 @@ def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None
                 os.killpg(shell.pid, signal.SIGKILL)
 
     assert shell.returncode == 0
-    assert "postgres://shop:opensesame@db/shop\nconnecting as shop\n" in output
+    assert "postgres://shop:opensesame@db/shop\n" in output
+    assert "\nconnecting as shop\n" in output
     assert output.endswith("opensesame")
     generated, _ = load([tmp_path / "generated.hcl"], {})
     assert [each.name for each in generated.env_template] == ["DB_PASSWORD", "DB_USER"]

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from conclave.agent import subscription
 from conclave.agent.proxy import cache, listeners
 from conclave.api import connection, listener_context, streaming, websocket
 from conclave.api.protocol import head, translate
@@ -317,6 +318,12 @@ FIGURES: dict[str, list[float]] = {
     "agent's listener": [listeners.CONNECTIONS_MAX, listeners.HEAD_BYTES_MAX, listeners.SILENCE_SECONDS_MAX],
     "response of the server": [RESPONSE_BYTES_MAX],
     "cache": [cache.ENTRIES_MAX, cache.BYTES_MAX],
+    "cache of static secrets": [cache.ENTRIES_MAX, cache.BYTES_MAX],
+    "agent's subscription": [
+        subscription.PATTERNS_MAX,
+        subscription.QUERY_CHARACTERS_MAX,
+        subscription.SILENCE_SECONDS_MAX,
+    ],
     "annotated pod": [ANNOTATIONS_MAX, CONTAINERS_MAX, CONFIG_BYTES_MAX],
     "call of a Kubernetes plugin": [
         rpc.MESSAGE_BYTES_MAX,

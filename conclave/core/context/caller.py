@@ -24,14 +24,15 @@ def has_sudo(ctx: RequestContext) -> bool:
 
 
 def follows_secret(ctx: RequestContext) -> bool:
-    """Whether a request reads the values of a key/value secret, and its token may get the events of their changes."""
+    """Whether a request reads a secret of kv version 1, and its token may get the events of its changes.
+
+    Version 2 does not count, because Vault Proxy misreads the events of its deleted and destroyed versions.
+    """
     acl, location = ctx.acl, ctx.plan.location
     if acl is None or ctx.request.operation is not Operation.READ or not is_recording(ctx.view):
         return False
-    is_versioned = location.mount is not None and location.mount.engine_key == "kv-v2"
-    if is_versioned and not location.relative_path.startswith("data/"):
-        return False
-    return acl.may_subscribe(location.path, "kv-v2/data-write" if is_versioned else "kv-v1/write")
+    is_unversioned = location.mount is not None and location.mount.engine_key == "kv"
+    return is_unversioned and all(acl.may_subscribe(location.path, each) for each in ("kv-v1/write", "kv-v1/delete"))
 
 
 def acl_of_caller(ctx: RequestContext, below: StateView | None = None) -> Acl | None:

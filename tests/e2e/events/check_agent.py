@@ -75,7 +75,8 @@ def proxied(port, path, token=""):
         response = connection.getresponse()
         if response.status != 200:
             return response.status
-        return response.getheader("X-Cache"), json.load(response)["data"]["data"]["value"]
+        data = json.load(response)["data"]
+        return response.getheader("X-Cache"), data.get("data", data)["value"]
     finally:
         connection.close()
 
@@ -141,12 +142,11 @@ def test_a_revoked_token_is_replaced_and_the_change_meanwhile_arrives(site, agen
         agents.wait_for("out", value)
 
 
-@pytest.mark.parametrize("program", [conclave(), ["vault"]], ids=["conclave", "vault"])
-def test_a_proxy_caches_a_secret_until_it_changes(site, agents, program):
+def test_the_proxy_caches_a_secret_until_it_changes(site, agents):
     name = site.name("cached")
     path = f"secret/data/{name}"
     put(site, name, "first")
-    port = start_proxy(site, agents, site.token(EVENTS), program)
+    port = start_proxy(site, agents, site.token(EVENTS), conclave())
     wait_until(lambda: proxied(port, path) == ("HIT", "first"), "the secret is cached")
     assert proxied(port, path, site.token()) == 403
 
@@ -154,6 +154,23 @@ def test_a_proxy_caches_a_secret_until_it_changes(site, agents, program):
     wait_until(lambda: proxied(port, path) == ("HIT", "second"), "the new value is cached", 8)
     site.api("DELETE", path)
     wait_until(lambda: proxied(port, path) == 404, "the secret is evicted", 8)
+
+
+def test_vaults_proxy_caches_version_1_and_serves_fresh_values_of_both(site, agents):
+    path = f"{site.mount('kv')}/app"
+    site.write(path, value="first")
+    port = start_proxy(site, agents, site.root_token, ["vault"])
+    wait_until(lambda: proxied(port, path) == ("HIT", "first"), "the secret is cached")
+
+    site.write(path, value="second")
+    wait_until(lambda: proxied(port, path) == ("HIT", "second"), "the new value is cached")
+    site.api("DELETE", path)
+    wait_until(lambda: proxied(port, path) == 404, "the secret is evicted")
+
+    put(site, "fresh", "first")
+    assert proxied(port, "secret/data/fresh") == ("MISS", "first")
+    site.write("secret/destroy/fresh", versions=[1])
+    assert proxied(port, "secret/data/fresh") == 404
 
 
 def test_subscriptions_stream_through_the_proxy(site, agents):

@@ -8,7 +8,7 @@ from typing import Final
 from conclave.cluster.errors import ClusterError
 from conclave.core.events.demand import log_settings, want_events, wanted_until_ns
 from conclave.core.local_node import LocalNode
-from conclave.core.node.forwarding import HOLD_SECONDS_MAX, NO_LEADER, Forwarder
+from conclave.core.node.forwarding import HOLD_SECONDS_MAX, NO_LEADER, Forwarder, RpcKind
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.view import StateView
 from conclave.formats.durations import NANOSECONDS
@@ -17,6 +17,8 @@ from conclave.sdk.errors import RequestError
 AHEAD_SECONDS_MIN: Final = 4
 AHEAD_SECONDS_MAX: Final = 300
 """A demand lasts for a quarter of the retention time, within these limits. It is renewed after half of that."""
+CALL_SECONDS_MAX: Final = 3.0
+"""Short, so that a new leader is asked in time."""
 RETRY_SECONDS: Final = 0.05
 
 
@@ -27,7 +29,7 @@ class EventDemand:
         self._node = node
         self._forwarder = forwarder
         self._renewal: asyncio.Task[bool] | None = None
-        forwarder.record_demand = self._record
+        forwarder.writers[RpcKind.DEMAND] = lambda _message: self._record()
 
     def is_due(self) -> bool:
         """Whether a node with subscribers should call `renew`."""
@@ -50,7 +52,9 @@ class EventDemand:
         deadline = node.store.monotonic_seconds() + HOLD_SECONDS_MAX
         while node.keys is not None and node.store.monotonic_seconds() < deadline:
             with suppress(ClusterError):
-                if await (self._record() if node.is_active else self._forwarder.demand_events()):
+                if await (
+                    self._record() if node.is_active else self._forwarder.submit(RpcKind.DEMAND, b"", CALL_SECONDS_MAX)
+                ):
                     await node.replica.read_barrier()
                     return True
             await asyncio.sleep(RETRY_SECONDS)

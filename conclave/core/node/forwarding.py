@@ -38,8 +38,6 @@ HOLD_SECONDS_MAX: Final = 12.0
 """How long a request waits for a leader and for its outcome."""
 RESPONSE_SECONDS_MAX: Final = 11.0
 """Time limit for the leader's response; longer than the store's deadline, so that the leader reports that first."""
-DEMAND_SECONDS_MAX: Final = 3.0
-"""Time limit for a demand of events, which can be repeated."""
 RETRY_SECONDS: Final = 0.01
 """Pause before looking for a leader again."""
 FORWARDED_BYTES_MAX: Final = 34 << 20
@@ -77,7 +75,7 @@ class RpcRequest(Struct, array_like=True, frozen=True):
 
     Attributes:
         after_index: the forwarding node's applied index before the first attempt; the request's entry can only be after it.
-        piece: of an upload, where an empty one is the end; or the encoded response to wrap; or audit checkpoints.
+        piece: of an upload, where an empty one is the end; or the encoded response to wrap; or the message of `submit`.
         is_aborted: the upload's client has failed. An older leader ignores this, and gives up after a silence.
     """
 
@@ -139,18 +137,16 @@ class Forwarder:
     """Both sides of forwarding on one node.
 
     Attributes:
-        store_uses: stores the encoded notes of another node, and tells whether that is done.
+        writers: by kind, what commits a message of `submit` on the leader, and tells whether that is done.
     """
 
     uploads: Takes
-    record_demand: Callable[[], Awaitable[bool]]
-    store_uses: Callable[[bytes], Awaitable[bool]]
-    serve_checkpoints: Callable[[bytes], Awaitable[bool]]
 
     def __init__(
         self, peers: Peers, executor: Executor, monotonic_seconds: Callable[[], float], store_fault: Callable[[], str]
     ) -> None:
         self._store_fault = store_fault
+        self.writers: dict[RpcKind, Callable[[bytes], Awaitable[bool]]] = {}
         self._peers = peers
         self._executor = executor
         self._now = monotonic_seconds
@@ -229,28 +225,14 @@ class Forwarder:
             await asyncio.sleep(RETRY_SECONDS)
         raise unavailable(UNKNOWN_OUTCOME if is_uncertain else NO_LEADER, self._store_fault())
 
-    async def demand_events(self) -> bool:
-        """Ask the leader to record events; return whether it does. Raises like `Peers.call_leader`."""
-        reply = await self._call(RpcRequest(VERSION, RpcKind.DEMAND, b""), timeout_seconds=DEMAND_SECONDS_MAX)
-        return reply.reply is Reply.RESPONSE
-
-    async def send_uses(self, notes: bytes) -> bool:
-        """Let the leader store encoded notes, which is safe to repeat; return whether it has.
-
-        Raises:
-            NotLeader, Unreachable: there was no response.
-        """
-        rpc = RpcRequest(VERSION, RpcKind.USES, b"", piece=notes)
-        return (await self._call(rpc, timeout_seconds=RESPONSE_SECONDS_MAX)).reply is Reply.RESPONSE
-
-    async def send_checkpoints(self, message: bytes) -> bool:
-        """Let the leader commit audit checkpoints, which can be repeated; return whether it has.
+    async def submit(self, kind: RpcKind, message: bytes, timeout_seconds: float = RESPONSE_SECONDS_MAX) -> bool:
+        """Let the leader commit a write of this node itself, which must be safe to repeat; return whether it has.
 
         Raises:
             NotLeader, Unreachable: as for `Peers.call_leader`.
         """
-        rpc = RpcRequest(VERSION, RpcKind.AUDIT_CHECKPOINTS, b"", piece=message)
-        return (await self._call(rpc, timeout_seconds=RESPONSE_SECONDS_MAX)).reply is Reply.RESPONSE
+        rpc = RpcRequest(VERSION, kind, b"", piece=message)
+        return (await self._call(rpc, timeout_seconds=timeout_seconds)).reply is Reply.RESPONSE
 
     async def _call(self, rpc: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
         body = msgspec.msgpack.encode(rpc)
@@ -263,14 +245,8 @@ class Forwarder:
         rpc = _rpc.decode(body)
         if rpc.kind is RpcKind.UPLOAD:
             return msgspec.msgpack.encode(await self.uploads.serve(rpc, sender))
-        if rpc.kind is RpcKind.DEMAND:
-            reply = Reply.RESPONSE if await self.record_demand() else Reply.UNKNOWN
-            return msgspec.msgpack.encode(LeaderReply(VERSION, reply))
-        if rpc.kind is RpcKind.USES:
-            reply = Reply.RESPONSE if await self.store_uses(rpc.piece) else Reply.UNKNOWN
-            return msgspec.msgpack.encode(LeaderReply(VERSION, reply))
-        if rpc.kind is RpcKind.AUDIT_CHECKPOINTS:
-            is_committed = await self.serve_checkpoints(rpc.piece)
+        if rpc.kind in self.writers:
+            is_committed = await self.writers[rpc.kind](rpc.piece)
             return msgspec.msgpack.encode(LeaderReply(VERSION, Reply.RESPONSE if is_committed else Reply.UNKNOWN))
         if rpc.kind in (RpcKind.EXECUTE, RpcKind.WRAP) and rpc.request is not None:
             rpc.request.forwarded_by = sender

@@ -27,7 +27,7 @@ from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
 from conclave.core.node.dispatch import Dispatcher
 from conclave.core.node.event_demand import EventDemand
 from conclave.core.node.execution import Execution
-from conclave.core.node.forwarding import Forwarder, unavailable
+from conclave.core.node.forwarding import Forwarder, RpcKind, unavailable
 from conclave.core.node.namespace_keys import NamespaceKeys
 from conclave.core.node.runner import Runner
 from conclave.core.node.uploads import Uploads
@@ -134,7 +134,7 @@ class Vault(LocalNode):
         store.store_fault = lambda: membership.store_fault
         self.forwarder = Forwarder(peers, self.execution, time.monotonic, store.store_fault)
         self.event_demand = EventDemand(self, self.forwarder)
-        self.forwarder.serve_checkpoints = lambda message: self.audit_chains.serve(message)  # noqa: PLW0108  (likewise)
+        self.forwarder.writers[RpcKind.AUDIT_CHECKPOINTS] = lambda sent: self.audit_chains.serve(sent)  # noqa: PLW0108  (likewise)
         self.writes = Writes(self, self.runner, self.execution, self.forwarder)
         self.dispatcher = Dispatcher(self, self.runner, self.rate_limiter, self.writes)
         self.handle = self.dispatcher.handle
@@ -159,7 +159,7 @@ class Vault(LocalNode):
         """The chains of audit devices; imported at their first use."""
         from conclave.core.audit.chain.checkpointer import Checkpointer  # noqa: PLC0415
 
-        return Checkpointer(self, self.forwarder.send_checkpoints)
+        return Checkpointer(self, partial(self.forwarder.submit, RpcKind.AUDIT_CHECKPOINTS))
 
     def end_audit_runs(self) -> "Checkpointer | None":
         """End the runs of chained audit devices; return what commits their checkpoints, if this node has had any."""

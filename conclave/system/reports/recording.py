@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from conclave.cluster.errors import ClusterError
+from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.uses.notes import Note, Notes, Subject
@@ -92,7 +93,7 @@ class Recorder:
         vault, encoded = self._vault, msgspec.msgpack.encode(self._batch)
         for _ in range(ATTEMPTS_MAX):
             with contextlib.suppress(ClusterError):
-                if await (store(vault, encoded) if vault.is_active else vault.forwarder.send_uses(encoded)):
+                if await (store(vault, encoded) if vault.is_active else vault.forwarder.submit(RpcKind.USES, encoded)):
                     return True
             await asyncio.sleep(RETRY_SECONDS)
         return False

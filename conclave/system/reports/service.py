@@ -4,6 +4,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from conclave.core.local_node import Event
+from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
 from conclave.storage.errors import StorageError
 from conclave.system.reports.settings import ReportSettings, read_settings
@@ -21,7 +22,7 @@ class Reporting:
         self._recorder: Recorder | None = None
         self._recording: asyncio.Task[None] | None = None
         self._counting: asyncio.Task[None] | None = None
-        vault.forwarder.store_uses = self._store
+        vault.forwarder.writers[RpcKind.USES] = self._store
         vault.subscribe(Event.RULES_CHANGED, self._follow_settings)
         vault.subscribe(Event.ACTIVE, self._restart_counting)
         vault.subscribe(Event.STANDBY, self._restart_counting)

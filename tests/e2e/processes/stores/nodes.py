@@ -52,6 +52,11 @@ class StoreNode(Node):
         self.data.mkdir()
         super().start(umask)
 
+    @override
+    def _responds(self) -> bool:
+        # While the store is down, a new node does not know whether the cluster is initialised.
+        return super()._responds() or self.request("GET", "sys/seal-status")[0] == 503
+
 
 def stops_of(node: Node) -> list[str]:
     """Return the lines of its log in which a node reports that it has stopped."""

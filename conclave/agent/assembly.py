@@ -1,5 +1,6 @@
 """Connects the configured parts of an agent or proxy."""
 
+import logging
 from functools import partial
 
 from conclave.agent.auth.auto_auth import AutoAuth
@@ -18,6 +19,8 @@ from conclave.agent.templates.programs import Child, Commands
 from conclave.agent.templates.runner import Templates
 from conclave.agent.templates.sources import Sources
 from conclave.agent.upstream import Upstream
+
+log = logging.getLogger(__name__)
 
 
 def run(options: Options) -> int:
@@ -86,7 +89,11 @@ class _Agent:
 
     def _static_cache(self, auth: AutoAuth | None, leased: Cache | None) -> StaticCache | None:
         settings, upstream = self._config.cache, self._upstreams.proxying
-        if not (settings and settings.cache_static_secrets and (events := self._subscription(upstream, auth, "kv*"))):
+        if not (settings and settings.cache_static_secrets):
+            return None
+        events = self._subscription(upstream, auth, "kv*")
+        if events is None:
+            log.warning("static secrets are not cached: that needs events, and a token from auto_auth")
             return None
         forward = leased.send if leased else partial(miss, self._metrics, upstream)
         return StaticCache(settings, upstream, forward, events, self._metrics)

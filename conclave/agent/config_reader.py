@@ -208,7 +208,7 @@ def _warning(block: Struct) -> str:
 
 def _conflicts(config: Config) -> Iterator[str]:
     auth = config.auto_auth
-    caches_static = bool(config.cache and config.cache.cache_static_secrets)
+    caches_static = bool(auth and config.cache and config.cache.cache_static_secrets)
     uses_token = bool(config.template or config.env_template or config.auto_auth_mode != "false" or caches_static)
     if not (auth or config.cache or config.listener):
         yield "there is no auto_auth, cache or listener block"
@@ -216,8 +216,6 @@ def _conflicts(config: Config) -> Iterator[str]:
         yield "exec and env_template must be used together"
     if config.env_template and (config.template or config.api_proxy):
         yield "env_template cannot be combined with template or api_proxy"
-    if not auth and caches_static:
-        yield "cache_static_secrets needs an auto_auth block"
     if not auth and (uses_token or config.exit_after_auth):
         yield "templates, use_auto_auth_token and exit_after_auth need an auto_auth block"
     if auth and not (auth.sink or uses_token):

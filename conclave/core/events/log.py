@@ -61,7 +61,7 @@ class EventLog:
     def head(self) -> Cursor | None:
         """Return the cursor of the newest event; None if the log is empty."""
         key = self._transaction.last_key(EVENT_TABLE)
-        return None if key is None else Cursor(time_of(key), len(self._row(key)))
+        return None if key is None else Cursor(time_of(key), len(self.row(key)))
 
     def after(self, cursor: Cursor, rows_max: int) -> list[tuple[Cursor, bytes]]:
         """Return the next events in order; none at the end of the log. No row is added once there are `rows_max` events.
@@ -88,10 +88,12 @@ class EventLog:
         This is much faster than `after`, which looks at all unflushed rows.
         """
         time_ns = time_of(key)
-        return [(Cursor(time_ns, place), stored) for place, stored in enumerate(self._row(key), 1)]
+        return [(Cursor(time_ns, place), stored) for place, stored in enumerate(self.row(key), 1)]
 
-    def _row(self, key: bytes) -> list[bytes]:
+    def row(self, key: bytes) -> list[bytes]:
+        """Return the events of a row like `at`, without their cursors."""
         encrypted = self._transaction.get(key)
         if encrypted is None:
             return []
-        return [stored for stored in _decode_row(self._barrier.decrypt_record(key, encrypted)) if stored != START]
+        events = _decode_row(self._barrier.decrypt_record(key, encrypted))
+        return [stored for stored in events if stored != START] if START in events else events

@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
+from contextlib import suppress
 from time import perf_counter
 from typing import Any, Final
 
@@ -42,6 +43,8 @@ UNREAD_ROWS_MAX: Final = 8192
 """If the live reader lags by more, its subscribers catch up from the log."""
 PIECE_EVENTS: Final = 128
 """Events that are read at once for subscribers that are behind."""
+SKIPPED_ROWS_MAX: Final = 64
+"""Rows without subscribers that are passed in one step."""
 STEPS_AT_ONCE: Final = 128
 SECONDS_AT_ONCE: Final = 0.002
 PAUSE_SECONDS_MAX: Final = 0.05
@@ -229,14 +232,34 @@ class Hub(Owner):
 
     def _live_steps(self) -> Iterator[None]:
         while self._unread and not self._has_lost_track:
-            yield from self._read_row(self._unread[0])
-            self._unread.popleft()
+            yield from self._check_access()
+            if self._skip_unwanted_rows():
+                yield
+            else:
+                yield from self._read_row(self._unread[0])
+                self._unread.popleft()
             if self._beating:
                 yield from self._beat()
         if self._has_lost_track:
             self._find_track()
         yield from self._check_access()
         yield from self._beat()
+
+    def _skip_unwanted_rows(self) -> bool:
+        """Pass the next rows for which the index has nobody; tell whether there were any. Most rows end here."""
+        view, unread, find = self._view(), self._unread, self._index.find
+        row_at, skipped = EventLog(view).row, None
+        with suppress(Sealed):  # `_notice` handles that
+            for _ in range(min(len(unread), SKIPPED_ROWS_MAX)):
+                row = row_at(unread[0])
+                if len(row) != 1 or (found := opened(view, row[0])) is None:
+                    break
+                if find(found[0].namespace.path + found[1].path, found[1].type):
+                    break
+                skipped = unread.popleft()
+        if skipped is not None:
+            self._position = Cursor(time_of(skipped), 1)
+        return skipped is not None
 
     def _read_row(self, key: bytes) -> Iterator[None]:
         view = self._view()

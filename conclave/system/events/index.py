@@ -91,7 +91,11 @@ class PatternIndex(Generic[T]):
                 for length in branch.lengths:
                     if length <= len(segment) and (by_types := branch.members.get(segment[:length])):
                         found.update(*(members for types, members in by_types.items() if has_type(types, event_type)))
-                deeper += [branch.below[name] for name in {segment, "+"} if name in branch.below]
+                below = branch.below
+                if segment in below:
+                    deeper.append(below[segment])
+                if "+" in below and segment != "+":
+                    deeper.append(below["+"])
             if not deeper:
                 break
             branches = deeper

@@ -440,7 +440,13 @@ class Overlay:
         """
         callbacks = self._write_set_callbacks if prefix is None else self._key_callbacks.setdefault(prefix, [])
         callbacks.append(callback)
-        return lambda: callbacks.remove(callback)
+
+        def unsubscribe() -> None:
+            callbacks.remove(callback)
+            if prefix is not None and not callbacks:
+                del self._key_callbacks[prefix]
+
+        return unsubscribe
 
     def journal(self, prefix: bytes) -> set[bytes]:
         """Return a set that receives the keys under a 16-byte prefix whose changes are committed from now on.

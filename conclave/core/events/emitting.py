@@ -13,7 +13,7 @@ from msgspec import Struct
 from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.view import StateView
-from conclave.storage.state.event_rows import RECORDING_KEY
+from conclave.storage.state.event_rows import EVENT_TABLE, RECORDING_KEY, TOPIC_BYTES
 
 START: Final = b""
 """In place of an event: gives an empty log a row, so that there is a cursor."""
@@ -36,6 +36,11 @@ class Event(Struct, frozen=True, array_like=True, gc=False):
     mount_path: str = ""
     mount_type: str = ""
     mount_accessor: str = ""
+
+    @property
+    def directory(self) -> str:
+        """The path up to its last slash."""
+        return self.path[: self.path.rfind("/") + 1]
 
     def full_metadata(self) -> dict[str, str]:
         """Return the metadata for clients, with the fields of Vault's format that need not be stored."""
@@ -84,8 +89,9 @@ def stored_form(
         event = Event(event_type, path, texts)
     else:
         event = Event(event_type, mount.path + path, texts, mount.path, mount.engine_key, mount.accessor)
-    encoded, cipher = _encode(event), view.cipher
-    return _encode((view.namespace.id, encoded if cipher is None else cipher.encrypt(_LOCATION, encoded)))
+    encoded, cipher, namespace_id = _encode(event), view.cipher, view.namespace.id
+    topic = view.barrier.child_key(EVENT_TABLE, _encode((namespace_id, event.directory, event_type)))[-TOPIC_BYTES:]
+    return topic + _encode((namespace_id, encoded if cipher is None else cipher.encrypt(_LOCATION, encoded)))
 
 
 def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
@@ -94,7 +100,7 @@ def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
     Raises:
         Sealed: this node lacks the key of the namespace.
     """
-    namespace_id, encoded = _decode_stored(stored)
+    namespace_id, encoded = _decode_stored(stored[TOPIC_BYTES:])
     view = root.of(namespace_id)
     if view is None:
         return None
@@ -104,7 +110,7 @@ def opened(root: StateView, stored: bytes) -> tuple[StateView, Event] | None:
 
 def namespace_of(root: StateView, stored: bytes) -> Namespace | None:
     """Return the namespace of a stored event, without needing its key; None if it has been deleted."""
-    return root.namespaces.get(_decode_stored(stored)[0])
+    return root.namespaces.get(_decode_stored(stored[TOPIC_BYTES:])[0])
 
 
 def is_recording(view: StateView) -> bool:

@@ -31,7 +31,7 @@ from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachi
 from conclave.cluster.waiting import to_the_end
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import Full, StorageError
-from conclave.storage.state.event_rows import EVENT_TABLE, ROW_OVERHEAD_BYTES, end_of, row_key, time_of
+from conclave.storage.state.event_rows import EVENT_TABLE, ROW_OVERHEAD_BYTES, TOPIC_BYTES, end_of, row_key, time_of
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import Stage, WriteSet
@@ -251,7 +251,7 @@ class ReplicatedState(StateMachine):
         row, (time_ns, end_bytes) = msgpack.encode(events), self._last_row
         time_ns = max(write_set.time_ns, self.overlay.now_ns + 1, time_ns + 1)
         end_bytes += len(row) + ROW_OVERHEAD_BYTES
-        key = row_key(time_ns, end_bytes)
+        key = row_key(time_ns, end_bytes, events[0][:TOPIC_BYTES] if len(events) == 1 else b"")
         puts = [*write_set.puts, (key, self.encrypt_record(key, row))]
         self._propose(WriteSet(time_ns, puts, write_set.deletes, write_set.request_id, write_set.response), done)
         self._last_row = time_ns, end_bytes

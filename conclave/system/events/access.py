@@ -5,7 +5,7 @@ groups, policies, namespaces. Its result holds until one of these changes, or so
 nothing, and yet each change applies to the next event.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 from os.path import commonprefix
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -25,7 +25,6 @@ from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import NotFound, permission_denied
 from conclave.storage.state.overlay import PREFIX_BYTES, Overlay
 from conclave.storage.state.transaction import Transaction
-from conclave.storage.state.writeset import WriteSet
 
 T = TypeVar("T")
 
@@ -93,29 +92,42 @@ class Checker:
 
 
 class Dependents(Generic[T]):
-    """Who depends on which records."""
+    """Who depends on which records. It follows only their directories, so other writes cost nothing.
 
-    def __init__(self) -> None:
-        self._by_key: dict[bytes, set[T]] = {}
+    Args:
+        on_changed: gets those whose records an entry has changed.
+    """
+
+    def __init__(self, overlay: Overlay, on_changed: Callable[[set[T]], None]) -> None:
+        self._overlay = overlay
+        self._on_changed = on_changed
+        self._by_directory: dict[bytes, dict[bytes, set[T]]] = {}
+        self._unsubscribe: dict[bytes, Callable[[], None]] = {}
 
     def add(self, member: T, keys: Collection[bytes]) -> None:
         for key in keys:
-            self._by_key.setdefault(key, set()).add(member)
+            directory = key[:PREFIX_BYTES]
+            if directory not in self._by_directory:
+                self._by_directory[directory] = {}
+                self._unsubscribe[directory] = self._overlay.subscribe(directory, self._changed)
+            self._by_directory[directory].setdefault(key, set()).add(member)
 
     def remove(self, member: T, keys: Collection[bytes]) -> None:
         for key in keys:
-            self._by_key[key].remove(member)
-            if not self._by_key[key]:
-                del self._by_key[key]
+            directory = key[:PREFIX_BYTES]
+            by_key = self._by_directory[directory]
+            by_key[key].remove(member)
+            if not by_key[key]:
+                del by_key[key]
+            if not by_key:
+                del self._by_directory[directory]
+                self._unsubscribe.pop(directory)()
 
-    def of(self, write_set: WriteSet) -> set[T]:
-        """Return those whose records an entry has changed."""
-        by_key = self._by_key
-        found: set[T] = set()
-        for key in [key for key, _ in write_set.puts] + write_set.deletes:
-            if key in by_key or key[:PREFIX_BYTES] in by_key:
-                found.update(by_key.get(key, ()), by_key.get(key[:PREFIX_BYTES], ()))
-        return found
+    def _changed(self, _index: int, key: bytes) -> None:
+        directory = key[:PREFIX_BYTES]
+        by_key = self._by_directory.get(directory, {})
+        if key in by_key or directory in by_key:
+            self._on_changed({*by_key.get(key, ()), *by_key.get(directory, ())})
 
 
 class _NotingTransaction(Transaction):

@@ -1,6 +1,7 @@
 """The subscribers of one node, and the tasks that serve them. Without subscribers, nothing runs.
 
 * *Live* subscribers share one reader, which the feed wakes. It decodes each event once, and finds them by an index.
+  It remembers the topics that the index has nobody for; their rows are not even decrypted.
 * Subscribers that are *behind* share a second reader. It pauses between pieces of the log, and waits for their connections.
 * Two timers run every second: one confirms that this node has a majority and keeps the recording on; one starts heartbeats.
 
@@ -18,6 +19,7 @@ from typing import Any, Final
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
+from conclave.core.context.caches import bounded_put
 from conclave.core.events.emitting import namespace_of, opened
 from conclave.core.events.log import Cursor, CursorExpired, EventLog
 from conclave.core.local_node import VAULT_IS_SEALED, Event
@@ -26,8 +28,7 @@ from conclave.core.node.runner import STOPPING
 from conclave.core.node.vault import Vault
 from conclave.core.state.view import AREA_UNSEALED, StateView
 from conclave.sdk.errors import Gone, RequestError, Sealed, TooManyRequests, Unavailable, forget_frames, kind_of
-from conclave.storage.state.event_rows import EVENT_TABLE, time_of
-from conclave.storage.state.writeset import WriteSet
+from conclave.storage.state.event_rows import EVENT_TABLE, time_of, topic_of
 from conclave.system.events.access import NEVER_NS, Checker, Dependents
 from conclave.system.events.formats import source_of
 from conclave.system.events.index import PatternIndex
@@ -45,6 +46,7 @@ PIECE_EVENTS: Final = 128
 """Events that are read at once for subscribers that are behind."""
 SKIPPED_ROWS_MAX: Final = 64
 """Rows without subscribers that are passed in one step."""
+TOPICS_MAX: Final = 16_384
 STEPS_AT_ONCE: Final = 128
 SECONDS_AT_ONCE: Final = 0.002
 PAUSE_SECONDS_MAX: Final = 0.05
@@ -70,7 +72,8 @@ class Hub(Owner):
         self._checker = Checker(node)
         self._subscribers: dict[Subscriber, int] = {}  # with the tick of their heartbeats
         self._index: PatternIndex[Subscriber] = PatternIndex()
-        self._dependents: Dependents[Subscriber] = Dependents()
+        self._is_wanted: dict[bytes, bool] = {}  # by topic, until the index changes
+        self._dependents: Dependents[Subscriber] = Dependents(node.store.overlay, self._records_changed)
         self._stale: set[Subscriber] = set()  # their access must be checked again
         self._next_expiry_ns = NEVER_NS
         self._behind: set[Subscriber] = set()
@@ -142,6 +145,7 @@ class Hub(Owner):
 
     def _file(self, subscriber: Subscriber) -> None:
         self._index.put(subscriber, subscriber.paths(), subscriber.wish.selection.types)
+        self._is_wanted.clear()
         self._dependents.add(subscriber, subscriber.access.read)
         self._next_expiry_ns = min(self._next_expiry_ns, subscriber.access.until_ns)
 
@@ -158,7 +162,6 @@ class Hub(Owner):
         self._start_at_head()
         self._stops = [
             overlay.subscribe(EVENT_TABLE, self._row_changed),
-            overlay.subscribe(None, self._entry_applied),
             node.subscribe(Event.STATE_REPLACED, self._state_replaced),
             node.subscribe(Event.SEAL_CHANGED, lambda: self._end(self._subscribers, Sealed(VAULT_IS_SEALED))),
         ]
@@ -191,15 +194,17 @@ class Hub(Owner):
             return
         if time_ns == self._newest_ns or len(self._unread) >= UNREAD_ROWS_MAX:  # the first: the recording has stopped
             self._has_lost_track = True
-        else:
+        elif self._unread or self._stale or time_ns >= self._next_expiry_ns or self._is_wanted.get(topic_of(key), True):
             self._newest_ns = time_ns
             self._unread.append(key)
+        else:
+            self._newest_ns, self._position = time_ns, Cursor(time_ns, 1)
+            return
         self._has_work.set()
 
-    def _entry_applied(self, _index: int, write_set: WriteSet) -> None:
-        if affected := self._dependents.of(write_set):
-            self._stale |= affected
-            self._has_work.set()
+    def _records_changed(self, affected: set[Subscriber]) -> None:
+        self._stale |= affected
+        self._has_work.set()
 
     def _state_replaced(self) -> None:
         self._stale.update(self._subscribers)
@@ -246,20 +251,29 @@ class Hub(Owner):
         yield from self._beat()
 
     def _skip_unwanted_rows(self) -> bool:
-        """Pass the next rows for which the index has nobody; tell whether there were any. Most rows end here."""
-        view, unread, find = self._view(), self._unread, self._index.find
-        row_at, skipped = EventLog(view).row, None
+        """Pass the next rows for which the index has nobody; tell whether there were any."""
+        view, unread, skipped = self._view(), self._unread, None
         with suppress(Sealed):  # `_notice` handles that
             for _ in range(min(len(unread), SKIPPED_ROWS_MAX)):
-                row = row_at(unread[0])
-                if len(row) != 1 or (found := opened(view, row[0])) is None:
-                    break
-                if find(found[0].namespace.path + found[1].path, found[1].type):
+                topic = topic_of(unread[0])
+                if not topic or (self._is_wanted.get(topic, True) and self._has_candidates(view, unread[0])):
                     break
                 skipped = unread.popleft()
         if skipped is not None:
             self._position = Cursor(time_of(skipped), 1)
         return skipped is not None
+
+    def _has_candidates(self, root: StateView, key: bytes) -> bool:
+        """Whether somebody may want a row with one event. Also note whether somebody may want its topic."""
+        row = EventLog(root).row(key)
+        found = opened(root, row[0]) if row else None
+        if found is None:
+            return True  # `_read_row` handles a row or a namespace that is gone.
+        home, event, topic = found[0].namespace.path, found[1], topic_of(key)
+        if topic not in self._is_wanted:
+            is_wanted = self._index.has_members_in(home + event.directory, event.type)
+            bounded_put(self._is_wanted, topic, is_wanted, TOPICS_MAX)
+        return bool(self._index.find(home + event.path, event.type))
 
     def _read_row(self, key: bytes) -> Iterator[None]:
         view = self._view()

@@ -101,6 +101,14 @@ class PatternIndex(Generic[T]):
             branches = deeper
         return found
 
+    def has_members_in(self, directory: str, event_type: str) -> bool:
+        """Whether `find` has a result for some name in a directory ("a/b/")."""
+        branches = [self._root]
+        for segment in directory.split("/")[:-1]:
+            branches = [branch.below[name] for branch in branches for name in {segment, "+"} if name in branch.below]
+        patterns = (types for branch in branches for by_types in branch.members.values() for types in by_types)
+        return any(has_type(types, event_type) for types in patterns) or bool(self.find(directory, event_type))
+
 
 def narrowness(paths: Collection[str]) -> float:
     """Estimate how few paths a set of patterns finds: the literal characters of the widest one."""

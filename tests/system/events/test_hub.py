@@ -252,3 +252,17 @@ async def test_a_subscription_is_audited_once(tmp_path, uses):
 
     records = [json.loads(line) for line in log.read_text().splitlines()]
     assert [each["type"] for each in records if "events" in each["request"].get("path", "")] == ["request", "response"]
+
+
+@on_loop
+async def test_a_directory_that_nobody_wanted_reaches_a_later_subscriber():
+    async with started_vault() as fake:
+        first = await subscribe(fake, token=await new_token(fake, ROUTE + rule("secret/data/app/*")))
+        await put(fake, "other/a")
+        await put(fake, "other/b")
+
+        second = await subscribe(fake, token=await new_token(fake, ROUTE + rule("secret/data/other/c")))
+        for name in ("other/a", "other/c", "app/d"):
+            await put(fake, name)
+
+        assert (first.paths, second.paths) == (["secret/data/app/d"], ["secret/data/other/c"])

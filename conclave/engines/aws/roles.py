@@ -28,7 +28,7 @@ from conclave.sdk.formats import Seconds, clean_value
 IAM_USER: Final = "iam_user"
 ASSUMED_ROLE: Final = "assumed_role"
 FEDERATION_TOKEN: Final = "federation_token"  # noqa: S105  # the name of a type
-SESSION_TOKEN: Final = "session_token"  # noqa: S105
+SESSION_TOKEN: Final = "session_token"  # noqa: S105  # likewise
 POLICY_CHARACTERS_MAX: Final = 65_536
 """With white space. AWS accepts 2,048 characters without it."""
 ITEMS_MAX: Final = 50

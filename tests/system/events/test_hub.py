@@ -261,7 +261,7 @@ async def test_a_directory_that_nobody_wanted_reaches_a_later_subscriber():
         await put(fake, "other/a")
         await put(fake, "other/b")
 
-        second = await subscribe(fake, token=await new_token(fake, ROUTE + rule("secret/data/other/c")))
+        second = await subscribe(fake, token=await new_token(fake, ROUTE + rule("secret/data/other/c"), name="second"))
         for name in ("other/a", "other/c", "app/d"):
             await put(fake, name)
 

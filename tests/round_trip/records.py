@@ -666,6 +666,7 @@ SYSTEM_RECORDS = {
         "events/webhooks/a",
         {"url": "$outside/in"},
         samples={"url": "$outside/other", "filter": 'operation == "write"'},
+        unread={"replace_writers"},
     ),
     "sys: internal/counters/config": setting(
         "internal/counters/config", samples={"enabled": "enable", "retention_months": 50}

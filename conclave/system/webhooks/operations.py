@@ -65,6 +65,9 @@ class WebhookWrite(Struct):
     ca_cert: Annotated[
         str | None, Meta(description="The authorities of the receiver, in PEM; by default the system's."), MULTILINE
     ] = None
+    replace_writers: Annotated[
+        bool, Meta(description="Make this token the only writer, so that the receiver gets all events that it may see.")
+    ] = False
 
 
 class SecretRotation(Struct):
@@ -147,7 +150,7 @@ class WebhookOperations(Engine):
         if ctx.token_record and may_see_nothing(ctx.view, ctx.token_record, self.lifecycle.vault.pipeline.caches):
             ctx.warn('this token has the capability "subscribe" on no path, so the webhook gets no events')
         if len(webhook.writers) > 1:
-            ctx.warn("the webhook gets only events that all its writers may see; send its url, too, to replace them")
+            ctx.warn("the webhook gets only events that all its writers may see; replace_writers=true replaces them")
 
     def _changed(self, ctx: RequestContext, before: Webhook | None, body: WebhookWrite) -> Webhook:
         """Return a webhook with the fields of a request, or raise `InvalidRequest`."""
@@ -164,9 +167,10 @@ class WebhookOperations(Engine):
         elif f"//{HIDDEN}@" in url or url.endswith(f"?{HIDDEN}"):
             raise InvalidRequest(f"url has {HIDDEN} in place of its login or query; send the complete URL")
         Url.parse(url).check(self.webhooks.rules)
+        keeps_writers = url == before.url and not body.replace_writers
         webhook = structs.replace(
             before,
-            writers=with_writer(before.writers if body.url is None else [], ctx.token_record),
+            writers=with_writer(before.writers if keeps_writers else [], ctx.token_record),
             url=url,
             event_types=_cleaned(body.event_types, before.event_types) or ["*"],
             paths=_cleaned(body.paths, before.paths),

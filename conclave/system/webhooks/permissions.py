@@ -3,8 +3,9 @@
 A webhook keeps the names of all policies of a writer's token, because a subset could lack a rule that denies. Their
 documents, and the policies of the writer's entity, are read at each delivery. `Webhook.policies` can only narrow that.
 
-A write with a URL replaces the writers, so that the new receiver does not get their events. Any other write adds its
-writer, so that neither it nor the owner of the receiver gains the other's permissions.
+A new URL replaces the writers, so that the new receiver does not get their events; so does `replace_writers`. Any other
+write adds its writer, so that neither it nor the owner of the receiver gains the other's permissions. That includes a
+write of the same URL, because forms and scripts send back all that they have read.
 """
 
 from typing import Final
@@ -24,7 +25,7 @@ def with_writer(writers: list[Writer], token: TokenRecord) -> list[Writer]:
     new = Writer(token.namespace_id, token.policies, token.entity_id, token.display_name)
     others = [each for each in writers if _token_of(each) != _token_of(new)]
     if len(others) >= WRITERS_MAX:
-        raise InvalidRequest(f"a webhook has at most {WRITERS_MAX} writers; send its url, too, to replace them")
+        raise InvalidRequest(f"a webhook has at most {WRITERS_MAX} writers; replace_writers=true replaces them")
     return [*others, new]
 
 
@@ -36,7 +37,9 @@ def acls_of(webhook: Webhook, view: StateView, caches: Caches) -> list[Acl]:
     """
     tokens = [_token_of(writer) for writer in webhook.writers]
     if not all(caches.rights_of_token(view, token).is_good for token in tokens):
-        raise PermissionDenied("the entity of a writer is disabled or deleted; write the webhook's url again")
+        raise PermissionDenied(
+            "the entity of a writer is disabled or deleted; write the webhook with replace_writers=true"
+        )
     if webhook.policies:
         tokens.append(_token_of(Writer(view.namespace.id, webhook.policies, "", "")))
     return [caches.acl(view, token) for token in tokens]

@@ -189,15 +189,18 @@ def test_waiting_events_get_the_current_policies_of_a_later_writer(stand):
     assert stand.names_up_to("c") == ["c"]
 
 
-def test_only_a_write_with_the_url_replaces_the_earlier_writers(stand):
+@pytest.mark.parametrize("is_moved", [True, False])
+def test_only_a_new_url_or_an_explicit_request_replaces_the_earlier_writers(stand, is_moved):
     stand.policy("manage", MANAGE + "\n" + subscribe("a"))
     stand.create(token=stand.vault.new_token(policies=["manage"]).client_token)
 
     assert "all its writers" in stand.vault.write(HOOK, {"paths": "*"}).warnings[0]
+    assert "all its writers" in stand.vault.write(HOOK, {"url": stand.vault.data(HOOK)["url"]}).warnings[0]
     stand.put("hidden", "a")
     assert stand.names_up_to("a") == ["a"]
 
-    assert is_done(stand.vault.write(HOOK, {"url": stand.receiver.url}))
+    fields = {"url": stand.receiver.url + "?moved"} if is_moved else {"replace_writers": True}
+    assert is_done(stand.vault.write(HOOK, fields))
     stand.put("b")
     assert stand.names_up_to("b") == ["a", "b"]
 

@@ -190,6 +190,7 @@ def _change(frame: Frame) -> Change:
     try:
         data = json_object(frame.data.encode())["data"]
         metadata = data["event"]["metadata"]
-        return Change(frame.id, data["event_type"], metadata["path"], data.get("namespace", ""), metadata, frame.data)
-    except (KeyError, TypeError):
+        path = metadata.get("data_path") or metadata["path"]
+        return Change(frame.id, data["event_type"], path, data.get("namespace", ""), metadata, frame.data)
+    except (AttributeError, KeyError, TypeError):
         raise ServerError("the server has sent an event in an unknown format") from None

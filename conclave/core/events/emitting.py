@@ -18,6 +18,13 @@ from conclave.storage.state.event_rows import EVENT_TABLE, RECORDING_KEY, TOPIC_
 START: Final = b""
 """In place of an event: gives an empty log a row, so that there is a cursor."""
 _LOCATION: Final = b"event"
+_KV_ROUTES: Final = {
+    "kv-v2/delete": "delete/",
+    "kv-v2/undelete": "undelete/",
+    "kv-v2/destroy": "destroy/",
+    "kv-v2/metadata-delete": "metadata/",
+}
+"""For these types, Vault's `metadata.path` has the route of the request in place of `data/`."""
 
 
 class Event(Struct, frozen=True, array_like=True, gc=False):
@@ -46,8 +53,9 @@ class Event(Struct, frozen=True, array_like=True, gc=False):
         """Return the metadata for clients, with the fields of Vault's format that need not be stored."""
         operation = self.type.partition("/")[2]
         modified = "false" if operation.endswith("-fail") else "true"
+        route = _KV_ROUTES.get(self.type) if self.mount_type == "kv-v2" else None
         return {
-            "path": self.path,
+            "path": self.mount_path + route + self.path.removeprefix(f"{self.mount_path}data/") if route else self.path,
             "data_path": self.path,
             "operation": operation,
             "modified": modified,

@@ -266,3 +266,22 @@ async def test_a_directory_that_nobody_wanted_reaches_a_later_subscriber():
             await put(fake, name)
 
         assert (first.paths, second.paths) == (["secret/data/app/d"], ["secret/data/other/c"])
+
+
+@on_loop
+async def test_changes_of_versions_show_vaults_path_and_are_selected_by_their_data_path():
+    async with started_vault() as fake:
+        await fake.write("sys/mounts/data/kv", {"type": "kv-v2"})
+        await put(fake, "data/a", mount="data/kv")
+        token = await new_token(fake, ROUTE + rule("data/kv/data/*"))
+        listener = await subscribe(fake, token=token, paths=["data/kv/data/data/a"])
+
+        await fake.delete("data/kv/data/data/a")
+        for route in ("undelete", "delete", "destroy"):
+            await fake.write(f"data/kv/{route}/data/a", {"versions": [1]})
+        await fake.delete("data/kv/metadata/data/a")
+        await settle()
+
+    routes = ["data", "undelete", "delete", "destroy", "metadata"]
+    assert listener.paths == [f"data/kv/{route}/data/a" for route in routes]
+    assert {each["data"]["event"]["metadata"]["data_path"] for each in listener.events} == {"data/kv/data/data/a"}

@@ -473,7 +473,7 @@ class Overlay:
         for on_write_set in tuple(self._write_set_callbacks):
             on_write_set(index, write_set)
         followed = self._key_callbacks
-        for key in [key for key, _ in write_set.puts] + write_set.deletes:
+        for key in write_set.deletes + [key for key, _ in write_set.puts]:  # so an entry's row of events comes last
             if key[:PREFIX_BYTES] in followed:
                 for on_key in tuple(followed[key[:PREFIX_BYTES]]):
                     on_key(index, key)

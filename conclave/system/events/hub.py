@@ -194,13 +194,17 @@ class Hub(Owner):
             return
         if time_ns == self._newest_ns or len(self._unread) >= UNREAD_ROWS_MAX:  # the first: the recording has stopped
             self._has_lost_track = True
-        elif self._unread or self._stale or time_ns >= self._next_expiry_ns or self._is_wanted.get(topic_of(key), True):
+        elif not self._is_idle(time_ns) or self._is_wanted.get(topic_of(key), True):
             self._newest_ns = time_ns
             self._unread.append(key)
         else:
             self._newest_ns, self._position = time_ns, Cursor(time_ns, 1)
             return
         self._has_work.set()
+
+    def _is_idle(self, time_ns: int) -> bool:
+        """Whether the live reader has passed all earlier rows, and the index is current."""
+        return not (self._unread or self._stale or self._has_lost_track) and time_ns < self._next_expiry_ns
 
     def _records_changed(self, affected: set[Subscriber]) -> None:
         self._stale |= affected

@@ -277,3 +277,32 @@ async def test_a_subscriber_gets_exactly_the_paths_that_its_token_may_see(seed):
 
     assert any(expected)
     assert [each.paths for each in listeners] == expected
+
+
+@on_loop
+async def test_the_deletion_of_a_denying_policy_already_applies_to_its_own_event():
+    async with started_vault() as fake:
+        await new_token(fake, rule("sys/policies/acl/*", capabilities=["deny"]), "denying")
+        token = await new_token(fake, ROUTE + rule("sys/policies/acl/*"), policies=["reader", "denying"])
+        await new_token(fake, ROUTE, "other")
+        listener = await subscribe(fake, "*", token=token)
+
+        for name in ("other", "denying"):
+            await fake.delete(f"sys/policies/acl/{name}")
+            await settle()
+
+    assert listener.names == ["denying"]
+
+
+@on_loop
+async def test_the_end_of_a_denying_rule_applies_to_the_next_event():
+    async with started_vault() as fake:
+        ending = fake.store.now_ns() // 10**9 + 20
+        denying = rule("secret/*", capabilities=["deny"]).replace("{", f'{{ expiration = "{ending}"\n')
+        listener = await subscribe(fake, token=await new_token(fake, ALL + denying))
+        await put(fake, "a")
+
+        fake.clock.advance(30)
+        await put(fake, "b")
+
+    assert listener.names == ["b"]

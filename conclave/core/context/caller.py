@@ -26,7 +26,7 @@ def has_sudo(ctx: RequestContext) -> bool:
 def follows_secret(ctx: RequestContext) -> bool:
     """Whether a request reads a secret of kv version 1, and its token may get the events of its changes.
 
-    Version 2 does not count, because Vault Proxy misreads the events of its deleted and destroyed versions.
+    Version 2 does not count, because no test shows that Vault Proxy drops deleted and destroyed versions.
     """
     acl, location = ctx.acl, ctx.plan.location
     if acl is None or ctx.request.operation is not Operation.READ or not is_recording(ctx.view):

@@ -8,7 +8,7 @@ Start with `sender.py`. Each row imports only lower ones; a node without webhook
     sender.py         one webhook's next message, back-off and gaps
     receiver.py       resolves and checks a receiver's address, and calls it
     messages.py       bodies and signatures
-    urls.py           the parts of a receiver's URL
+    urls.py *         the parts of a receiver's URL
     permissions.py *  the events that a webhook may see
     records.py *      what is stored
 """

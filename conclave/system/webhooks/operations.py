@@ -29,6 +29,7 @@ from conclave.system.lifecycle import Lifecycle
 from conclave.system.webhooks.permissions import acls_of, may_see_nothing, with_writer
 from conclave.system.webhooks.records import DIRECTORY, Gap, Secret, Webhook, WebhookStore, progress_of
 from conclave.system.webhooks.service import Webhooks
+from conclave.system.webhooks.urls import Url
 
 NAME_CHARACTERS_MAX: Final = 128
 POLICIES_MAX: Final = 64
@@ -92,8 +93,6 @@ class WebhookOperations(Engine):
     @operation("events/webhooks/{name}", read=True)
     def read_webhook(self, ctx: RequestContext, name: str) -> Response:
         """Show a webhook, without its secret."""
-        from conclave.system.webhooks.urls import Url  # noqa: PLC0415
-
         webhook = _existing(ctx, name)
         return Response(
             {
@@ -155,7 +154,6 @@ class WebhookOperations(Engine):
     def _changed(self, ctx: RequestContext, before: Webhook | None, body: WebhookWrite) -> Webhook:
         """Return a webhook with the fields of a request, or raise `InvalidRequest`."""
         from conclave.system.events.selection import Selection  # noqa: PLC0415
-        from conclave.system.webhooks.urls import Url  # noqa: PLC0415
 
         assert ctx.token_record is not None, "the operation needs a token"
         before = before or Webhook(ctx.random(16).hex(), [Secret(ctx.random(KEY_BYTES))], [])
@@ -225,7 +223,6 @@ class WebhookOperations(Engine):
         """Send one event of the type `webhook/test` now, and show the result. It is not repeated."""
         from conclave.system.webhooks.messages import trial_message  # noqa: PLC0415
         from conclave.system.webhooks.receiver import Receiver  # noqa: PLC0415
-        from conclave.system.webhooks.urls import Url  # noqa: PLC0415
 
         webhook = _existing(ctx, name)
         if webhook.id in self.webhooks.tested:

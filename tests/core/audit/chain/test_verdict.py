@@ -180,7 +180,9 @@ def test_a_log_that_was_saved_again_gets_that_cause(log, save, cause):
     assert cause in finding.detail
 
 
-@pytest.mark.parametrize(("content", "cause"), [(gzip.compress(b"x" * 99)[:-9], "incomplete"), (b"BZh91", "bzip2")])
+@pytest.mark.parametrize(
+    ("content", "cause"), [(gzip.compress(b"x" * 99, mtime=0)[:-9], "incomplete"), (b"BZh91", "bzip2")]
+)
 def test_an_unreadable_file_gets_its_cause(log, content, cause):
     with pytest.raises(TextError, match=cause):
         log[1].verify(content)

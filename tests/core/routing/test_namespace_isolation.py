@@ -111,6 +111,11 @@ def attempts(objects: dict[str, str]) -> Iterator[tuple[Declaration, str, dict[s
                     yield declared, plain, {"role_id": "x", "path": CANARY[::-1], name: text}
 
 
+def is_empty(path: str, response: Response) -> bool:
+    """A route that needs no rule may respond with nothing. A report also repeats the cluster's thresholds."""
+    return not (response.data["findings"] if path == "sys/reports/findings" else response.data)
+
+
 @pytest.mark.parametrize("relation", RELATIONS)
 def test_an_outsider_neither_reads_nor_changes_anything(relation: str) -> None:
     with client() as vault:
@@ -130,10 +135,8 @@ def test_an_outsider_neither_reads_nor_changes_anything(relation: str) -> None:
 
         for declared, path, fields in requests:
             if declared.authenticated:
-                inside = owner.call(
-                    declared, path, fields, token
-                )  # A route that needs no rule may respond with nothing.
-                assert not isinstance(inside, Response) or (declared.is_granted and not inside.data), path
+                inside = owner.call(declared, path, fields, token)
+                assert not isinstance(inside, Response) or (declared.is_granted and is_empty(path, inside)), path
             if path in SLOW_PATHS:
                 continue
             outcome = outsider.call(declared, path, fields, token)

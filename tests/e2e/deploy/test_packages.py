@@ -87,7 +87,9 @@ def test_pip_makes_the_same_package_of_each_form_of_the_source(source: Path, whe
 
 
 def test_a_package_has_every_module_of_every_room(source: Path, wheel: Path) -> None:
-    files = run("git", "ls-files", "*.py", "*.html", "*.css", "*.js", "*.svg", "*.toml", cwd=source).split("\n")
+    files = run(
+        "git", "ls-files", "*.py", "*.html", "*.css", "*.js", "*.svg", "*.toml", "*.json", "*.yaml", cwd=source
+    ).split("\n")
     rooms = {link.name for link in (source / "conclave").iterdir() if link.is_symlink()}
     front = {name for name in files if name.startswith("conclave/")}
 

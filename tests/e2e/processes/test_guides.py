@@ -19,7 +19,7 @@ EXPECTED = {
     "auth/tokens.md": ["revoked on every node", "hvb.", "s3cret", "ssh/creds/otp/"],
     "clients/terraform.md": ["correct-horse", '"key":"abc"'],
     "operate/quotas.md": ["max_leases 5000"],
-    "secrets/kv.md": ["first", "read it again, then retry", "owner:ops", "from-dotenv", "from-manifest", "plain"],
+    "secrets/kv.md": ["first", "read it again, then retry", "team:ops", "from-dotenv", "from-manifest", "plain"],
     "secrets/mounts.md": ["Active clients"],
     "secrets/totp.md": ["valid true"],
 }

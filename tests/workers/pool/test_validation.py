@@ -355,7 +355,7 @@ def test_the_rejection_of_an_overloaded_leader_is_recorded(worker, tmp_path):
 
 @pytest.mark.parametrize(("operation", "path"), [(Operation.UPDATE, PATH), (Operation.READ, "secret/data/first")])
 def test_a_request_that_no_device_records_is_rejected(worker, tmp_path, monkeypatch, operation, path):
-    def fail(*_):
+    def fail(*_, **__):
         raise DeviceFailed("the disk is full")
 
     worker.audit(tmp_path / "log")

@@ -4,6 +4,7 @@ import pytest
 from msgspec import inspect
 
 from conclave.api.ui.pages.declared.outline import outline_of
+from conclave.formats.address_rules import AddressRules
 from conclave.sdk import Response
 from conclave.sdk.fields.descriptions import fields_of
 from tests.clients import client
@@ -45,6 +46,7 @@ class Filled(Trial):
 
     def __init__(self, vault, name, address):
         self.mount, record = name.partition(":")[0], RECORDS[name]
+        vault.fake.pipeline.engines["system"].webhooks.rules = AddressRules(["127.0.0.1"])
         super().__init__(vault, self.mount, record, address)
         samples = SAMPLES | record.samples | dict.fromkeys(PLANTED, SECRET)
         assert isinstance(self._write({}), Response)

@@ -29,7 +29,7 @@ class Run:
         self._new_mac = keyed_hash(key).copy
         self._new_digest = sha256(prefix).copy
         self._prefix_bytes = len(prefix)
-        self._hashed = f'%b,"chain":"{start.log}.{node_tag(start.node_id)}.{start.run}.%d.%d.%b.'.encode()
+        self._field = f',"chain":"{start.log}.{node_tag(start.node_id)}.{start.run}.%d.%d.%b.'.encode()
         self._last = self._due = (0, link_to(previous))  # number and MAC
 
     def write(self, device: Device, line: bytes, *, is_verification: bool = False) -> None:
@@ -39,13 +39,12 @@ class Run:
             DeviceFailed: the record is not part of the run.
         """
         number, previous = self._last
-        members = line[:-2]
-        hashed = self._hashed % (members, number + 1, self._prefix_bytes + len(members), previous)
+        hashed = line[:-2] + self._field % (number + 1, self._prefix_bytes + len(line) - 2, previous)
         digest, keyed = self._new_digest(), self._new_mac()
         digest.update(hashed)
         keyed.update(digest.digest())
         mac = keyed.hexdigest().encode()
-        device.write(b'%b%b"}\n' % (hashed, mac))
+        device.write(b"".join((hashed, mac, b'"}\n')))  # Formatting would copy the record twice.
         self._last = (number + 1, mac)
         if not is_verification:
             self._due = self._last

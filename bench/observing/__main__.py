@@ -26,7 +26,7 @@ def main() -> None:
     parser = results.new_parser("bench.observing", __doc__)
     parser.add_argument("--figures", nargs="+", choices=FIGURES, default=list(FIGURES), help="(all)")
     parser.add_argument("--workers", default=workers, help=f"of each node ({workers})")
-    parser.add_argument("--rounds", type=int, default=60, help="rounds, in which the two sides alternate (60)")
+    parser.add_argument("--rounds", type=int, default=120, help="rounds, in which the two sides alternate (120)")
     parser.add_argument("--seconds", type=float, default=0.25, help="length of each side's load in a round (0.25)")
     parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     arguments = parser.parse_args()

@@ -1,4 +1,4 @@
-"""Audited reads with and without the option `chain`, on one cluster whose device is replaced before each measurement."""
+"""Audited reads with and without the option `chain`, on one cluster whose device is replaced between the two sides."""
 
 from functools import partial
 from typing import Final

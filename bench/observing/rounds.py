@@ -35,7 +35,7 @@ class Side(NamedTuple):
     Attributes:
         node: gets the requests; by default the leader.
         token: by default the root token.
-        switch: called before each of the side's measurements.
+        switch: called when the side's turn begins. A repeated call could start work, such as a flush, within a measurement.
     """
 
     cluster: Cluster
@@ -86,9 +86,13 @@ def compare(name: str, off: Side, on: Side, plan: Plan, *, cost_max: float) -> l
     """Return the requests per second, of which `on` may lose the share `cost_max`, and the CPU time for each request."""
     without: list[_Sample] = []
     beside: list[_Sample] = []
+    current: Side | None = None
     for number in range(WARM_UP_ROUNDS + plan.rounds):
         turns = ((off, without), (on, beside))
         for side, samples in reversed(turns) if number % 2 else turns:
+            if side is not current:
+                current = side
+                side.switch()
             samples.append(_sample(side, plan.seconds))
     (off_rates, off_cpu), (on_rates, on_cpu) = (zip(*each[WARM_UP_ROUNDS:], strict=True) for each in (without, beside))
     return [
@@ -108,7 +112,6 @@ def _sample(side: Side, seconds: float) -> _Sample:
 
 
 def _measured(side: Side, seconds: float) -> _Sample:
-    side.switch()
     address = (side.node or side.cluster.leader).address
     options = LoadOptions(CONNECTIONS, math.ceil(seconds) + 1)
     before = _cpu_seconds(side.cluster)

@@ -84,8 +84,11 @@ class Table:
             StoreMisconfigured: the table cannot be created or used.
             StoreError: the server is not writable.
         """
+        was_seen = self._was_seen  # Another connection may create the table during the inspection.
         found = await self._inspect(connection)
         if found["schema"] is None:
+            if was_seen:  # A restore may have dropped it, and would fail on a new one.
+                raise StoreMisconfigured(failures.TABLE_GONE)
             await self._create(connection)
             found = await self._inspect(connection)
         self._check(found)
@@ -106,8 +109,6 @@ class Table:
         return found
 
     async def _create(self, connection: asyncpg.Connection) -> None:
-        if self._was_seen:  # A restore may have dropped it, and would fail on a new one.
-            raise StoreMisconfigured(failures.TABLE_GONE)
         if not self._may_create:
             raise StoreMisconfigured(f"the table {self._name} does not exist, and skip_create_table is set")
         # Which of these errors the slower of two nodes gets depends on how far the other one is.

@@ -8,6 +8,7 @@ remove-peer).
 Every method is called on the event loop; nothing here blocks.
 """
 
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import Enum
 from typing import Protocol
@@ -76,6 +77,21 @@ class LogPosition(Struct, frozen=True, gc=False):
     index: int
 
 
+class OpenEntry(ABC):
+    """A proposed entry that takes further writes until the replica needs its data.
+
+    Attributes:
+        count: its writes so far.
+    """
+
+    __slots__ = ("count",)
+    count: int
+
+    @abstractmethod
+    def close(self) -> bytes:
+        """End the entry, and return its data. It does not raise."""
+
+
 class Replica(Protocol):
     """One node's part in a replicated log."""
 
@@ -91,14 +107,14 @@ class Replica(Protocol):
     def term(self) -> int:
         """The current Raft term."""
 
-    def propose(self, data: bytes) -> LogPosition:
+    def propose(self, data: bytes | OpenEntry) -> LogPosition:
         """Append one entry to the log.
 
         The state machine learns the outcome through `applied` at the position's index: committed if the term is the
         same, else not.
 
         Args:
-            data: 1 byte to 1 MiB, opaque.
+            data: 1 byte to 1 MiB, opaque. An open entry is closed after this call, at the latest by the next one.
 
         Raises:
             NotLeader: this node does not lead; nothing was proposed.

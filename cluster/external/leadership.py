@@ -18,12 +18,13 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
+from conclave.cluster.entry_queue import EntryQueue, known_bytes
 from conclave.cluster.errors import NotLeader, Overloaded
 from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import Batch, Head
 from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX
 from conclave.cluster.external.timing import StoreTiming
-from conclave.cluster.replica import LogPosition
+from conclave.cluster.replica import LogPosition, OpenEntry
 from conclave.cluster.replication.proposals import UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX
 
 ENTRY_OVERHEAD_BYTES: Final = 5
@@ -69,8 +70,7 @@ class Leadership:
         self._committed = committed
         self._timing = timing
         self._clock = clock
-        self._entries: deque[bytes] = deque()
-        self._entries_bytes = 0
+        self._entries = EntryQueue()
         self._last_index = head.index
         self._amendments: deque[tuple[Amendment, asyncio.Future[None]]] = deque()
         self._confirming: list[Callable[[int], object]] = []
@@ -78,14 +78,13 @@ class Leadership:
         self._is_due = asyncio.Event()
         self._has_ended = False
 
-    def propose(self, data: bytes) -> LogPosition:
+    def propose(self, data: bytes | OpenEntry) -> LogPosition:
         """Add an entry to the next batch; see `Replica.propose`."""
-        assert len(data) <= ENTRY_BYTES_MAX, "it would fit in no batch, and block all later entries"
+        assert known_bytes(data) <= ENTRY_BYTES_MAX, "it would fit in no batch, and block all later entries"
         is_full = self._last_index - self.head.index >= UNCOMMITTED_ENTRIES_MAX
-        if is_full or self._entries_bytes + len(data) > UNCOMMITTED_BYTES_MAX:
+        if is_full or self._entries.size_bytes + known_bytes(data) > UNCOMMITTED_BYTES_MAX:
             raise Overloaded("too many writes wait to be committed")
-        self._entries.append(data)
-        self._entries_bytes += len(data)
+        self._entries.add(data)
         self._last_index += 1
         self._is_due.set()
         return LogPosition(self.head.term.number, self._last_index)
@@ -179,9 +178,5 @@ class Leadership:
         return not is_last
 
     def _take_batch(self, free_bytes: int) -> Batch:
-        entries: list[bytes] = []
-        free_bytes -= BATCH_OVERHEAD_BYTES
-        while self._entries and (free_bytes := free_bytes - len(self._entries[0]) - ENTRY_OVERHEAD_BYTES) >= 0:
-            entries.append(self._entries.popleft())
-        self._entries_bytes -= sum(map(len, entries))
+        entries = self._entries.take(free_bytes - BATCH_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES)
         return Batch(self.head.term, self.head.index + 1, entries)

@@ -35,6 +35,7 @@ from conclave.cluster.replica import (
     LogPosition,
     NewMember,
     NodeState,
+    OpenEntry,
     Peer,
     SnapshotStatus,
     StateMachine,
@@ -252,7 +253,7 @@ class ExternalNode(ClusterNode):
         return 0 if self._replica.head is None else self._replica.head.term.number
 
     @override
-    def propose(self, data: bytes) -> LogPosition:
+    def propose(self, data: bytes | OpenEntry) -> LogPosition:
         return self._replica.propose(data)
 
     @override

@@ -33,7 +33,7 @@ from conclave.cluster.external.records import DATA_KEYS, Batch, Head
 from conclave.cluster.external.stores.store import StoreError, StoreMisconfigured
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.replica import LogPosition, NodeState, StateMachine
+from conclave.cluster.replica import LogPosition, NodeState, OpenEntry, StateMachine
 from conclave.cluster.replication.reads import ReadRounds
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.waiting import Watch
@@ -163,7 +163,7 @@ class StoreReplica:
 
     # -- writing --
 
-    def propose(self, data: bytes) -> LogPosition:
+    def propose(self, data: bytes | OpenEntry) -> LogPosition:
         """See `Replica.propose`."""
         return self._leading().propose(data)
 

@@ -57,6 +57,7 @@ from conclave.cluster.replica import (
     LogPosition,
     NewMember,
     NodeState,
+    OpenEntry,
     Peer,
     SnapshotStatus,
     StateMachine,
@@ -308,7 +309,7 @@ class Node(ClusterNode):
         return self._part.driver.term if self._part is not None else self._log.hard_state[0]
 
     @override
-    def propose(self, data: bytes) -> LogPosition:
+    def propose(self, data: bytes | OpenEntry) -> LogPosition:
         if self._part is None:
             raise NotLeader("this node is not part of a cluster")
         return self._part.driver.propose(data)

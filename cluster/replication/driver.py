@@ -50,7 +50,7 @@ from conclave.cluster.raft import (
     SoftState,
     StepError,
 )
-from conclave.cluster.replica import LogPosition, NodeState, StateMachine
+from conclave.cluster.replica import LogPosition, NodeState, OpenEntry, StateMachine
 from conclave.cluster.replication.append_jobs import AppendJobs
 from conclave.cluster.replication.applied import AppliedLog, removes
 from conclave.cluster.replication.compaction import TRAILING_BYTES, TRAILING_ENTRIES
@@ -293,7 +293,7 @@ class Driver:
 
     # -- proposing --
 
-    def propose(self, data: bytes) -> LogPosition:
+    def propose(self, data: bytes | OpenEntry) -> LogPosition:
         """Queue an entry for the open batch; see `Replica.propose`."""
         if self.node_state is not NodeState.LEADER:
             raise NotLeader("this node does not lead")

@@ -13,9 +13,10 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from conclave.cluster.entry_queue import EntryQueue, known_bytes
 from conclave.cluster.errors import Overloaded
 from conclave.cluster.raft import ProposalDropped, Raft
-from conclave.cluster.replica import LogPosition
+from conclave.cluster.replica import LogPosition, OpenEntry
 
 log = logging.getLogger(__name__)
 
@@ -28,50 +29,48 @@ BATCH_SECONDS_MAX: Final = 0.01
 class Proposals:
     """The current batch of one core. Nothing else may be appended to the core's log until the batch is flushed."""
 
-    __slots__ = ("_bytes", "_clock", "_count_before", "_count_seen", "_datas", "_opened_seconds", "_raft")
+    __slots__ = ("_clock", "_count_before", "_count_seen", "_entries", "_opened_seconds", "_raft")
 
     def __init__(self, raft: Raft, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._opened_seconds = 0.0
         self._raft = raft
-        self._datas: list[bytes] = []
-        self._bytes = 0
-        self._count_seen = 0  # size of the batch at the last call of `is_growing`
-        self._count_before = 0  # size of the previous batch
+        self._entries = EntryQueue()
+        self._count_seen = 0  # writes in the batch at the last call of `is_growing`
+        self._count_before = 0  # writes in the previous batch
 
     def is_growing(self) -> bool:
         """Tell whether the batch has grown since the last call, and may wait for further proposals."""
-        count, before = len(self._datas), self._count_seen
+        count, before = self._entries.write_count, self._count_seen
         self._count_seen = count
         is_busy = count > before and max(count, self._count_before) > 1
         return is_busy and self._clock() - self._opened_seconds < BATCH_SECONDS_MAX
 
-    def add(self, data: bytes, applied_index: int) -> LogPosition:
+    def add(self, data: bytes | OpenEntry, applied_index: int) -> LogPosition:
         """Add an entry to the batch, and return its future position in the log.
 
         Raises:
             Overloaded: too many entries wait to be committed or applied; nothing was proposed.
         """
-        raft = self._raft
-        index = raft.last_index + len(self._datas) + 1
-        size = len(data)
+        raft, entries = self._raft, self._entries
+        index = raft.last_index + len(entries) + 1
         if (
-            raft.uncommitted_bytes + self._bytes + size > UNCOMMITTED_BYTES_MAX
+            raft.uncommitted_bytes + entries.size_bytes + known_bytes(data) > UNCOMMITTED_BYTES_MAX
             or index - applied_index > UNCOMMITTED_ENTRIES_MAX
         ):
             raise Overloaded("too many writes wait to be committed")
-        if not self._datas:
+        if not entries:
             self._opened_seconds = self._clock()
-        self._datas.append(data)
-        self._bytes += size
+        entries.add(data)
         return LogPosition(raft.term, index)
 
     def flush(self) -> None:
         """Append the proposals collected since the last call."""
-        if not self._datas:
+        if not self._entries:
             return
-        datas, self._datas, self._bytes = self._datas, [], 0
-        self._count_before, self._count_seen = len(datas), 0
+        entries, self._entries = self._entries, EntryQueue()
+        datas = entries.take_all()
+        self._count_before, self._count_seen = entries.write_count, 0
         try:
             self._raft.propose(datas)
         except ProposalDropped as dropped:

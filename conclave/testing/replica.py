@@ -8,6 +8,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
+from conclave.cluster.entry_queue import EntryQueue
 from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, Unreachable
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import (
@@ -18,6 +19,7 @@ from conclave.cluster.replica import (
     LogPosition,
     NewMember,
     NodeState,
+    OpenEntry,
     Peer,
     SnapshotStatus,
     StateMachine,
@@ -40,7 +42,9 @@ class FakeReplica:
         self.is_overloaded = False
         self.has_quorum = True
         self.index = 0
-        self.waiting: list[tuple[int, int, bytes]] = []
+        self._entries = EntryQueue()
+        self._positions: list[LogPosition] = []  # of `_entries`
+        self._waiting: list[tuple[int, int, bytes]] = []
         self.network: dict[str, FakeReplica] = {node_id: self}
         self.leader_id = ""
         self.handler: Callable[[bytes, str], Awaitable[bytes]] | None = None
@@ -81,15 +85,23 @@ class FakeReplica:
         self.node_state = NodeState.FOLLOWER
         self.machine.node_state_changed(NodeState.FOLLOWER, self.term)
 
+    @property
+    def waiting(self) -> list[tuple[int, int, bytes]]:
+        """Term, index and data of the held entries; an open one is closed."""
+        for position, data in zip(self._positions, self._entries.take_all(), strict=True):
+            self._waiting.append((position.term, position.index, data))
+        self._positions.clear()
+        return self._waiting
+
     def commit(self, count: int | None = None) -> None:
         """Commit held entries, on every node of the network."""
-        taken, self.waiting = self.waiting[:count], self.waiting[count:] if count is not None else []
+        taken, self._waiting = self.waiting[:count], self.waiting[count:] if count is not None else []
         for term, index, data in taken:
             self._apply(index, term, data)
 
     def lose(self) -> None:
         """Let entries of a later term take the indexes of what is held."""
-        lost, self.waiting = self.waiting, []
+        lost, self._waiting = self.waiting, []
         self.index = lost[0][1] - 1 if lost else self.index
         self.term += 1
         for _, index, _ in lost:
@@ -113,14 +125,15 @@ class FakeReplica:
     def leader(self) -> Peer | None:
         return next((peer for peer in self.peers() if peer.is_leader), None)
 
-    def propose(self, data: bytes) -> LogPosition:
+    def propose(self, data: bytes | OpenEntry) -> LogPosition:
         if self.node_state is not NodeState.LEADER:
             raise NotLeader
         if self.is_overloaded:
             raise Overloaded
         self.index += 1
         ticket = LogPosition(self.term, self.index)
-        self.waiting.append((self.term, self.index, data))
+        self._entries.add(data)
+        self._positions.append(ticket)
         if not self.holds:
             asyncio.get_running_loop().call_soon(self.commit)
         return ticket

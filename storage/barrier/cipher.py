@@ -11,6 +11,7 @@ Layout: docs/internals/storage.md.
 """
 
 import os
+from collections.abc import Callable
 from functools import lru_cache, partial
 from hashlib import blake2b
 from typing import Final
@@ -78,8 +79,8 @@ class Barrier:
         self.encryption_count = encryption_count
         self._name_key = keyring.name_key
         self._ciphers = {_prefix_of(key_term): AESGCM(data_key.key) for key_term, data_key in keyring.terms.items()}
-        self._prefix = _prefix_of(keyring.active)
-        self._active = self._ciphers[self._prefix]
+        prefix = _prefix_of(keyring.active)
+        self._encrypt = partial(_encrypt, self._ciphers[prefix], prefix)
 
     def replace_keyring(self, keyring: Keyring) -> None:
         """Use a rotated keyring; the count of encryptions restarts if the active term is new."""
@@ -101,13 +102,20 @@ class Barrier:
         Raises:
             KeyExhausted: this key term has encrypted 2**32 records; rotate first.
         """
+        return self.reserve_encryption()(location, plaintext)
+
+    def reserve_encryption(self) -> Callable[[bytes, bytes], bytes]:
+        """Count one record now, and return a function that does the rest of `encrypt_record` and cannot fail.
+
+        Raises:
+            KeyExhausted: see there.
+        """
         if self.encryption_count >= RECORDS_PER_KEY_MAX:
             raise KeyExhausted(
                 f"key term {self.keyring.active} has reached its limit of encryptions; rotate the keyring"
             )
         self.encryption_count += 1
-        nonce = os.urandom(NONCE_BYTES)
-        return self._prefix + nonce + self._active.encrypt(nonce, plaintext, location)
+        return self._encrypt
 
     def decrypt_record(self, location: bytes, record: bytes) -> bytes:
         """Return the plaintext that `encrypt_record` encrypted for this location.
@@ -205,6 +213,11 @@ class Barrier:
 
 def _prefix_of(key_term: int) -> bytes:
     return bytes([RECORD_VERSION]) + key_term.to_bytes(4, "big")
+
+
+def _encrypt(cipher: AESGCM, prefix: bytes, location: bytes, plaintext: bytes) -> bytes:
+    nonce = os.urandom(NONCE_BYTES)
+    return prefix + nonce + cipher.encrypt(nonce, plaintext, location)
 
 
 def _descend(name_key: bytes, directory_id: bytes, path: str) -> bytes:

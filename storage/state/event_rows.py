@@ -1,11 +1,13 @@
 """The storage keys of the event log (docs/internals/storage.md).
 
-A row's key is the table's id (16 bytes), the time of its entry (8), the size of all rows up to its end (8), and the topic of
-a single event (8). So the keys alone tell the age and the size of the log, and let a node pass rows that nobody wants. The
-ids are the same in every cluster: a restore drops the rows of a snapshot without its keys.
+A row's key is the table's id (16 bytes), the time of its entry (8), and the size of all rows up to its end (8). If all its
+events have one topic, that (8) and their number (4) follow. So the keys alone tell the age and the size of the log, and let a
+node pass rows that nobody wants. The ids are the same in every cluster: a restore drops the rows of a snapshot without
+its keys.
 """
 
 import struct
+from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
@@ -20,9 +22,10 @@ ROW_OVERHEAD_BYTES: Final = 80
 _KEY: Final = struct.Struct(">16sQQ")
 
 
-def row_key(time_ns: int, end_bytes: int = 0, topic: bytes = b"") -> bytes:
+def row_key(time_ns: int, end_bytes: int = 0, events: Sequence[bytes] = ()) -> bytes:
     """Return the key of a row; without `end_bytes`, the lowest key of that time."""
-    return _KEY.pack(EVENT_TABLE, time_ns, end_bytes) + topic
+    key, topics = _KEY.pack(EVENT_TABLE, time_ns, end_bytes), {each[:TOPIC_BYTES] for each in events}
+    return key + topics.pop() + len(events).to_bytes(4, "big") if len(topics) == 1 and events[0] else key
 
 
 def time_of(key: bytes) -> int:
@@ -35,5 +38,10 @@ def end_of(key: bytes) -> int:
 
 
 def topic_of(key: bytes) -> bytes:
-    """Return the topic of a row with one event; empty for other rows."""
-    return key[32:]
+    """Return the topic of all events of a row; empty if they differ."""
+    return key[32:40]
+
+
+def count_of(key: bytes) -> int:
+    """Return the number of events in a row with a topic."""
+    return int.from_bytes(key[40:], "big")

@@ -191,8 +191,11 @@ class Overlay:
     # -- writing --
 
     def propose(self, index: int, write_set: WriteSet) -> None:
-        """Show a write set, which this leader has put into the log at `index`, to uncommitted reads."""
-        assert index > max(self.last_proposed_index, self.applied_index), "proposals come in order of their index"
+        """Show a write set, which this leader has put into the log at `index`, to uncommitted reads.
+
+        The last entry may come in several parts.
+        """
+        assert index >= max(self.last_proposed_index, self.applied_index + 1), "proposals come in order of their index"
         keys: list[bytes] = []
         if write_set.stage is Stage.NONE:  # staged records are not readable
             proposed = self._proposed

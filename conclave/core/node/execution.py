@@ -79,11 +79,13 @@ class Execution(Executor, Runtime):
         if not node.is_active:
             done(Reply.NOT_HAPPENED)
             return
-        keys, transaction = node.serving_keys(), node.store.writing()
+        keys, transaction = node.serving_keys(), node.store.writing(may_share=True)
         plan, routed, view = pipeline.planner.route(request, node.view(keys, transaction))
         if plan.is_loading:
             self._runner.run_when_loaded(plan, partial(self._execute, request_id), request, done, Reply.NOT_HAPPENED)
             return
+        if not plan.is_preparable:
+            node.store.close_entry()
         request = routed
         attempt = Attempt(request_id, node.leading_term, is_confidential=bool(view.namespace.seal_ids))
         audit = RequestAudit(self._runner.broker)
@@ -98,7 +100,7 @@ class Execution(Executor, Runtime):
             result = result.for_client(is_forwarded=bool(request.forwarded_by))
         if isinstance(result, (Response, RequestError)):
             done = done if transaction.has_changes else self._kept(request, request_id, done)
-            self._conclude(transaction, attempt, result, done)
+            self._conclude(transaction, attempt, result, done, may_share=plan.is_preparable)
         else:
             transaction.close()  # The coroutine keeps its context, and may only read through it.
             later = self._execute_later(result, request, attempt, transaction, self._kept(request, request_id, done))
@@ -116,10 +118,14 @@ class Execution(Executor, Runtime):
         wrapped = Response(wrap_info=wrapping.wrap(node.view(node.serving_keys(), transaction), response, request))
         self._conclude(transaction, Attempt(request_id, node.leading_term), wrapped, done)
 
-    def _conclude(self, transaction: Transaction, attempt: Attempt, outcome: Outcome, done: Settled) -> None:
+    def _conclude(
+        self, transaction: Transaction, attempt: Attempt, outcome: Outcome, done: Settled, *, may_share: bool = False
+    ) -> None:
         """Propose a transaction, and pass on its outcome once that is certain."""
         try:
-            self._commit(transaction, partial(self._settled, outcome, attempt, done), attempt, outcome)
+            self._commit(
+                transaction, partial(self._settled, outcome, attempt, done), attempt, outcome, may_share=may_share
+            )
         except NotLeader:
             done(Reply.NOT_HAPPENED)
         except RequestError as error:
@@ -147,7 +153,13 @@ class Execution(Executor, Runtime):
         return kept
 
     def _commit(
-        self, transaction: Transaction, settled: Callable[[ProposalResult], None], attempt: Attempt, outcome: Outcome
+        self,
+        transaction: Transaction,
+        settled: Callable[[ProposalResult], None],
+        attempt: Attempt,
+        outcome: Outcome,
+        *,
+        may_share: bool = False,
     ) -> None:
         """Propose a transaction; if that fails, the request is rejected.
 
@@ -155,13 +167,14 @@ class Execution(Executor, Runtime):
             settled: called with the result.
             attempt: of the request.
             outcome: for the forwarding node, in case it queries another leader.
+            may_share: see `ReplicatedState.commit`.
         """
         commit, request_id = self._node.store.commit, attempt.request_id
         if attempt.is_confidential and isinstance(outcome, Response) and outcome != Response():
             outcome = Unavailable(RESPONSE_LOST)
         try:
             if not request_id:
-                commit(transaction, settled)
+                commit(transaction, settled, may_share=may_share)
                 return
             try:
                 commit(transaction, settled, request_id=request_id, response=self._encrypted(request_id, outcome))

@@ -182,7 +182,7 @@ class Vault(LocalNode):
         """Start to serve with these keys."""
         self.keys = keys
         self.http_rules.cookie_key = keys.barrier.cookie_key()
-        self.store.encrypt_record = keys.barrier.encrypt_record
+        self.store.barrier = keys.barrier
         self.pipeline.caches.attach(self.store.overlay, keys.barrier)
         self._follow(keys, AREA_AUDIT, self._use_audit_devices)
         self._follow(keys, AREA_QUOTAS, self._use_rate_limits)
@@ -210,7 +210,7 @@ class Vault(LocalNode):
         self.active_since_ns = None
         self.keys = None
         self.http_rules.cookie_key = b""
-        self.store.encrypt_record = None
+        self.store.barrier = None
         self.publish(Event.STANDBY)
         self.execution.forget()
         self.search_indexes.clear()

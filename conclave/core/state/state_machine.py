@@ -1,7 +1,7 @@
 """The replicated state: applied entries, the outcome of proposals, and the feed of changes.
 
 `ReplicatedState` is the state machine of a `Replica`. It combines the overlay, the barrier's transactions and the
-replica: `commit` proposes a transaction's effects as one entry, and reports its outcome exactly once, as determined by
+replica: `commit` proposes a transaction's effects within one entry, and reports its outcome exactly once, as determined by
 the log:
 
 * COMMITTED  the entry was applied in the term in which it was proposed;
@@ -23,15 +23,17 @@ from concurrent.futures import ThreadPoolExecutor
 from enum import Enum
 from typing import Final, TypeVar
 
-from msgspec import msgpack
+from msgspec import msgpack, structs
 from typing_extensions import override
 
 from conclave.cluster.errors import NotLeader
 from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachine
 from conclave.cluster.waiting import to_the_end
+from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
 from conclave.sdk.errors import Unavailable
+from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.errors import Full, StorageError
-from conclave.storage.state.event_rows import EVENT_TABLE, ROW_OVERHEAD_BYTES, TOPIC_BYTES, end_of, row_key, time_of
+from conclave.storage.state.event_rows import EVENT_TABLE, ROW_OVERHEAD_BYTES, end_of, row_key, time_of
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import Stage, WriteSet
@@ -120,8 +122,9 @@ class ReplicatedState(StateMachine):
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
         self.on_corruption: Callable[[], None] = lambda: None  # called when `should_step_down` may have changed
-        self.encrypt_record: Callable[[bytes, bytes], bytes] | None = None  # the barrier's, while this node is unsealed
-        self._last_row: tuple[int, int] | None = None  # time and end of the event log, once this leader has added to it
+        self.barrier: Barrier | None = None  # while this node is unsealed
+        self._last_row = b""  # the key of the event log's last row, once this leader has needed it
+        self._shared: tuple[SharedEntry, int, _Pending] | None = None  # the open entry, with its index
         self._wall_clock_ns = wall_clock_ns
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
@@ -188,8 +191,13 @@ class ReplicatedState(StateMachine):
         """Start to read the committed state; no changes are possible."""
         return Transaction(self.overlay, uncommitted=False)
 
-    def writing(self) -> Transaction:
-        """Start an atomic step that sees every earlier proposal."""
+    def writing(self, *, may_share: bool = False) -> Transaction:
+        """Start an atomic step that sees every earlier proposal.
+
+        With `may_share`, an open entry stays open, so the step must not read the event log, which lacks that entry's row.
+        """
+        if not may_share:
+            self.close_entry()
         return Transaction(self.overlay, uncommitted=True)
 
     def commit(
@@ -199,6 +207,7 @@ class ReplicatedState(StateMachine):
         *,
         request_id: bytes = b"",
         response: bytes = b"",
+        may_share: bool = False,
     ) -> None:
         """Propose the changes of `transaction`, and report the outcome once.
 
@@ -210,6 +219,7 @@ class ReplicatedState(StateMachine):
             request_id: 16 bytes that identify a forwarded request. `response` is its encrypted outcome, which its sender can
                 fetch from any later leader.
             response: see request_id.
+            may_share: whether other writes may be in the same entry; not with a `request_id`.
 
         Raises:
             NotLeader: this node does not lead; nothing was proposed.
@@ -223,7 +233,7 @@ class ReplicatedState(StateMachine):
             return
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
-        self._propose_with(transaction.events, write_set, done)
+        (self._share if may_share and not request_id else self._propose_with)(transaction.events, write_set, done)
 
     def commit_changes(
         self,
@@ -235,34 +245,77 @@ class ReplicatedState(StateMachine):
         """Do the same as `commit` with the changes of another process's transaction, whose reads the caller has checked."""
         assert self._freeze is None, "nothing else is proposed during a restore"
         if puts or deletes or events:
-            self._propose_with(events, WriteSet(self.now_ns(), puts, deletes), done)
+            self._share(events, WriteSet(self.now_ns(), puts, deletes), done)
         else:
             self.settled(done)
 
-    def _propose_with(self, events: list[bytes], write_set: WriteSet, done: Callable[[ProposalResult], None]) -> None:
-        """Add a row to the event log. The entry carries its time, so that no later row has it, even after a restore."""
-        if not events:
-            self._propose(write_set, done)
+    def close_entry(self) -> None:
+        """End the shared entry, if one is open."""
+        if self._shared is not None:
+            self._shared[0].close()
+
+    def _share(self, events: list[bytes], write_set: WriteSet, done: Callable[[ProposalResult], None]) -> None:
+        """Add a write to the open entry, or to a new one."""
+        size_bytes = size_of(write_set, events)
+        if size_bytes > WRITE_BYTES_MAX:
+            self._propose_with(events, write_set, done)
             return
-        assert self.encrypt_record is not None, "only an unsealed node has events"
-        if self._last_row is None:
-            last = self.overlay.last_key(EVENT_TABLE, uncommitted=True) or row_key(0)
-            self._last_row = time_of(last), end_of(last)
-        row, (time_ns, end_bytes) = msgpack.encode(events), self._last_row
-        time_ns = max(write_set.time_ns, self.overlay.now_ns + 1, time_ns + 1)
-        end_bytes += len(row) + ROW_OVERHEAD_BYTES
-        key = row_key(time_ns, end_bytes, events[0][:TOPIC_BYTES] if len(events) == 1 else b"")
-        puts = [*write_set.puts, (key, self.encrypt_record(key, row))]
-        self._propose(WriteSet(time_ns, puts, write_set.deletes, write_set.request_id, write_set.response), done)
-        self._last_row = time_ns, end_bytes
+        encrypt_row = self._shared and self._shared[0].encrypt_row
+        if events and encrypt_row is None:
+            encrypt_row = self._begin_row()
+        if self._shared is None:
+            entry = SharedEntry(self._encode_shared)
+            position = self.replica.propose(entry)
+            self._shared = entry, position.index, self._pend(position)
+        entry, index, pending = self._shared
+        entry.encrypt_row = encrypt_row
+        entry.add(write_set, events, size_bytes)
+        self.overlay.propose(index, write_set)
+        self._wait(pending, done)
+        if entry.is_full:
+            entry.close()
+
+    def _encode_shared(self, entry: SharedEntry) -> bytes:
+        assert self._shared is not None, "only the open entry is closed"
+        index, self._shared, write_set = self._shared[1], None, entry.write_set(self.now_ns())
+        if entry.encrypt_row is not None:
+            write_set = self._with_row(write_set, entry.events, entry.encrypt_row)
+            self.overlay.propose(index, WriteSet(write_set.time_ns, write_set.puts[-1:]))
+            self._last_row = write_set.puts[-1][0]
+        return write_set.encode()
+
+    def _propose_with(self, events: list[bytes], write_set: WriteSet, done: Callable[[ProposalResult], None]) -> None:
+        """Propose a write and its events as an entry of their own."""
+        self.close_entry()
+        if events:
+            write_set = self._with_row(write_set, events, self._begin_row())
+        self._propose(write_set, done)
+        if events:
+            self._last_row = write_set.puts[-1][0]
+
+    def _begin_row(self) -> Callable[[bytes, bytes], bytes]:
+        """Do everything for a row of the event log that can fail; return the function that encrypts it."""
+        assert self.barrier is not None, "only an unsealed node has events"
+        self._last_row = self._last_row or self.overlay.last_key(EVENT_TABLE, uncommitted=True) or row_key(0)
+        return self.barrier.reserve_encryption()
+
+    def _with_row(self, write_set: WriteSet, events: list[bytes], encrypt: Callable[[bytes, bytes], bytes]) -> WriteSet:
+        """Add a row as the last put. The entry carries its time, so that no later row has it, even after a restore."""
+        row = msgpack.encode(events)
+        time_ns = max(write_set.time_ns, self.overlay.now_ns + 1, time_of(self._last_row) + 1)
+        key = row_key(time_ns, end_of(self._last_row) + len(row) + ROW_OVERHEAD_BYTES, events)
+        return structs.replace(write_set, time_ns=time_ns, puts=[*write_set.puts, (key, encrypt(key, row))])
 
     def _propose(self, write_set: WriteSet, done: Callable[[ProposalResult], None]) -> LogPosition:
         position = self.replica.propose(write_set.encode())
         self.overlay.propose(position.index, write_set)
+        self._wait(self._pend(position), done)
+        return position
+
+    def _pend(self, position: LogPosition) -> _Pending:
         pending = _Pending(position.term, self.monotonic_seconds())
         self._pending.setdefault(position.index, []).append(pending)
-        self._wait(pending, done)
-        return position
+        return pending
 
     def settled(self, done: Callable[[ProposalResult], None]) -> None:
         """Report once all current proposals are settled; at once if nothing is in flight."""
@@ -308,6 +361,7 @@ class ReplicatedState(StateMachine):
             raise NotLeader("this node does not lead")
         if self._freeze is not None:
             raise Unavailable(self._freeze_reason)
+        self.close_entry()
         self._freeze, self._freeze_reason = Freeze(changes_keys=changes_keys), reason
         self._need_changed()
         return self._freeze
@@ -391,7 +445,8 @@ class ReplicatedState(StateMachine):
     def apply(self, index: int, term: int, data: bytes) -> None:
         self.overlay.apply(index, term, data)
         if self.overlay.swapped_at == index:
-            self._freeze = self._corruption = self._last_row = None
+            self._freeze = self._corruption = None
+            self._last_row = b""
             self.on_replaced()  # before the response is sent
         if self.on_applied is not None:
             self.on_applied(index, data)
@@ -407,8 +462,9 @@ class ReplicatedState(StateMachine):
     @override
     def node_state_changed(self, node_state: NodeState, term: int) -> None:
         if node_state is not NodeState.LEADER:
+            self.close_entry()
             self.overlay.drop_proposed()
-            self._freeze = self._last_row = None
+            self._freeze, self._last_row = None, b""
             self._need_changed()
         self.on_node_state(node_state, term)
 
@@ -421,7 +477,9 @@ class ReplicatedState(StateMachine):
     def state_replaced(self) -> None:
         """Start again with a state from a snapshot; the outcome of proposals that it covers is unknown."""
         self._is_being_replaced = False
-        self._flush_fault = self._corruption = self._last_row = None
+        self.close_entry()
+        self._flush_fault = self._corruption = None
+        self._last_row = b""
         self.overlay.reload()
         for index in [index for index in self._pending if index <= self.overlay.applied_index]:
             for pending in self._pending.pop(index):

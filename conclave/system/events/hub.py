@@ -1,7 +1,7 @@
 """The subscribers of one node, and the tasks that serve them. Without subscribers, nothing runs.
 
 * *Live* subscribers share one reader, which the feed wakes. It decodes each event once, and finds them by an index.
-  It remembers the topics that the index has nobody for; their rows are not even decrypted.
+  It remembers the topics that the index has nobody for; their events are not decoded, and rarely wake it.
 * Subscribers that are *behind* share a second reader. It pauses between pieces of the log, and waits for their connections.
 * Two timers run every second: one confirms that this node has a majority and keeps the recording on; one starts heartbeats.
 
@@ -12,7 +12,6 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from contextlib import suppress
 from time import perf_counter
 from typing import Any, Final
 
@@ -28,7 +27,7 @@ from conclave.core.node.runner import STOPPING
 from conclave.core.node.vault import Vault
 from conclave.core.state.view import AREA_UNSEALED, StateView
 from conclave.sdk.errors import Gone, RequestError, Sealed, TooManyRequests, Unavailable, forget_frames, kind_of
-from conclave.storage.state.event_rows import EVENT_TABLE, time_of, topic_of
+from conclave.storage.state.event_rows import EVENT_TABLE, TOPIC_BYTES, count_of, time_of, topic_of
 from conclave.system.events.access import NEVER_NS, Checker, Dependents
 from conclave.system.events.formats import source_of
 from conclave.system.events.index import PatternIndex
@@ -44,8 +43,6 @@ UNREAD_ROWS_MAX: Final = 8192
 """If the live reader lags by more, its subscribers catch up from the log."""
 PIECE_EVENTS: Final = 128
 """Events that are read at once for subscribers that are behind."""
-SKIPPED_ROWS_MAX: Final = 64
-"""Rows without subscribers that are passed in one step."""
 TOPICS_MAX: Final = 16_384
 STEPS_AT_ONCE: Final = 128
 SECONDS_AT_ONCE: Final = 0.002
@@ -198,7 +195,7 @@ class Hub(Owner):
             self._newest_ns = time_ns
             self._unread.append(key)
         else:
-            self._newest_ns, self._position = time_ns, Cursor(time_ns, 1)
+            self._newest_ns, self._position = time_ns, Cursor(time_ns, count_of(key))
             return
         self._has_work.set()
 
@@ -242,11 +239,8 @@ class Hub(Owner):
     def _live_steps(self) -> Iterator[None]:
         while self._unread and not self._has_lost_track:
             yield from self._check_access()
-            if self._skip_unwanted_rows():
-                yield
-            else:
-                yield from self._read_row(self._unread[0])
-                self._unread.popleft()
+            yield from self._read_row(self._unread[0])
+            self._unread.popleft()
             if self._beating:
                 yield from self._beat()
         if self._has_lost_track:
@@ -254,39 +248,18 @@ class Hub(Owner):
         yield from self._check_access()
         yield from self._beat()
 
-    def _skip_unwanted_rows(self) -> bool:
-        """Pass the next rows for which the index has nobody; tell whether there were any."""
-        view, unread, skipped = self._view(), self._unread, None
-        with suppress(Sealed):  # `_notice` handles that
-            for _ in range(min(len(unread), SKIPPED_ROWS_MAX)):
-                topic = topic_of(unread[0])
-                if not topic or (self._is_wanted.get(topic, True) and self._has_candidates(view, unread[0])):
-                    break
-                skipped = unread.popleft()
-        if skipped is not None:
-            self._position = Cursor(time_of(skipped), 1)
-        return skipped is not None
-
-    def _has_candidates(self, root: StateView, key: bytes) -> bool:
-        """Whether somebody may want a row with one event. Also note whether somebody may want its topic."""
-        row = EventLog(root).row(key)
-        found = opened(root, row[0]) if row else None
-        if found is None:
-            return True  # `_read_row` handles a row or a namespace that is gone.
-        home, event, topic = found[0].namespace.path, found[1], topic_of(key)
-        if topic not in self._is_wanted:
-            is_wanted = self._index.has_members_in(home + event.directory, event.type)
-            bounded_put(self._is_wanted, topic, is_wanted, TOPICS_MAX)
-        return bool(self._index.find(home + event.path, event.type))
-
     def _read_row(self, key: bytes) -> Iterator[None]:
-        view = self._view()
-        events = EventLog(view).at(key)
+        view, time_ns = self._view(), time_of(key)
+        events = EventLog(view).row(key)
         if not events and view.transaction.get(key) is None:
             self._has_lost_track = True
-        for cursor, stored in events:
-            self._position = cursor
-            yield from self._deliver(view, cursor, stored, lambda subscriber: subscriber not in self._behind)
+        for place, stored in enumerate(events, 1):
+            if self._stale or self._is_wanted.get(stored[:TOPIC_BYTES], True):
+                cursor = self._position = Cursor(time_ns, place)
+                yield from self._deliver(view, cursor, stored, lambda subscriber: subscriber not in self._behind)
+        if events:
+            self._position = Cursor(time_ns, len(events))
+        yield
 
     def _find_track(self) -> None:
         """Let all subscribers catch up from the log, which also tells whether their cursors are still valid."""
@@ -353,6 +326,7 @@ class Hub(Owner):
         yield from self._check_access()
         notice = self._notice(root, cursor, stored, is_served)
         if notice is not None:
+            self._note_topic(stored[:TOPIC_BYTES], notice)
             for subscriber in self._index.find(notice.full_path, notice.event.type):
                 if subscriber in self._stale:
                     self._check(subscriber)
@@ -360,6 +334,11 @@ class Hub(Owner):
                     self._push(subscriber, notice)
                 yield
         yield
+
+    def _note_topic(self, topic: bytes, notice: Notice) -> None:
+        if topic not in self._is_wanted:
+            is_wanted = self._index.has_members_in(notice.namespace.path + notice.event.directory, notice.event.type)
+            bounded_put(self._is_wanted, topic, is_wanted, TOPICS_MAX)
 
     def _push(self, subscriber: Subscriber, notice: Notice) -> None:
         if len(subscriber.waiting) >= WAITING_MAX:

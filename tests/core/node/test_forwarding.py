@@ -47,7 +47,7 @@ class Pair:
     def fail_over(self) -> None:
         """Let the standby lead instead; what the old leader held and nobody has is gone."""
         self.leader.replica.follow()
-        self.leader.replica.waiting = []
+        self.leader.replica.waiting.clear()
         self.standby.replica.term = self.leader.replica.term
         self.standby.replica.index = self.standby.store.applied[0]
         self.standby.replica.lead()

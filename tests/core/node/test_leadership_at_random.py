@@ -123,7 +123,7 @@ class World:
 
     def _retire(self) -> None:
         self.leader.replica.follow()
-        self.leader.replica.waiting = []
+        self.leader.replica.waiting.clear()
         self.leader.replica.holds = False
 
     def _lead(self) -> None:

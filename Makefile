@@ -155,7 +155,11 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent bench-signer bench-stores bench-events stress
+.PHONY: bench bench-check bench-standby bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent bench-signer bench-stores bench-events stress
+
+SOME_OR_RECORD = $(if $(FIGURES),--operations $(FIGURES),--record)
+# A missed goal fails the target, but its figures are on the page.
+THEN_PAGES = $(1); status=$$?; $(BIN)/python -m bench.pages && exit $$status
 
 bench: tools ## measure each layer and each operation
 	scripts/bench
@@ -163,6 +167,10 @@ bench: tools ## measure each layer and each operation
 
 bench-check: tools ## fail if a layer has become slower
 	$(BIN)/python -m bench.check
+
+bench-standby: tools ## compare the leader's CPU for writes through a standby with the last release's; fail if a goal is missed (FIGURES)
+	scripts/bench --help >/dev/null
+	$(call THEN_PAGES,$(BIN)/python -m bench.comparisons.standby $(SOME_OR_RECORD))
 
 bench-peer: tools ## compare requests and restarts with OpenBao
 	scripts/bench --record --peer

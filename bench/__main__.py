@@ -11,7 +11,6 @@
 """
 
 import argparse
-import contextlib
 import signal
 import sys
 import tempfile
@@ -21,7 +20,17 @@ from pathlib import Path
 from typing import Any, Final
 
 from bench.harness.figures import Figure
-from bench.harness.nodes import ALL_CORES, CONCLAVE, ONE_WORKER, OPENBAO, Cluster, Program, temporary_cluster
+from bench.harness.nodes import (
+    CONCLAVE,
+    DEFAULT,
+    DEFAULT_WORKERS,
+    ONE_WORKER,
+    OPENBAO,
+    Cluster,
+    Program,
+    temporary_cluster,
+    temporary_clusters,
+)
 from bench.harness.preparing import Setting, prepare
 from bench.reporting import results, terminal
 from bench.reporting.flame import BESIDE_SECONDS, record
@@ -42,8 +51,7 @@ from bench.suite.operations import (
 from bench.suite.stress import ITEMS, stress
 
 BASE_PORT: Final = 23000
-PORTS_OF_A_CLUSTER: Final = 25
-MOVED_OFFSET: Final = 100
+MOVED_OFFSET: Final = 125
 EARLIER: Final = "earlier"
 IDLE_SECONDS: Final = 5
 LEASES: Final = (1_000, 100_000)
@@ -62,7 +70,7 @@ def main() -> int:
         results.run("growth", arguments, _measure_growth, CONCLAVE.workers)
     else:
         name = ("peer" if arguments.peer else "suite") + ("-large" if arguments.large else "")
-        results.run(name, arguments, _measure_suite, ALL_CORES.workers)
+        results.run(name, arguments, _measure_suite, DEFAULT.workers)
     return 0
 
 
@@ -158,8 +166,8 @@ def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
         chosen = [each for each in OPERATIONS if arguments.operations in each.name]
     else:
         chosen = [each for each in OPERATIONS if (each.setting is Setting.STOCKED) == arguments.large]
-    programs = [ALL_CORES, OPENBAO] if arguments.peer else [ALL_CORES]
-    earlier = [Program(EARLIER, (arguments.earlier, "server"))] if arguments.earlier else []
+    programs = [DEFAULT, OPENBAO] if arguments.peer else [DEFAULT]
+    earlier = [Program(EARLIER, (arguments.earlier, "server"), DEFAULT_WORKERS)] if arguments.earlier else []
     figures: dict[str, Any] = {}
     measured: list[Measured] = []
     for setting in Setting:
@@ -167,9 +175,11 @@ def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
         if not here:
             continue
         default = [ONE_WORKER] if arguments.peer and any(each in MAIN_OPERATIONS for each in here) else []
-        with _clusters(programs + default + earlier, arguments.base_port, has_tls=setting is Setting.TLS) as clusters:
+        with temporary_clusters(
+            programs + default + earlier, arguments.base_port, has_tls=setting is Setting.TLS
+        ) as clusters:
             if setting is Setting.PLAIN:
-                figures["idle"] = [measure_idle(each, IDLE_SECONDS) for each in clusters[: len(programs + default)]]
+                figures["idle"] = measure_idle(clusters[: len(programs + default)], IDLE_SECONDS)
             measured += _measure_operations(here, clusters, arguments)
             if setting is Setting.PLAIN:
                 figures["pauses"] = [measure_pauses(clusters[0])]
@@ -178,7 +188,7 @@ def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
                 figures["events"] = fail_over(clusters[: len(programs)], arguments.rounds, _say)
                 figures["events"].append(restart_on_other_ports(clusters[0], ports, _say))
     if arguments.large and not arguments.operations:
-        with _clusters(programs, arguments.base_port, size=1) as clusters:
+        with temporary_clusters(programs, arguments.base_port, size=1) as clusters:
             figures["events"] = [each for leases in LEASES for each in unseal(clusters, leases, arguments.rounds, _say)]
     stored = [each for each in measured if each.program != EARLIER]
     return figures | {"operations": [each for operation in chosen for each in stored if each.name == operation.name]}
@@ -192,20 +202,6 @@ def _measure_operations(
         subjects = [each for each in prepared if each[0].program is not ONE_WORKER or operation in MAIN_OPERATIONS]
         run = partial(measure, operation, subjects, rounds=arguments.rounds, seconds=arguments.seconds, report=_say)
         yield from run() if arguments.noisy else until_steady(operation.name, run, _say)
-
-
-@contextlib.contextmanager
-def _clusters(
-    programs: Sequence[Program], base_port: int, *, size: int = 3, has_tls: bool = False
-) -> Iterator[list[Cluster]]:
-    """Yield a running cluster of each program."""
-    with contextlib.ExitStack() as stack:
-        yield [
-            stack.enter_context(
-                temporary_cluster(program, base_port + number * PORTS_OF_A_CLUSTER, size=size, has_tls=has_tls)
-            )
-            for number, program in enumerate(programs)
-        ]
 
 
 def _flame(arguments: argparse.Namespace) -> None:

@@ -21,11 +21,11 @@ from msgspec import structs
 
 from bench.harness import load
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import ALL_CORES, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
+from bench.harness.nodes import DEFAULT, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
+from bench.harness.noise import SETTLE_SECONDS
 from bench.harness.preparing import enable
 from bench.reporting import results
 from bench.reporting.tables import Row, Table, compared
-from bench.suite.operations import SETTLE_SECONDS
 from tests.engines.pki.world import csr
 
 BASE_PORT: Final = 24_600
@@ -109,7 +109,7 @@ def _configure(cluster: Cluster, issuer_type: str) -> Subject:
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with (
-        temporary_cluster(ALL_CORES, BASE_PORT) as own,
+        temporary_cluster(DEFAULT, BASE_PORT) as own,
         temporary_cluster(OPENBAO, BASE_PORT + SECOND_CLUSTER_OFFSET) as peer,
     ):
         subjects = [_configure(cluster, arguments.issuer) for cluster in (own, peer)]
@@ -126,7 +126,7 @@ def main() -> None:
     parser.add_argument(
         "--issuer", choices=("ec", "rsa"), default="ec", help="the issuer's key: P-256 or RSA-2048 (ec)"
     )
-    results.run("certificates", parser.parse_args(), _measure, ALL_CORES.workers)
+    results.run("certificates", parser.parse_args(), _measure, DEFAULT.workers)
 
 
 if __name__ == "__main__":

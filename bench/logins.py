@@ -25,7 +25,7 @@ from urllib.parse import urlencode
 
 from bench.harness import load
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import ALL_CORES, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
+from bench.harness.nodes import DEFAULT, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
 from bench.reporting import results
 from bench.reporting.tables import Row, Table, compared
 from tests.e2e.processes.load import Connection, Place
@@ -102,7 +102,7 @@ def _kubernetes(cluster: Cluster, seconds: int) -> Throughput:
 
 def _cert(cluster: Cluster, seconds: int) -> Throughput:
     authority = issue("CN=Staff", None, CA)
-    with temporary_cluster(ALL_CORES, cluster.nodes[0].api_port + SECOND_CLUSTER_OFFSET, has_tls=True) as secure:
+    with temporary_cluster(DEFAULT, cluster.nodes[0].api_port + SECOND_CLUSTER_OFFSET, has_tls=True) as secure:
         _enable(secure, "cert", {"certs/staff": {"certificate": authority.pem}})
         context = ssl.create_default_context(cafile=secure.leader.certificate)
         context.load_cert_chain(issue("CN=web", authority).save(secure.directory / "client.pem"))
@@ -217,7 +217,7 @@ METHODS: Final = ("jwt", *_SINGLE_FIGURES, "ldap")
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     rows, bursts = list[Row](), []
-    with temporary_cluster(ALL_CORES, arguments.base_port) as cluster:
+    with temporary_cluster(DEFAULT, arguments.base_port) as cluster:
         for method in arguments.methods:
             if method == "jwt":
                 rows += _jwt(cluster, arguments.seconds)
@@ -236,7 +236,7 @@ def main() -> None:
     parser.add_argument("--methods", nargs="+", choices=METHODS, default=list(METHODS), help="auth methods (all)")
     parser.add_argument("--seconds", type=int, default=3, help="duration of each measurement (3)")
     parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"first port of the nodes ({BASE_PORT})")
-    results.run("logins", parser.parse_args(), _measure, ALL_CORES.workers)
+    results.run("logins", parser.parse_args(), _measure, DEFAULT.workers)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,6 @@
 `SECTIONS` is the outline. Every figure comes from a result; none is written here.
 """
 
-import textwrap
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -12,16 +11,15 @@ import msgspec
 
 from bench.harness.nodes import CONCLAVE, ONE_WORKER, OPENBAO
 from bench.harness.stress_report import Check
-from bench.reporting import workers_page
+from bench.reporting import standby_page, workers_page
 from bench.reporting.plots import RATIOS, by_dimension, draw, plot_name
 from bench.reporting.results import Result, recorded
-from bench.reporting.tables import Row, Table, shown
+from bench.reporting.tables import Row, Table, paragraph, shown
 from bench.reporting.terminal import PAGE_BYTES
 from bench.suite.floors import KINDS, SIZES, Floor
 from bench.suite.growth import FEWEST_BESIDE
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "reference/performance.md"
-LINE_LENGTH: Final = 125
 _HEAD: Final = """\
 # Performance
 
@@ -71,7 +69,7 @@ def page(results: Mapping[str, Result]) -> str:
     """Return the page. A section without results keeps its heading, because other pages link to it."""
     blocks = [_HEAD]
     for title, introduction, renderers in SECTIONS:
-        blocks += [f"## {title}\n", _paragraph(introduction)]
+        blocks += [f"## {title}\n", paragraph(introduction)]
         names = [name for name in renderers if name in results]
         for name in names:
             body = "\n".join(block for render in renderers[name] for block in render(results[name].figures))
@@ -79,10 +77,6 @@ def page(results: Mapping[str, Result]) -> str:
         if not names:
             blocks.append("No result is recorded.\n")
     return "\n".join(blocks)
-
-
-def _paragraph(text: str) -> str:
-    return textwrap.fill(text, LINE_LENGTH, break_long_words=False, break_on_hyphens=False) + "\n"
 
 
 def _origin(result: Result, *, has_peer: bool) -> str:
@@ -232,6 +226,12 @@ SECTIONS: Final = (
         "the root token, unless the name says otherwise. Figures are medians of the rounds. In a pair, the first is "
         "Conclave's and the second OpenBao's.",
         {"peer": (_requests, _one_worker, _pauses)},
+    ),
+    Section(
+        "Writes through a standby",
+        "All requests go to one standby. CPU is that of one node with its workers, for one request. On separate machines, "
+        "the busiest node is the limit. The last release runs in alternating rounds, also with its default configuration.",
+        {"standby": (standby_page.blocks,)},
     ),
     Section(
         "Failover",

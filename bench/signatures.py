@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from bench.harness import load
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import ALL_CORES, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
+from bench.harness.nodes import DEFAULT, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
 from bench.harness.preparing import until_done
 from bench.reporting import results
 from bench.reporting.tables import Row, Table, compared
@@ -94,7 +94,7 @@ def _cells(clusters: Sequence[Cluster], target: Target, arguments: argparse.Name
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with (
-        temporary_cluster(ALL_CORES, BASE_PORT) as own,
+        temporary_cluster(DEFAULT, BASE_PORT) as own,
         temporary_cluster(OPENBAO, BASE_PORT + SECOND_CLUSTER_OFFSET) as peer,
     ):
         _prepare(own)
@@ -124,7 +124,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=2, help="length of each measurement (2)")
     parser.add_argument("--rounds", type=int, default=1, help="measurements, of which the median counts (1)")
     parser.add_argument("--only", default="", help="only operations whose name contains this")
-    results.run("signatures", parser.parse_args(), _measure, ALL_CORES.workers)
+    results.run("signatures", parser.parse_args(), _measure, DEFAULT.workers)
 
 
 if __name__ == "__main__":

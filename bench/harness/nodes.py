@@ -21,6 +21,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
@@ -36,22 +37,26 @@ REQUEST_SECONDS_MAX: Final = 30.0
 PORTS_OF_A_NODE: Final = 2
 SECOND_CLUSTER_OFFSET: Final = 50
 """Offset of the ports of a second cluster."""
+PORTS_OF_A_CLUSTER: Final = 25
+DEFAULT_WORKERS: Final = "default"
+"""As a program's `workers`: neither its configuration nor its environment sets them."""
 _CONFIG: Final = """\
-api_addr     = "{scheme}://127.0.0.1:{api}"
-cluster_addr = "https://127.0.0.1:{cluster}"
+api_addr     = "{scheme}://{host}:{api}"
+cluster_addr = "https://{host}:{cluster}"
 disable_mlock = true
 unsafe_allow_api_audit_creation = true
 
 {storage}
 
 listener "tcp" {{
-  address         = "127.0.0.1:{api}"
-  cluster_address = "127.0.0.1:{cluster}"
+  address         = "{host}:{api}"
+  cluster_address = "{host}:{cluster}"
   {tls}
 }}
 """
 _RAFT: Final = 'storage "raft" {{\n  path    = "{data}"\n  node_id = "node-{number}"\n{retry_join}}}'
 _RETRY_JOIN: Final = '  retry_join {{ leader_api_addr = "http://127.0.0.1:{api}" }}\n'
+_WORKERS_VARIABLES: Final = ("VAULT_WORKERS", "BAO_WORKERS")
 _NO_TLS: Final = "tls_disable = true"
 _TLS: Final = 'tls_cert_file = "{directory}/certificate.pem"\n  tls_key_file = "{directory}/key.pem"'
 
@@ -62,11 +67,21 @@ _SECTORS_WRITTEN: Final = 6  # Documentation/block/stat.rst, counted from 0
 
 
 class Program(Struct, frozen=True):
-    """A server program."""
+    """A server program. It runs with one worker, unless it or `VAULT_WORKERS` says otherwise."""
 
     name: str
     command: tuple[str, ...]
     workers: str = os.environ.get("VAULT_WORKERS", "1")
+
+
+class Host(Struct, frozen=True):
+    """The place of a node: its address, and the words before a command that run it there."""
+
+    address: str = "127.0.0.1"
+    prefix: tuple[str, ...] = ()
+
+
+LOOPBACK: Final = Host()
 
 
 class StoreBlock(Struct, frozen=True):
@@ -87,18 +102,19 @@ def _beside_python(name: str) -> str:
 
 
 CONCLAVE: Final = Program("conclave", (_beside_python("conclave"), "server"))
-OPENBAO: Final = Program("openbao", (_beside_python("bao"), "server"))
+OPENBAO: Final = Program("openbao", (_beside_python("bao"), "server"), DEFAULT_WORKERS)
+VAULT: Final = Program("vault", ("vault", "server"), DEFAULT_WORKERS)
+PEERS: Final = (VAULT, OPENBAO)
 
 
 def with_workers(workers: str, name: str = CONCLAVE.name) -> Program:
     """Return Conclave with this value of `workers`."""
-    return Program(name, ("env", f"VAULT_WORKERS={workers}", *CONCLAVE.command), workers)
+    return Program(name, CONCLAVE.command, workers)
 
 
-ALL_CORES: Final = with_workers(os.environ.get("VAULT_WORKERS", "auto"))
-"""For comparisons with OpenBao, which uses all cores."""
+DEFAULT: Final = with_workers(DEFAULT_WORKERS)
+"""Conclave with its default configuration, for comparisons with the peers."""
 ONE_WORKER: Final = with_workers("1", "conclave, one worker")
-"""Conclave's default."""
 
 
 class NotReady(Exception):
@@ -196,9 +212,11 @@ class NodeProcess:
         *,
         has_tls: bool = False,
         store: StoreBlock | None = None,
+        host: Host = LOOPBACK,
     ) -> None:
         self.program = program
         self.store = store
+        self.host = host
         self.certificate = directory / "certificate.pem" if has_tls else None
         self.number = number
         self.directory = directory / f"node-{number}"
@@ -218,6 +236,7 @@ class NodeProcess:
         self.config.write_text(
             _CONFIG.format(
                 scheme="http" if self.certificate is None else "https",
+                host=self.host.address,
                 api=self.api_port,
                 cluster=self.cluster_port,
                 storage=raft if self.store is None else self.store.as_hcl(self.data),
@@ -228,7 +247,7 @@ class NodeProcess:
     @property
     def address(self) -> str:
         """Its API address."""
-        return f"{'https' if self.certificate else 'http'}://127.0.0.1:{self.api_port}"
+        return f"{'https' if self.certificate else 'http'}://{self.host.address}:{self.api_port}"
 
     @property
     def is_running(self) -> bool:
@@ -237,13 +256,16 @@ class NodeProcess:
 
     def start(self, *, niceness: int = 0) -> None:
         """Start the process with this niceness (see nice(1)); it listens a moment later."""
+        environment = {name: value for name, value in os.environ.items() if name not in _WORKERS_VARIABLES}
+        if self.program.workers != DEFAULT_WORKERS:
+            environment["VAULT_WORKERS"] = self.program.workers
         with self.log_file.open("ab") as log:
             self.process = subprocess.Popen(
-                ["nice", f"-n{niceness}", *self.program.command, f"-config={self.config}"],
+                [*self.host.prefix, "nice", f"-n{niceness}", *self.program.command, f"-config={self.config}"],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env={**os.environ, "HOME": str(self.directory)},
+                env=environment | {"HOME": str(self.directory)},
             )
 
     def signal(self, number: int) -> None:
@@ -285,7 +307,7 @@ class NodeProcess:
         Raises:
             OSError: the node is unreachable, or does not respond in time.
         """
-        connection = self._connection(seconds_max)
+        connection = self.connection(seconds_max)
         try:
             sent = dict(headers or {})
             if token:
@@ -299,18 +321,25 @@ class NodeProcess:
         finally:
             connection.close()
 
-    def _connection(self, seconds_max: float) -> http.client.HTTPConnection:
+    def connection(self, seconds_max: float = REQUEST_SECONDS_MAX) -> http.client.HTTPConnection:
+        """Return a new connection to its API."""
         if self.certificate is None:
-            return http.client.HTTPConnection("127.0.0.1", self.api_port, timeout=seconds_max)
+            return http.client.HTTPConnection(self.host.address, self.api_port, timeout=seconds_max)
         trusting = ssl.create_default_context(cafile=str(self.certificate))
-        return http.client.HTTPSConnection("127.0.0.1", self.api_port, timeout=seconds_max, context=trusting)
+        return http.client.HTTPSConnection(self.host.address, self.api_port, timeout=seconds_max, context=trusting)
+
+    def cpu_seconds(self) -> float:
+        """Return the CPU time of the process and its workers, by their clocks; the ticks in /proc are too coarse."""
+        assert self.process is not None, "start() comes first"
+        pids = (self.process.pid, *children_of(self.process.pid))
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # the id that clock_getcpuclockid(3) returns
 
     def usage(self) -> Usage:
         """Return the resource usage of the process and its workers."""
         assert self.process is not None, "start() comes first"
         main, children = usage_of(self.process.pid), children_of(self.process.pid)
         return Usage(
-            main.cpu_seconds + sum(usage_of(child).cpu_seconds for child in children),
+            self.cpu_seconds(),
             main.written_bytes,
             main.resident_bytes + sum(map(own_bytes, children)),
         )
@@ -350,6 +379,7 @@ class Cluster:
         size: number of nodes.
         has_tls: whether its API uses TLS.
         store: by default, the nodes use Raft.
+        hosts: one for each node; by default, all nodes are on loopback.
     """
 
     def __init__(
@@ -361,6 +391,7 @@ class Cluster:
         size: int = 3,
         has_tls: bool = False,
         store: StoreBlock | None = None,
+        hosts: Sequence[Host] = (),
     ) -> None:
         self.program = program
         self.store = store
@@ -368,7 +399,8 @@ class Cluster:
         if has_tls:
             _create_certificate(directory)
         self.nodes = [
-            NodeProcess(program, directory, number, base_port, has_tls=has_tls, store=store) for number in range(size)
+            NodeProcess(program, directory, number, base_port, has_tls=has_tls, store=store, host=host)
+            for number, host in enumerate(hosts or [LOOPBACK] * size)
         ]
         self.unseal_key = ""
         self.root_token = ""
@@ -539,8 +571,21 @@ class Cluster:
 @contextlib.contextmanager
 def temporary_cluster(program: Program, base_port: int, *, size: int = 3, has_tls: bool = False) -> Iterator[Cluster]:
     """Yield a running cluster in a temporary directory."""
-    with (
-        tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory,
-        Cluster(program, Path(directory), base_port=base_port, size=size, has_tls=has_tls) as cluster,
-    ):
+    with temporary_clusters([program], base_port, size=size, has_tls=has_tls) as (cluster,):
         yield cluster
+
+
+@contextlib.contextmanager
+def temporary_clusters(
+    programs: Sequence[Program], base_port: int, *, size: int = 3, has_tls: bool = False, hosts: Sequence[Host] = ()
+) -> Iterator[list[Cluster]]:
+    """Yield a running cluster of each program. They start together, because a peer's nodes wait long before they vote."""
+    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory, contextlib.ExitStack() as stack:
+        clusters = []
+        for number, program in enumerate(programs):
+            place, port = Path(directory, str(number)), base_port + number * PORTS_OF_A_CLUSTER
+            clusters.append(Cluster(program, place, base_port=port, size=size, has_tls=has_tls, hosts=hosts))
+            stack.callback(clusters[-1].stop)
+        with ThreadPoolExecutor(len(clusters)) as threads:
+            list(threads.map(Cluster.start, clusters))
+        yield clusters

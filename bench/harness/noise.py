@@ -9,6 +9,8 @@ BUSY_SHARE_MAX: Final = 0.10
 STOLEN_SHARE_MAX: Final = 0.05
 """Share of all processors' time during the run, used by other virtual machines."""
 LOOK_SECONDS: Final = 2.0
+SETTLE_SECONDS: Final = 2.0
+"""Pause after writes, for their deferred work, which would otherwise disturb the next measurement."""
 SPREAD_MAX: Final = 0.5
 """Relative to the median: a larger spread between the rounds of an operation means that other load disturbed them."""
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from bench.harness import load
 from bench.harness.load import LoadOptions, NoResponse, Target
-from bench.harness.nodes import Cluster, NodeProcess, Program, children_of
+from bench.harness.nodes import Cluster, NodeProcess, Program
 
 CONNECTIONS: Final = 32
 WARM_UP_ROUNDS: Final = 2
@@ -122,7 +122,4 @@ def _measured(side: Side, seconds: float) -> _Sample:
 
 
 def _cpu_seconds(cluster: Cluster) -> float:
-    """Return the CPU time of all nodes from their processes' clocks; the ticks in /proc are too coarse for short rounds."""
-    mains = [node.process.pid for node in cluster.nodes if node.process is not None and node.is_running]
-    pids = [pid for main in mains for pid in (main, *children_of(main))]
-    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # the id that clock_getcpuclockid(3) returns
+    return sum(node.cpu_seconds() for node in cluster.nodes if node.is_running)

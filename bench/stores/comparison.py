@@ -10,11 +10,12 @@ from typing import Final, NamedTuple
 from bench.harness import load
 from bench.harness.load import LoadOptions, Target
 from bench.harness.nodes import SECOND_CLUSTER_OFFSET, Cluster, Program
+from bench.harness.noise import SETTLE_SECONDS
 from bench.harness.preparing import FEW, WRITE_BODY, enable, fill
 from bench.reporting.tables import Row
 from bench.stores.servers import StoreServer
 from bench.suite.events import fail_over
-from bench.suite.operations import SETTLE_SECONDS, WARM_UP_SECONDS
+from bench.suite.operations import WARM_UP_SECONDS
 
 POLICY: Final = 'path "secret/data/*" { capabilities = ["read", "create", "update"] }'
 

@@ -90,8 +90,6 @@ def _cluster(
         prepared = [(cluster, prepare(cluster, Setting.PLAIN))]
         for operation in chosen:
             (done,) = measure(operation, prepared, rounds=rounds, seconds=seconds, report=report)
-            assert done.cpu_microseconds is not None, "nothing else is done beside these"
-            assert done.target_cpu_microseconds is not None, "as above"
-            others = done.cpu_microseconds - done.target_cpu_microseconds
-            found.append(Floor(operation.name, what, done.rate, done.target_cpu_microseconds, others))
+            target = done.node_cpu_microseconds[1 if operation.on_standby else 0]
+            found.append(Floor(operation.name, what, done.rate, target, sum(done.node_cpu_microseconds) - target))
     return found

@@ -1,15 +1,12 @@
-"""An operation whose rounds are too far apart is measured again, and not told of if that does not help."""
+"""An operation whose rounds are too far apart is measured again, and the steadiest attempt counts."""
 
 from collections.abc import Iterator
 
-import pytest
-
-from bench.harness.noise import TooNoisy
-from bench.suite.operations import ATTEMPTS_MAX, Measured, until_steady
+from bench.suite.operations import Measured, until_steady
 
 
 def measured(spread: float) -> list[Measured]:
-    return [Measured("kv-v2 read", "conclave", 1000.0, spread, 1.0, 1.0, 1.0, 1.0, None, None, None)]
+    return [Measured("kv-v2 read", "conclave", 1000.0, spread, 1.0, 1.0, 1.0, 1.0, None, None)]
 
 
 def play(runs: Iterator[list[Measured]]) -> list[Measured]:
@@ -24,6 +21,5 @@ def test_rounds_that_are_far_apart_are_played_again() -> None:
     assert play(iter([measured(900.0), measured(100.0)])) == measured(100.0)
 
 
-def test_rounds_that_stay_far_apart_are_rejected() -> None:
-    with pytest.raises(TooNoisy, match="health"):
-        play(iter([measured(900.0)] * ATTEMPTS_MAX))
+def test_of_attempts_that_all_are_far_apart_the_steadiest_counts() -> None:
+    assert play(iter([measured(700.0), measured(900.0)])) == measured(700.0)

@@ -1,0 +1,58 @@
+"""What the comparisons share: their arguments, and the rounds on a cluster of each program."""
+
+import argparse
+import sys
+from collections.abc import Collection, Iterable, Sequence
+from functools import partial
+from typing import Final
+
+from bench.harness.nodes import Host, Program, temporary_clusters
+from bench.harness.preparing import Setting, prepare
+from bench.reporting import results
+from bench.suite.operations import Measured, Operation, measure
+
+BASE_PORT: Final = 23_300
+ROUNDS: Final = 3
+
+say = partial(print, file=sys.stderr, flush=True)
+
+
+def new_parser(module: str, description: str | None, operations: Collection[str]) -> argparse.ArgumentParser:
+    """Return a parser with the arguments that `measure_all` reads, and a choice of operations."""
+    parser = results.new_parser(f"bench.comparisons.{module}", description)
+    parser.add_argument("--operations", nargs="+", choices=operations, default=list(operations), help="(all)")
+    parser.add_argument("--rounds", type=positive, default=ROUNDS, help=f"of which the median counts ({ROUNDS})")
+    parser.add_argument("--seconds", type=positive, default=1, help="length of each program's turn in a round (1)")
+    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first of 100 ports ({BASE_PORT})")
+    return parser
+
+
+def positive(text: str) -> int:
+    """Convert an argument to a number of at least 1."""
+    if not text.isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"must be a whole number of at least 1, not {text!r}")
+    return int(text)
+
+
+def parse(parser: argparse.ArgumentParser) -> argparse.Namespace:
+    """Return the arguments of the command line."""
+    arguments = parser.parse_args()
+    if arguments.record and set(arguments.operations) != set(parser.get_default("operations")):
+        parser.error("--record replaces all figures, so it cannot be combined with --operations")
+    return arguments
+
+
+def measure_all(
+    programs: Sequence[Program],
+    operations: Iterable[Operation],
+    arguments: argparse.Namespace,
+    hosts: Sequence[Host] = (),
+) -> list[Measured]:
+    """Start three nodes of each program, and measure each operation on them in alternating rounds."""
+    with temporary_clusters(programs, arguments.base_port, hosts=hosts) as clusters:
+        prepared = [(cluster, prepare(cluster, Setting.PLAIN)) for cluster in clusters]
+        return [
+            each
+            for operation in operations
+            for each in measure(operation, prepared, rounds=arguments.rounds, seconds=arguments.seconds, report=say)
+        ]

@@ -19,6 +19,8 @@ from conclave.workers.worker.recording import Recorder
 
 FOLLOW_SECONDS: Final = 0.05
 """Between requests, the mirror is updated this often."""
+REST_SECONDS: Final = 1.0
+"""And this often while it is closed, or no entries arrive."""
 UNUSED_ENTRIES_MAX: Final = 4096
 """After this number of entries without a request, following costs more than starting again."""
 
@@ -120,10 +122,12 @@ class LocalState:
 
     async def keep_up(self) -> None:
         """Update the mirror between requests, until cancelled."""
-        mirror = self.mirror
+        mirror, seen_end = self.mirror, 0
         while True:
-            status, pause_seconds = self.status(), FOLLOW_SECONDS
+            status, pause_seconds = self.status(), REST_SECONDS
             if status is not None and mirror.is_open:
+                if status.end != seen_end:
+                    seen_end, pause_seconds = status.end, FOLLOW_SECONDS
                 if status.commit_index - self._used_index > UNUSED_ENTRIES_MAX:
                     mirror.close()
                 elif mirror.follow(status):

@@ -210,3 +210,4 @@ nav:
           - "0030: audit chains per node and run, verified without the key": internals/adr/0030-audit-chain.md
           - "0031: read times are notes in memory": internals/adr/0031-read-times.md
           - "0032: small writes share a log entry": internals/adr/0032-shared-entries.md
+          - "0033: standbys prepare writes": internals/adr/0033-standbys-prepare-writes.md

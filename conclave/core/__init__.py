@@ -4,6 +4,7 @@ Each package imports only those below it:
 
 * `node`: accepts requests; serves reads, and executes or forwards writes
 * `background`, `search`: the leader's work outside requests; the index of secrets, and who may see them
+* `prepared`: writes that a worker or a standby executes, for the leader to commit
 * `request`: the steps of one request, from authorization to wrapping
 * `login`, `context`: from a login to a token; the `ctx` of handlers
 * `leases`, `audit`, `tokens`, `policy`, `identity`, `quotas`, `seal`: the records of these topics, and their rules

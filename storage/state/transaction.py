@@ -5,18 +5,36 @@ saw is committed once `overlay.last_proposed_index`, as of its end, has been app
 on the event loop, so its view cannot change.
 """
 
+from collections.abc import Collection, Iterable
 from collections.abc import Set as AbstractSet
-from typing import Final, NoReturn
+from typing import Final, NoReturn, Protocol
 
 from typing_extensions import override
 
 from conclave.storage.errors import NotWritable, TransactionClosed
-from conclave.storage.state.overlay import PREFIX_BYTES, Overlay, merged
+from conclave.storage.state.overlay import PREFIX_BYTES, merged
 from conclave.storage.state.writeset import WriteSet
 
 _NONE: Final[AbstractSet[bytes]] = frozenset()
 _READ_ONLY: Final = "cannot write in a read-only transaction"
 _CLOSED: Final = "cannot write in a transaction whose step has ended"
+
+
+class Underlying(Protocol):
+    """What a transaction reads: an `Overlay`, which documents these members, or a substitute."""
+
+    swapped_at: int
+
+    def get(self, key: bytes, *, uncommitted: bool) -> bytes | None: ...
+    def keys(
+        self, prefix: bytes, *, uncommitted: bool, start: bytes = b"", limit: int | None = None
+    ) -> list[bytes]: ...
+    def last_key(self, prefix: bytes, *, uncommitted: bool) -> bytes | None: ...
+    def has_records(self, prefix: bytes, *, uncommitted: bool, without: Collection[bytes] = ()) -> bool: ...
+    def has_marker(self, key: bytes) -> bool: ...
+    def proposes_under(self, prefix: bytes) -> bool: ...
+    def proposed_keys(self, prefix: bytes) -> AbstractSet[bytes]: ...
+    def journal(self, prefix: bytes) -> set[bytes]: ...
 
 
 class _ClosedChanges(dict[bytes, dict[bytes, bytes | None]]):
@@ -37,7 +55,7 @@ class Transaction:
 
     __slots__ = ("_changes", "_last_put", "_overlay", "_swapped_at", "events", "is_writable")
 
-    def __init__(self, overlay: Overlay, *, uncommitted: bool) -> None:
+    def __init__(self, overlay: Underlying, *, uncommitted: bool) -> None:
         """Begin. With `uncommitted`, the transaction sees proposed changes and may write; otherwise neither."""
         self._overlay = overlay
         self.is_writable = uncommitted
@@ -55,6 +73,15 @@ class Transaction:
     def has_changes(self) -> bool:
         """Whether anything was put or deleted, or there is an event."""
         return bool(self._changes or self.events)
+
+    @property
+    def changed_prefixes(self) -> AbstractSet[bytes]:
+        """The directories and tables with changes of this transaction."""
+        return self._changes.keys()
+
+    def may_see_uncommitted(self, prefix: bytes) -> bool:
+        """Whether a writing transaction has changes, or something is proposed under a 16-byte prefix."""
+        return self.has_changes or self._overlay.proposes_under(prefix)
 
     def get(self, key: bytes) -> bytes | None:
         """Return a key's value as this transaction sees it."""
@@ -133,6 +160,14 @@ class Transaction:
         """
         self.require_writable()
         self.events.append(event)
+
+    def adopt(self, puts: Iterable[tuple[bytes, bytes]], deletes: Iterable[bytes], events: Iterable[bytes]) -> None:
+        """Add the changes of another transaction."""
+        for key, value in puts:
+            self._set(key, value)
+        for key in deletes:
+            self._set(key, None)
+        self.events += events
 
     def require_writable(self) -> None:
         """Raise `NotWritable` if a `put` would."""

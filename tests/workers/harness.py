@@ -18,7 +18,6 @@ from conclave.workers.ipc.config_sync import rules_of
 from conclave.workers.ipc.ring import MEMORY_BYTES
 from conclave.workers.pool.feed import Feed
 from conclave.workers.pool.host import Host
-from conclave.workers.pool.validation import Validation
 from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.mirror import Mirror
 from conclave.workers.worker.runtime import WorkerRuntime
@@ -69,7 +68,7 @@ class Worker(Client):
         memory = mmap.mmap(-1, MEMORY_BYTES)
         self.feed = Feed(memory, fake.overlay, lambda: 0)
         self.channel, theirs = Channel(), Channel()
-        runtime = WorkerRuntime(self.channel)
+        runtime = WorkerRuntime()
         pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods, runtime)
         pipeline.install_system(PolicyOperations())
         mirror = Mirror(memory, lambda: fake.overlay._state)
@@ -79,9 +78,9 @@ class Worker(Client):
         self.wire = Wire(theirs)
         self.channel.connection_made(self.wire)
         theirs.connection_made(Wire(self.channel))
-        self.serving = Serving(self.local, self.channel, runtime)
+        self.serving = Serving(self.local, self.channel)
         metrics_page = partial(render_metrics, fake.pipeline.metrics)
-        Host(fake.vault, self.feed, Validation(fake.vault, self.feed), theirs, metrics_page)
+        Host(fake.vault, self.feed, theirs, metrics_page)
         fake.store.on_applied = self._applied
         fake.vault.subscribe(Event.RULES_CHANGED, self._brief)
         self._brief()

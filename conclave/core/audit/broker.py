@@ -48,6 +48,7 @@ PROBE_SECONDS_MAX: Final = 5.0
 """Time limit for the first connection to a new device."""
 TEST_PATH: Final = "sys/audit/test"
 VERIFICATION_PATHS: Final = frozenset({"sys/audit-chain", "sys/audit-chain/verify"})
+NOT_RECORDED: Final = "no audit device has recorded this request, so it was rejected"
 UNKNOWN_DEVICES: Final = "this node cannot read the list of audit devices, so it rejects requests that it cannot record"
 
 
@@ -162,6 +163,11 @@ class AuditBroker:
     def devices(self) -> list[AuditDevice] | None:
         """The devices in use; None if their list cannot be read."""
         return None if self._is_list_unknown else [opened.record for opened in self._open.values()]
+
+    @property
+    def styles(self) -> dict[str, Style]:
+        """The formats of the devices in use, by their paths."""
+        return {path: opened.style for path, opened in self._open.items()}
 
     def reject_all(self) -> None:
         """Reject every request until the next call of `use`, because the list of devices cannot be read."""
@@ -301,11 +307,11 @@ class AuditBroker:
         )
 
     def request_lines(self, lines: Mapping[str, bytes]) -> None:
-        """Do the same as `request` with a worker's records, by the paths of their devices."""
+        """Do the same as `request` with another process's records, by the paths of their devices."""
         self._write(lambda path, _style: lines[path], self.metrics.audit_request, self.metrics.audit_request_failure)
 
     def write_response_lines(self, lines: Mapping[str, bytes]) -> None:
-        """Do the same as `response` with a worker's records."""
+        """Do the same as `response` with another process's records."""
 
         def line(path: str, _style: Style) -> bytes:
             if path not in lines:
@@ -333,7 +339,7 @@ class AuditBroker:
                 self._log_failure(path, error)
         times.observe((time.perf_counter() - began_seconds) * 1e3)
         if not has_been_taken:
-            raise InternalError("no audit device has recorded this request, so it was rejected")
+            raise InternalError(NOT_RECORDED)
 
     def _log_failure(self, path: str, error: DeviceFailed) -> None:
         """Log a failing device, but not for every request, because the log may be on the same full disk."""

@@ -127,9 +127,7 @@ class Caches:
         if self._overlay is None or view.namespace.id:
             return False
         transaction = view.transaction
-        if not transaction.is_writable:
-            return True
-        return not transaction.has_changes and not self._overlay.proposes_under(self._area_ids[area])
+        return not (transaction.is_writable and transaction.may_see_uncommitted(self._area_ids[area]))
 
     def router(self, view: StateView) -> Router:
         """Return the router of the mounts as seen by this transaction."""

@@ -100,7 +100,7 @@ class Execution(Executor, Runtime):
             result = result.for_client(is_forwarded=bool(request.forwarded_by))
         if isinstance(result, (Response, RequestError)):
             done = done if transaction.has_changes else self._kept(request, request_id, done)
-            self._conclude(transaction, attempt, result, done, may_share=plan.is_preparable)
+            self.conclude(transaction, attempt, result, done, may_share=plan.is_preparable)
         else:
             transaction.close()  # The coroutine keeps its context, and may only read through it.
             later = self._execute_later(result, request, attempt, transaction, self._kept(request, request_id, done))
@@ -116,16 +116,15 @@ class Execution(Executor, Runtime):
             done(Reply.NOT_HAPPENED)
             return
         wrapped = Response(wrap_info=wrapping.wrap(node.view(node.serving_keys(), transaction), response, request))
-        self._conclude(transaction, Attempt(request_id, node.leading_term), wrapped, done)
+        self.conclude(transaction, Attempt(request_id, node.leading_term), wrapped, done)
 
-    def _conclude(
+    def conclude(
         self, transaction: Transaction, attempt: Attempt, outcome: Outcome, done: Settled, *, may_share: bool = False
     ) -> None:
         """Propose a transaction, and pass on its outcome once that is certain."""
+        settled = partial(self._settled, outcome, attempt, done, has_entry=transaction.has_changes)
         try:
-            self._commit(
-                transaction, partial(self._settled, outcome, attempt, done), attempt, outcome, may_share=may_share
-            )
+            self._commit(transaction, settled, attempt, outcome, may_share=may_share)
         except NotLeader:
             done(Reply.NOT_HAPPENED)
         except RequestError as error:
@@ -191,12 +190,15 @@ class Execution(Executor, Runtime):
     def _encrypted(self, request_id: bytes, outcome: Outcome) -> bytes:
         return self._node.serving_keys().encrypt_outcome(request_id, outcomes.encode(outcome))
 
-    def _settled(self, outcome: Outcome, attempt: Attempt, done: Settled, result: ProposalResult) -> None:
+    def _settled(
+        self, outcome: Outcome, attempt: Attempt, done: Settled, result: ProposalResult, *, has_entry: bool
+    ) -> None:
+        """Only its own entry proves that this node has led since the request arrived; an earlier one does not."""
         if result is ProposalResult.LOST:
             done(Reply.NOT_HAPPENED)
         elif result is ProposalResult.UNKNOWN:
             done(Reply.UNKNOWN)
-        elif result is ProposalResult.COMMITTED or self._node.replica.has_read_lease():
+        elif has_entry or self._node.replica.has_read_lease():
             done(outcome)
         else:
             self._node.spawn(self._confirm(outcome, attempt, done))
@@ -354,7 +356,7 @@ class Execution(Executor, Runtime):
             raise self._node.unavailable(UNKNOWN_OUTCOME)
         if result is ProposalResult.LOST:
             raise NotLeader
-        if result is ProposalResult.NOTHING and not self._node.replica.has_read_lease():
+        if not has_changes and not self._node.replica.has_read_lease():
             await self._check_led(attempt)
         attempt.has_committed = attempt.has_committed or has_changes
 

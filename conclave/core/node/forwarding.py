@@ -62,6 +62,8 @@ class RpcKind(IntEnum):
     DEMAND = 4  # see event_demand.py; requires `Feature.EVENTS`
     USES = 5  # see system/reports/recording.py; requires `Feature.READ_TIMES`
     AUDIT_CHECKPOINTS = 6  # requires `Feature.AUDIT_CHAIN`
+    PREPARED = 7  # see submissions.py; requires the same protocol, as does the next
+    BORROW = 8
 
 
 class Reply(IntEnum):
@@ -75,7 +77,8 @@ class RpcRequest(Struct, array_like=True, frozen=True):
 
     Attributes:
         after_index: the forwarding node's applied index before the first attempt; the request's entry can only be after it.
-        piece: of an upload, where an empty one is the end; or the encoded response to wrap; or the message of `submit`.
+        piece: of an upload, where an empty one is the end; the encoded response to wrap; a batch of prepared writes;
+            or the message of `submit` or `ask`.
         is_aborted: the upload's client has failed. An older leader ignores this, and gives up after a silence.
     """
 
@@ -126,6 +129,16 @@ class Executor(Protocol):
         """The index up to which this node has applied the log."""
 
 
+class Validator(Protocol):
+    """The leader's interface for prepared writes."""
+
+    def commit_encoded(self, batch: bytes, request_id: bytes, done: Callable[[Outcome | Reply], None]) -> None:
+        """Commit the valid writes of a standby's batch; otherwise like `Executor.execute`."""
+
+    def lend(self, message: bytes, request_id: bytes) -> bytes:
+        """Return the encrypted copy of a resource; empty if there is none."""
+
+
 class Takes(Protocol):
     """The interface for receiving uploads."""
 
@@ -141,6 +154,7 @@ class Forwarder:
     """
 
     uploads: Takes
+    validator: Validator
 
     def __init__(
         self, peers: Peers, executor: Executor, monotonic_seconds: Callable[[], float], store_fault: Callable[[], str]
@@ -184,6 +198,23 @@ class Forwarder:
             raise TooLarge("http: request body too large")
         kind = RpcKind.EXECUTE if response is None else RpcKind.WRAP
         piece = b"" if response is None else outcomes.encode(response)
+        outcome = await self._exchange(kind, request, piece, retry_here, person_seconds)
+        return None if outcome is None else _for_client(outcome, request)
+
+    async def forward_batch(self, batch: bytes, *, retry_here: Callable[[], bool]) -> Outcome | None:
+        """Let the leader commit a batch of prepared writes; otherwise like `forward`."""
+        if len(batch) > FORWARDED_BYTES_MAX:
+            return None
+        return await self._exchange(RpcKind.PREPARED, None, batch, retry_here, 0)
+
+    async def _exchange(
+        self,
+        kind: RpcKind,
+        request: Request | None,
+        piece: bytes,
+        retry_here: Callable[[], bool],
+        person_seconds: float,
+    ) -> Outcome | None:
         request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
         deadline, store_deadline = self._now() + HOLD_SECONDS_MAX, self._now() + STORE_HOLD_SECONDS_MAX
         is_uncertain = False
@@ -217,7 +248,7 @@ class Forwarder:
                     store_deadline + waited,
                 )
             if reply.reply is Reply.RESPONSE:
-                return _for_client(outcomes.decode(reply.outcome), request)
+                return outcomes.decode(reply.outcome)
             if reply.reply is Reply.NOT_HAPPENED and is_uncertain:
                 # The leader rejects the old id from now on.
                 request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
@@ -234,6 +265,11 @@ class Forwarder:
         rpc = RpcRequest(VERSION, kind, b"", piece=message)
         return (await self._call(rpc, timeout_seconds=timeout_seconds)).reply is Reply.RESPONSE
 
+    async def ask(self, kind: RpcKind, message: bytes, request_id: bytes) -> bytes:
+        """Return the leader's response to a message without an effect; raises like `submit`."""
+        rpc = RpcRequest(VERSION, kind, request_id, piece=message)
+        return (await self._call(rpc, timeout_seconds=RESPONSE_SECONDS_MAX)).outcome
+
     async def _call(self, rpc: RpcRequest, *, timeout_seconds: float) -> LeaderReply:
         body = msgspec.msgpack.encode(rpc)
         return _response.decode(await self._peers.call_leader(body, timeout_seconds=timeout_seconds))
@@ -248,14 +284,15 @@ class Forwarder:
         if rpc.kind in self.writers:
             is_committed = await self.writers[rpc.kind](rpc.piece)
             return msgspec.msgpack.encode(LeaderReply(VERSION, Reply.RESPONSE if is_committed else Reply.UNKNOWN))
-        if rpc.kind in (RpcKind.EXECUTE, RpcKind.WRAP) and rpc.request is not None:
-            rpc.request.forwarded_by = sender
-            response = await self._execute(rpc, rpc.request)
+        if rpc.kind is RpcKind.BORROW:
+            response = LeaderReply(VERSION, Reply.RESPONSE, self.validator.lend(rpc.piece, rpc.request_id))
+        elif rpc.kind is RpcKind.PREPARED or (rpc.kind in (RpcKind.EXECUTE, RpcKind.WRAP) and rpc.request is not None):
+            response = await self._execute(rpc, sender)
         else:
             response = await self._find(rpc)
         return msgspec.msgpack.encode(response)
 
-    async def _execute(self, rpc: RpcRequest, request: Request) -> LeaderReply:
+    async def _execute(self, rpc: RpcRequest, sender: str) -> LeaderReply:
         request_id = rpc.request_id
         if request_id in self._rejected:
             return LeaderReply(VERSION, Reply.NOT_HAPPENED)
@@ -271,13 +308,25 @@ class Forwarder:
             if not future.done():
                 future.set_result(outcome)
 
+        try:
+            self._start(rpc, sender, done)
+        except Exception:
+            done(Reply.UNKNOWN)
+            raise
+        return await self._wait(future)
+
+    def _start(self, rpc: RpcRequest, sender: str, done: Callable[[Outcome | Reply], None]) -> None:
+        request = rpc.request
+        if request is None:
+            self.validator.commit_encoded(rpc.piece, rpc.request_id, done)
+            return
+        request.forwarded_by = sender
         if rpc.kind is RpcKind.WRAP:
             response = outcomes.decode(rpc.piece)
             assert isinstance(response, Response), "a rejection is not wrapped"
-            self._executor.wrap(request, response, request_id, done)
+            self._executor.wrap(request, response, rpc.request_id, done)
         else:
-            self._executor.execute(request, request_id, done)
-        return await self._wait(future)
+            self._executor.execute(request, rpc.request_id, done)
 
     async def _find(self, rpc: RpcRequest) -> LeaderReply:
         """Report the outcome of a request. If it would be known but is not, it has not happened, and will not."""

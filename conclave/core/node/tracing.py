@@ -21,6 +21,7 @@ from conclave.config.schema import Traces
 from conclave.core.context.plans import Plan
 from conclave.core.node.forwarding import Reply
 from conclave.core.node.vault import Vault
+from conclave.core.prepared.preparer import Preparer
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.pipeline import SYSTEM_ENGINE, Pipeline
@@ -88,6 +89,7 @@ class Tracing:
         replace(vault.runner.run, self.resuming(vault.runner.run))
         self.wrap_pipeline(vault.pipeline)
         self._wrap_forwarding(vault)
+        self.keep_on_leader(vault.writes.preparer, lambda: False)
         _wrap_commit(vault)
 
     # -- requests --
@@ -189,6 +191,16 @@ class Tracing:
         return span.child(name, kind) if span is not None and span.is_recorded else None
 
     # -- other nodes and systems --
+
+    def keep_on_leader(self, preparer: Preparer, is_leading: Callable[[], bool]) -> None:
+        """Let a standby forward the writes whose spans are recorded: a batch of prepared writes belongs to no trace."""
+        wants = preparer.wants
+
+        def wanted(plan: Plan, request: Request) -> bool:
+            span = self._open.get(request.id)
+            return (span is None or not span.is_recorded or is_leading()) and wants(plan, request)
+
+        replace(wants, wanted)
 
     def _wrap_forwarding(self, vault: Vault) -> None:
         forward, execute, wrap = vault.forwarder.forward, vault.execution.execute, vault.execution.wrap

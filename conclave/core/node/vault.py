@@ -31,6 +31,7 @@ from conclave.core.node.forwarding import Forwarder, RpcKind, unavailable
 from conclave.core.node.namespace_keys import NamespaceKeys
 from conclave.core.node.runner import Runner
 from conclave.core.node.uploads import Uploads
+from conclave.core.node.validation import Validation
 from conclave.core.node.writes import Writes
 from conclave.core.quotas.rate_limits import RateLimiter, RateLimitTable
 from conclave.core.request.pacing import Pacer
@@ -135,7 +136,8 @@ class Vault(LocalNode):
         self.forwarder = Forwarder(peers, self.execution, time.monotonic, store.store_fault)
         self.event_demand = EventDemand(self, self.forwarder)
         self.forwarder.writers[RpcKind.AUDIT_CHECKPOINTS] = lambda sent: self.audit_chains.serve(sent)  # noqa: PLW0108  (likewise)
-        self.writes = Writes(self, self.runner, self.execution, self.forwarder)
+        self.validation = self.forwarder.validator = Validation(self, self.execution, self.jobs, self.audit_broker)
+        self.writes = Writes(self, self.runner, self.execution, self.forwarder, self.validation)
         self.dispatcher = Dispatcher(self, self.runner, self.rate_limiter, self.writes)
         self.handle = self.dispatcher.handle
         self.uploads = self.forwarder.uploads = Uploads(peers, self.handle)
@@ -289,6 +291,7 @@ class Vault(LocalNode):
         """Seal, and cancel all tasks of this node; waiting requests are rejected."""
         self.is_stopping = True
         self.pacer.start_all()
+        self.writes.submissions.flush()
         await asyncio.sleep(0)  # A task that is cancelled before its first step would not respond to its request.
         if chains := self.end_audit_runs():
             await chains.flush()
@@ -310,6 +313,7 @@ class Vault(LocalNode):
 
     def _state_replaced(self) -> None:
         self.pipeline.caches.clear()
+        self.validation.read_sets.forget()
         self.search_indexes.clear()
         self.audit_broker.end_runs()  # The new state may have older checkpoints, or another key.
         if self.keys is not None and not self.keys.refresh(self.store):

@@ -1,6 +1,7 @@
 """Brings a write to the leader. The leader executes it (`execution.py`); a standby forwards it (`forwarding.py`).
 
-If this node loses leadership before the write is in the log, the write goes to the next leader.
+A standby first tries to prepare it, so that the leader only has to commit it (`submissions.py`). If this node loses
+leadership before the write is in the log, the write goes to the next leader.
 """
 
 import asyncio
@@ -15,10 +16,16 @@ from conclave.core.local_node import VAULT_IS_SEALED, LocalNode
 from conclave.core.node.execution import Execution
 from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME, Forwarder, Reply
 from conclave.core.node.runner import STOPPING, Runner
+from conclave.core.node.submissions import Submissions
+from conclave.core.node.validation import Validation
+from conclave.core.prepared.preparer import Basis, Prepared, Preparer
+from conclave.core.request.authorization import NeedsLeader
+from conclave.core.request.deferred_audit import Recorder
 from conclave.core.request.outcomes import Done, Outcome
 from conclave.sdk.engine import Feature, Operation, Request, Response
 from conclave.sdk.errors import Redirected, RequestError, Sealed, Unavailable
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
+from conclave.storage.errors import LimitExceeded
 
 OLDER_LEADER: Final = "the active node has an older version, which cannot do this; try again once it is upgraded"
 
@@ -26,16 +33,21 @@ OLDER_LEADER: Final = "the active node has an older version, which cannot do thi
 class Writes:
     """Starts the writes of one node's clients."""
 
-    def __init__(self, node: LocalNode, runner: Runner, execution: Execution, forwarder: Forwarder) -> None:
+    def __init__(
+        self, node: LocalNode, runner: Runner, execution: Execution, forwarder: Forwarder, validation: Validation
+    ) -> None:
         self._node = node
         self._runner = runner
         self._execution = execution
         self._forwarder = forwarder
+        self._validation = validation
+        self.submissions = Submissions(node, validation, forwarder)
+        self.preparer = Preparer(node.pipeline, self.submissions.borrow)
 
     def pace(self, plan: Plan, request: Request, done: Done) -> None:
-        """Start a write now, or in a later iteration of the event loop if the leader has a burst of them."""
+        """Start a write now, or in a later iteration of the event loop if there is a burst of them."""
         pacer = self._node.pacer
-        is_paced = (plan.is_preparable or plan.is_costly) and self._node.leading_term
+        is_paced = plan.is_preparable or (plan.is_costly and self._node.leading_term)
         if not is_paced or pacer.admit(is_costly=plan.is_costly):
             self.start(plan, request, done)
         else:
@@ -47,11 +59,13 @@ class Writes:
         self.start(plan, request, done)
 
     def start(self, plan: Plan, request: Request, done: Done) -> None:
-        """Execute a request here if this node is active; otherwise forward it."""
+        """Execute a request here if this node is active; otherwise prepare or forward it."""
         if self._node.is_stopping:
             done(Unavailable(STOPPING))
         elif self._node.is_active:
             self._execution.execute(request, b"", partial(self._executed, plan, request, done))
+        elif (prepared := self._prepare(plan, request)) is not None:
+            self.submissions.submit(prepared.write, partial(self._submitted, prepared, request, done))
         else:
             self._hand_over(plan, request, done)
 
@@ -64,6 +78,38 @@ class Writes:
             done(self._node.unavailable(UNKNOWN_OUTCOME))
 
     # -- on a standby --
+
+    def _prepare(self, plan: Plan, request: Request) -> Prepared | None:
+        """Execute a write on this node's state; return None if the leader has to."""
+        node, broker = self._node, self._runner.broker
+        if not (self.preparer.wants(plan, request) and self.submissions.is_possible):
+            return None
+        recorder = Recorder(broker.styles) if broker.has_devices else None
+        self.preparer.clock_shift_ns = self.submissions.clock_shift_ns
+        try:
+            barrier, rules_id = node.serving_keys().barrier, self._validation.rules_id()
+            return self.preparer.prepare(
+                request, Basis(node.store.overlay, barrier, node.store.now_ns(), rules_id, recorder)
+            )
+        except (NeedsLeader, RequestError, LimitExceeded):  # This state may be outdated, so only the leader rejects.
+            return None
+        except Exception as error:  # noqa: BLE001  # The leader may still succeed, e.g. if a record is corrupt here.
+            node.failure(error, request.id)
+            return None
+
+    def _submitted(
+        self, prepared: Prepared, request: Request, done: Done, result: bool | RequestError
+    ) -> None:  # a callback
+        if isinstance(result, RequestError):
+            done(result)
+        elif result:
+            self.preparer.committed(prepared)
+            done(prepared.response)
+        elif self._node.is_stopping:
+            done(Unavailable(STOPPING))
+        else:
+            self.preparer.refused(request, prepared)
+            self._hand_over(prepared.plan, request, done)
 
     def _hand_over(self, plan: Plan, request: Request, done: Done) -> None:
         if request.is_forwarding_rejected and not self._node.is_active:

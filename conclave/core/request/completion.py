@@ -1,5 +1,6 @@
 """Completes the response of a handler within its transaction: the token of a login, the allowed headers, and wrapping."""
 
+from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 
@@ -14,16 +15,20 @@ from conclave.core.state.view import StateView
 from conclave.sdk.engine import Auth, Feature, Login, MountInfo, Request, Response
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.names import ROOT_NAME
-from conclave.telemetry.metrics import Metrics, ttl_label
+from conclave.telemetry.metrics import ttl_label
 
 
 class Completion:
-    """Completes the responses of one process."""
+    """Completes the responses of one process.
 
-    def __init__(self, caches: Caches, metrics: Metrics, runtime: Runtime) -> None:
+    Args:
+        count_token: gets the labels of each new token, for the metrics.
+    """
+
+    def __init__(self, caches: Caches, count_token: Callable[..., None], runtime: Runtime) -> None:
         self.second_factors = SecondFactors()
         self._caches = caches
-        self._metrics = metrics
+        self._add_to_count = count_token
         self._runtime = runtime
 
     def complete(self, response: Response, plan: Plan, request: Request, view: StateView) -> Response:
@@ -86,7 +91,7 @@ class Completion:
     def _count_token(self, auth: Auth, mount: Mount, view: StateView) -> None:
         lifetime = ttl_label(auth.lease_duration)
         namespace = view.namespace.path.rstrip("/") or ROOT_NAME
-        self._metrics.token_creation.add(mount.type, lifetime, mount.path, namespace, auth.token_type)
+        self._add_to_count(mount.type, lifetime, mount.path, namespace, auth.token_type)
 
 
 def with_mount_type(response: Response, plan: Plan) -> Response:

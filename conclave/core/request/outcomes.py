@@ -138,3 +138,10 @@ def with_headers(done: Done, headers: Mapping[str, str]) -> Done:
         done(outcome)
 
     return respond
+
+
+def copy_of(error: errors.RequestError) -> errors.RequestError:
+    """Return an equal error, for another client."""
+    copy = decode(encode(error))
+    assert isinstance(copy, errors.RequestError), "the encoding keeps the kind"
+    return copy

@@ -78,7 +78,7 @@ class Pipeline:
         self.metrics = Metrics()
         self.planner = Planner(self.caches, self.metrics)
         self.authorizer = Authorizer(self.caches, runtime)
-        self.completion = Completion(self.caches, self.metrics, runtime)
+        self.completion = Completion(self.caches, self.metrics.token_creation.add, runtime)
 
     def install_system(self, system: Engine) -> None:
         """Add the engine of `sys/`, which needs the node and this pipeline."""
@@ -160,7 +160,7 @@ class Pipeline:
         return response
 
     def prepare(
-        self, plan: Plan, request: Request, view: StateView, audit: Audit
+        self, plan: Plan, request: Request, view: StateView, audit: Audit, runtime: Runtime, completion: Completion
     ) -> tuple[Response, tuple[str, str] | None]:
         """Do the same as `serve` for a preparable write, without using this process's memory of other requests.
 
@@ -174,7 +174,7 @@ class Pipeline:
         assert plan.engine is not None, "a preparable plan has an engine"
         assert plan.declaration is not None, "and a handler"
         token = self._authorize(plan, request, view, audit)
-        context = RequestContext(plan, request, view, token, self.caches, self.runtime)
+        context = RequestContext(plan, request, view, token, self.caches, runtime)
         result = self.call_handler(plan.engine, plan.declaration, plan.arguments, request, context)
         if not isinstance(result, Response):
             result.close()
@@ -182,7 +182,7 @@ class Pipeline:
         if result.login is not None and is_enforced(view):
             raise NeedsLeader
         claimed = claimed_name(context)
-        response = self.completion.complete(_warned(result, context.warnings), plan, request, view)
+        response = completion.complete(_warned(result, context.warnings), plan, request, view)
         return response, (context.mount.accessor, claimed) if claimed else None
 
     async def _perform_later(

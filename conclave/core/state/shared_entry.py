@@ -20,10 +20,10 @@ ENTRY_BYTES_FULL: Final = 256 << 10
 _FRAMING_BYTES: Final = 8
 
 
-def size_of(write_set: WriteSet, events: Sequence[bytes]) -> int:
+def size_of(puts: Sequence[tuple[bytes, bytes]], deletes: Sequence[bytes], events: Sequence[bytes]) -> int:
     """Return about how many bytes a write adds to an entry."""
-    size = sum(map(len, write_set.deletes)) + sum(map(len, events))
-    for key, value in write_set.puts:
+    size = sum(map(len, deletes)) + sum(map(len, events))
+    for key, value in puts:
         size += len(key) + len(value) + _FRAMING_BYTES
     return size
 

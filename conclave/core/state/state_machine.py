@@ -235,20 +235,6 @@ class ReplicatedState(StateMachine):
             raise Unavailable(self._freeze_reason)
         (self._share if may_share and not request_id else self._propose_with)(transaction.events, write_set, done)
 
-    def commit_changes(
-        self,
-        puts: list[tuple[bytes, bytes]],
-        deletes: list[bytes],
-        events: list[bytes],
-        done: Callable[[ProposalResult], None],
-    ) -> None:
-        """Do the same as `commit` with the changes of another process's transaction, whose reads the caller has checked."""
-        assert self._freeze is None, "nothing else is proposed during a restore"
-        if puts or deletes or events:
-            self._share(events, WriteSet(self.now_ns(), puts, deletes), done)
-        else:
-            self.settled(done)
-
     def close_entry(self) -> None:
         """End the shared entry, if one is open."""
         if self._shared is not None:
@@ -256,7 +242,7 @@ class ReplicatedState(StateMachine):
 
     def _share(self, events: list[bytes], write_set: WriteSet, done: Callable[[ProposalResult], None]) -> None:
         """Add a write to the open entry, or to a new one."""
-        size_bytes = size_of(write_set, events)
+        size_bytes = size_of(write_set.puts, write_set.deletes, events)
         if size_bytes > WRITE_BYTES_MAX:
             self._propose_with(events, write_set, done)
             return

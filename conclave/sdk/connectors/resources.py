@@ -31,7 +31,7 @@ CALLS_MAX: Final = 16
 
 
 class Copy(NamedTuple):
-    """A worker's substitute for a resource."""
+    """The substitute for a resource in a worker or on a standby."""
 
     settings: Struct
     version: bytes

@@ -35,8 +35,8 @@ class Engine:
     costly: ClassVar[frozenset[str]] = frozenset()
     """The names of writing handlers that compute for much longer than a read takes; see `core/request/pacing.py`."""
     preparable: ClassVar[frozenset[str]] = frozenset()
-    """The names of writing handlers that a worker process may execute. They must have no effect outside their transaction,
-    because they run a second time on the leader if a record that they have read changes before the commit."""
+    """The names of writing handlers that a worker or a standby may execute. They must have no effect outside their
+    transaction, because they run a second time on the leader if a record that they have read changes before the commit."""
     calls_outside: ClassVar[bool] = False
     """Whether it works with external systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""

@@ -93,7 +93,7 @@ def receive(source: socket.socket) -> tuple[int, WorkerConfig]:
 
 
 def from_main(data: bytes | bytearray, kind: type[T]) -> T:
-    """Return an object that the main process has pickled. The main process itself unpickles nothing."""
+    """Return an object that the main process has pickled."""
     found = pickle.loads(data)  # noqa: S301  (from the parent, over a socket without a name)
     assert isinstance(found, kind), "both processes run the same program"
     return found

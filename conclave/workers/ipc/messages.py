@@ -5,12 +5,10 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
+from conclave.core.prepared.messages import PreparedWrite
+from conclave.core.request.deferred_audit import RecordPair
 from conclave.core.uses.notes import Note
 from conclave.sdk.engine import Request
-from conclave.workers.ipc.read_set import ReadSet
-
-Lines: TypeAlias = dict[str, bytes]
-"""An audit record in the format of each device, by the device's path."""
 
 
 class _Message(Struct, array_like=True, tag=True, gc=False):
@@ -31,6 +29,7 @@ class Reply(_Message):
     verdict: Verdict
     data: bytes = b""
     stream: int = 0  # more data can be pulled under this number
+    clock_shift_ns: int = 0  # after a `Commit`: the leader's time minus this node's
 
 
 DONE: Final = Reply(Verdict.DONE)
@@ -60,24 +59,13 @@ class Record(_Message):
     """Write the audit records of a read."""
 
     generation: int
-    request: Lines
-    response: Lines
+    records: RecordPair
 
 
 class Commit(_Message):
-    """Commit a prepared write if its read set is unchanged."""
+    """Have the leader commit a prepared write if its read set is unchanged."""
 
-    generation: int
-    time_ns: int
-    read_set: ReadSet
-    puts: list[tuple[bytes, bytes]]
-    deletes: list[bytes]
-    events: list[bytes]
-    encryptions: int
-    login: tuple[str, str] | None  # the mount's accessor and the user's name, if failed logins lock that name
-    borrowed: list[tuple[str, str, bytes]]  # the mount's id, name and version of each copied resource
-    tokens: list[tuple[str, ...]]  # labels of created tokens, for the metrics
-    record: Record | None
+    write: PreparedWrite
 
 
 class Borrow(_Message):
@@ -114,8 +102,6 @@ class Used(_Message):
 
 class Poll(_Message):
     """Send a `reports.Report`."""
-
-    has_spare_cores: bool = True  # keep connections whose requests wait for the main process
 
 
 # -- in both directions --

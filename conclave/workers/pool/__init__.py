@@ -1,1 +1,1 @@
-"""The main process's side: starts workers, feeds them entries, and commits their writes. Start with `supervisor.py`."""
+"""The main process's side: starts workers, feeds them entries, and passes on their writes. Start with `supervisor.py`."""

@@ -71,6 +71,11 @@ class Feed:
         if is_due:
             self.publish()
 
+    def publish_entries(self) -> None:
+        """Publish the collected entries, if there are any."""
+        if self._entries:
+            self.publish()
+
     def publish(self) -> None:
         """Write the new entries, then the page."""
         ring, records, durable_index = self._ring, self._records, self._overlay.durable_index

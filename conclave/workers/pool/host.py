@@ -1,7 +1,6 @@
 """The main process's responses to the messages of one worker."""
 
 import logging
-import pickle
 
 from conclave.api.listener_context import MetricsPage
 from conclave.cluster.errors import ClusterError
@@ -17,7 +16,6 @@ from conclave.workers.ipc.channel import Channel, Replied, rejection
 from conclave.workers.ipc.messages import DONE, REDO, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
 from conclave.workers.pool.feed import Feed
-from conclave.workers.pool.validation import Validation
 
 
 class Host:
@@ -27,9 +25,7 @@ class Host:
         downloads: the streamed responses of relayed requests; to be closed with the channel.
     """
 
-    def __init__(
-        self, vault: Vault, feed: Feed, validation: Validation, channel: Channel, metrics_page: MetricsPage
-    ) -> None:
+    def __init__(self, vault: Vault, feed: Feed, channel: Channel, metrics_page: MetricsPage) -> None:
         self.downloads = Offers()
         self._vault = vault
         self._feed = feed
@@ -37,7 +33,7 @@ class Host:
         self._metrics_page = metrics_page
         channel.handlers = {
             messages.Relay: self._relay,
-            messages.Commit: validation.commit,
+            messages.Commit: self._commit,
             messages.Count: self._count,
             messages.Barrier: self._barrier,
             messages.Record: self._record,
@@ -61,6 +57,18 @@ class Host:
         if message.upload:
             message.request.upload = aiter(Pulled(self._channel, message.upload))
         self._vault.handle(message.request, done)
+
+    def _commit(self, message: messages.Commit, reply: Replied) -> None:
+        submissions = self._vault.writes.submissions
+
+        def submitted(result: bool | RequestError) -> None:  # a callback
+            self._feed.publish_entries()  # On a standby, the next write needs them.
+            if isinstance(result, RequestError):
+                reply(rejection(result))
+            else:
+                reply(Reply(Verdict.DONE if result else Verdict.REDO, clock_shift_ns=submissions.clock_shift_ns))
+
+        submissions.submit(message.write, submitted)
 
     def _count(self, message: messages.Count, reply: Replied) -> None:
         try:
@@ -90,8 +98,8 @@ class Host:
             reply(REDO)
             return
         try:
-            self._vault.audit_broker.request_lines(record.request)
-            self._vault.audit_broker.write_response_lines(record.response)
+            self._vault.audit_broker.request_lines(record.records.request)
+            self._vault.audit_broker.write_response_lines(record.records.response)
         except RequestError as error:
             reply(rejection(error))
         else:
@@ -104,8 +112,9 @@ class Host:
         reply(DONE)
 
     def _lend(self, message: messages.Borrow, reply: Replied) -> None:
-        copy = self._vault.jobs.copy_of(message.mount_uuid, message.name)
-        reply(REDO if copy is None else Reply(Verdict.DONE, pickle.dumps(copy)))
+        self._vault.writes.submissions.borrow(
+            message.mount_uuid, message.name, lambda copy: reply(Reply(Verdict.DONE, copy))
+        )
 
     async def _render(self, message: messages.Render, reply: Replied) -> None:
         reply(Reply(Verdict.DONE, await self._metrics_page(is_prometheus=message.is_prometheus)))

@@ -4,23 +4,23 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from conclave.core.prepared.messages import rules_id
+from conclave.core.prepared.preparer import Basis
 from conclave.core.quotas.rate_limits import RateLimiter
 from conclave.core.request.authorization import NeedsLeader
+from conclave.core.request.deferred_audit import Recorder
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.state.http_settings import HttpRules
-from conclave.core.state.view import AREA_TOKENS, Limits, StateView, area_id
+from conclave.core.state.view import Limits, StateView
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.state.transaction import Transaction
 from conclave.workers.ipc.config_sync import VaultRules
 from conclave.workers.ipc.lease_page import Status
 from conclave.workers.worker.mirror import Mirror
-from conclave.workers.worker.recording import Recorder
 
 FOLLOW_SECONDS: Final = 0.05
 """Between requests, the mirror is updated this often."""
-REST_SECONDS: Final = 1.0
-"""And this often while it is closed, or no entries arrive."""
 UNUSED_ENTRIES_MAX: Final = 4096
 """After this number of entries without a request, following costs more than starting again."""
 
@@ -50,6 +50,7 @@ class LocalState:
         self.http_rules = HttpRules()
         self.rate_limits = RateLimiter()
         self.has_read_lease = self.is_leading = False
+        self._rules_id = b""
         self._boot_ns = boot_ns
         self._await_config = await_config
         self._now_ns = self._offset_ns = self._used_index = 0
@@ -62,7 +63,7 @@ class LocalState:
             self._await_config(status.generation)
         return status
 
-    def view(self, *, is_writing: bool = False) -> StateView:
+    def view(self) -> StateView:
         """Return the records as the main process has applied them.
 
         Raises:
@@ -78,7 +79,12 @@ class LocalState:
         self.has_read_lease = mirror.has_read_lease(status, boot_ns / 1e9)
         self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
         self._now_ns = max(self._now_ns, boot_ns + status.clock_offset_ns, mirror.overlay.now_ns)
-        return self.pipeline.view(Transaction(mirror.overlay, uncommitted=is_writing), self.barrier, self._now_ns)
+        return self.pipeline.view(Transaction(mirror.overlay, uncommitted=False), self.barrier, self._now_ns)
+
+    def basis(self) -> Basis:
+        """Return the same state for a prepared write; raises like `view`."""
+        view = self.view()
+        return Basis(self.mirror.overlay, view.barrier, view.now_ns, self._rules_id, self.recorder)
 
     def catch_up(self) -> bool:
         """Apply new entries; return whether the state is the cluster's newest."""
@@ -105,7 +111,10 @@ class LocalState:
         if lifetimes != (pipeline.limits.default_lease_ttl_seconds, pipeline.limits.max_lease_ttl_seconds):
             pipeline.limits = Limits(*lifetimes)
             pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
-        self.recorder = Recorder(generation, rules.audit_devices) if rules.audit_devices else None
+        self.recorder = (
+            Recorder({each.path: each.style() for each in rules.audit_devices}) if rules.audit_devices else None
+        )
+        self._rules_id = b"" if self.barrier is None else rules_id(self.barrier, pipeline.limits, rules.audit_devices)
         self.rate_limits.use(rules.rate_limits)
         self.rate_limits.configure(rules.quota_settings)
         self.http_rules.settings = rules.http
@@ -118,16 +127,13 @@ class LocalState:
         self.barrier = None if keyring is None else Barrier(keyring)
         if self.barrier is not None:
             self.pipeline.caches.attach(self.mirror.overlay, self.barrier)
-            self.mirror.overlay.busy_area = area_id(self.barrier, AREA_TOKENS)
 
     async def keep_up(self) -> None:
         """Update the mirror between requests, until cancelled."""
-        mirror, seen_end = self.mirror, 0
+        mirror = self.mirror
         while True:
-            status, pause_seconds = self.status(), REST_SECONDS
+            status, pause_seconds = self.status(), FOLLOW_SECONDS
             if status is not None and mirror.is_open:
-                if status.end != seen_end:
-                    seen_end, pause_seconds = status.end, FOLLOW_SECONDS
                 if status.commit_index - self._used_index > UNUSED_ENTRIES_MAX:
                     mirror.close()
                 elif mirror.follow(status):

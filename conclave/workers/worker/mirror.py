@@ -13,10 +13,9 @@ import msgspec
 
 from conclave.storage.errors import StorageError
 from conclave.storage.state.memory import MemoryState
-from conclave.storage.state.overlay import FLUSH_BYTES, FlushJob
+from conclave.storage.state.overlay import FLUSH_BYTES, FlushJob, Overlay
 from conclave.storage.state.store import StateStore
 from conclave.workers.ipc.lease_page import Memory, Page, Status
-from conclave.workers.ipc.read_set import WatchedOverlay
 from conclave.workers.ipc.ring import Ring
 
 STEP_ENTRIES: Final = 512
@@ -45,7 +44,7 @@ class Mirror:
 
     def __init__(self, memory: Memory, open_state: Callable[[], StateStore]) -> None:
         self.page = Page(memory)
-        self.overlay = WatchedOverlay(MemoryState(), keeps_outcomes=False)
+        self.overlay = Overlay(MemoryState(), keeps_outcomes=False)
         self.resets = 0
         self.on_reset: Callable[[], None] = lambda: None
         self._ring = Ring(memory)

@@ -1,7 +1,7 @@
 """Serves a worker's requests.
 
     read                  ─▶ rate limit ─▶ read lease or barrier ─▶ handler ─▶ audit records ─▶ response
-    preparable write      ─▶ rate limit ─▶ handler ─▶ commit by the main process ─▶ response
+    preparable write      ─▶ rate limit ─▶ handler ─▶ commit by the leader ─▶ response
     anything else         ─▶ the main process
 
 Rate limit, barrier, audit records and commit each take a message; a read on the leader usually needs none. No step before the
@@ -19,8 +19,10 @@ from msgspec import structs
 
 from conclave.core.audit.records import Subject
 from conclave.core.context.plans import Plan
+from conclave.core.prepared.preparer import Preparer
 from conclave.core.request import outcomes
 from conclave.core.request.authorization import NeedsLeader
+from conclave.core.request.deferred_audit import DeferredAudit
 from conclave.core.request.outcomes import Done, Outcome, with_headers
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.slow_log import Place, SlowLog
@@ -30,12 +32,9 @@ from conclave.sdk.engine import Later, Request, Response
 from conclave.sdk.errors import RequestError, forget_frames
 from conclave.storage.errors import LimitExceeded, StorageError
 from conclave.workers.ipc.channel import Channel
-from conclave.workers.ipc.messages import DONE, Barrier, Count, Relay, Reply, Verdict
+from conclave.workers.ipc.messages import DONE, Barrier, Borrow, Commit, Count, Record, Relay, Reply, Verdict
 from conclave.workers.ipc.streams import Offers, Pulled
 from conclave.workers.worker.local_state import LocalState
-from conclave.workers.worker.preparing import Preparer
-from conclave.workers.worker.recording import DeferredAudit
-from conclave.workers.worker.runtime import WorkerRuntime
 
 log = logging.getLogger(__name__)
 
@@ -62,13 +61,12 @@ class Serving:
         uploads: the streamed bodies of relayed requests.
     """
 
-    def __init__(self, local: LocalState, channel: Channel, runtime: WorkerRuntime) -> None:
+    def __init__(self, local: LocalState, channel: Channel) -> None:
         self.uploads = Offers()
         self._local = local
         self._pipeline = local.pipeline
         self._channel = channel
-        self._runtime = runtime
-        self._preparer = Preparer(local, self._runtime)
+        self.preparer = Preparer(local.pipeline, self._borrow)
         self._pacer = Pacer(local.http_rules.send_responses)
         self._slow_log = SlowLog(time.monotonic, self._place_of)
         self._reads: list[tuple[Request, Done]] = []  # these wait for the next barrier
@@ -114,15 +112,15 @@ class Serving:
             or plan.is_local
             or (routed is not request and _is_for_main(routed))
             or (local.recorder is not None and local.recorder.is_too_large(request))
-            or (plan.writes and not self._preparer.wants(plan, request))
+            or (plan.writes and not self.preparer.wants(plan, request))
         ):
             self._relay(request, done)
         elif local.rate_limits.has_limits and not request.is_counted and self._is_limited(plan, routed, view):
             self._channel.request(Count(request), partial(self._counted, request, done))
         elif plan.writes and self._pacer.admit(is_costly=plan.is_costly):
-            self._write(plan, request, done)
+            self._write(request, done)
         elif plan.writes:
-            write = partial(self.attempt, partial(self._write, plan), request, done)
+            write = partial(self.attempt, self._write, request, done)
             self._pacer.defer(write, is_costly=plan.is_costly)
         elif local.has_read_lease or is_confirmed:
             return self._read(plan, routed, view, request, done)
@@ -212,31 +210,32 @@ class Serving:
             raise NeedsLeader
         if read.subject is None or self._local.recorder is None:
             return outcome
-        record = self._local.recorder.record(read.subject, outcome, read.began_ns, self._local.now_ns())
-        self._channel.request(record, partial(self._conclude, read.request, read.done, outcome))
+        records = self._local.recorder.record(read.subject, outcome, read.began_ns, self._local.now_ns())
+        self._channel.request(
+            Record(self._local.generation, records), partial(self._conclude, read.request, read.done, outcome)
+        )
         return None
 
     # -- writes --
 
-    def _write(self, plan: Plan, request: Request, done: Done) -> None:
-        began_seconds = time.perf_counter()
-        try:
-            commit, response = self._preparer.prepare(request)
-        except NeedsLeader:
-            self._preparer.failed(request)
-            raise
-        milliseconds = (time.perf_counter() - began_seconds) * 1e3
+    def _write(self, request: Request, done: Done) -> None:
+        preparer = self.preparer
+        prepared = preparer.prepare(request, self._local.basis())
 
         def replied(reply: Reply) -> None:
             if reply.verdict is Verdict.REDO:
-                self._preparer.failed(request)
-                if commit.borrowed:
-                    self._runtime.forget_copies()
-            elif plan.times is not None:
-                plan.times.observe(milliseconds)
-            self._conclude(request, done, response, reply)
+                preparer.refused(request, prepared)
+            elif reply.verdict is Verdict.DONE:
+                preparer.committed(prepared)
+            preparer.clock_shift_ns = reply.clock_shift_ns
+            self._conclude(request, done, prepared.response, reply)
 
-        self._channel.request(commit, replied)
+        self._channel.request(Commit(prepared.write), replied)
+
+    def _borrow(self, mount_uuid: str, name: str, keep: Callable[[bytes], None]) -> None:
+        self._channel.request(
+            Borrow(mount_uuid, name), lambda reply: keep(reply.data if reply.verdict is Verdict.DONE else b"")
+        )
 
     # -- the main process --
 

@@ -2,16 +2,16 @@
 
 from conclave.config.schema import Traces
 from conclave.core.node.tracing import Tracing, replace
-from conclave.core.request.pipeline import Pipeline
 from conclave.telemetry.traces import spans
 from conclave.workers.ipc.channel import Channel, Replied
 from conclave.workers.ipc.messages import Commit, Message, Reply, Verdict
+from conclave.workers.worker.local_state import LocalState
 from conclave.workers.worker.serving import Serving
 
 _RESULTS = {Verdict.DONE: "committed", Verdict.REJECTED: "rejected", Verdict.REDO: "repeated"}
 
 
-def trace(settings: Traces, node_id: str, serving: Serving, pipeline: Pipeline, channel: Channel) -> Tracing:
+def trace(settings: Traces, node_id: str, serving: Serving, local: LocalState, channel: Channel) -> Tracing:
     """Start the traces of this worker.
 
     Raises:
@@ -36,5 +36,6 @@ def trace(settings: Traces, node_id: str, serving: Serving, pipeline: Pipeline, 
     replace(serving.handle, tracing.entry(serving.handle))
     replace(serving.attempt, tracing.resuming(serving.attempt))
     replace(request, requested)
-    tracing.wrap_pipeline(pipeline)
+    tracing.wrap_pipeline(local.pipeline)
+    tracing.keep_on_leader(serving.preparer, lambda: local.is_leading)
     return tracing

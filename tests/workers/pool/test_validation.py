@@ -193,12 +193,15 @@ def test_a_sealed_node_commits_nothing(worker):
 
 def test_a_former_leader_commits_and_records_nothing(worker, tmp_path):
     records = worker.audit(tmp_path / "log")
-    worker.hold(PATH, VALUE, is_forwarding_rejected=True)
+    worker.hold(PATH, VALUE)
 
     worker.fake.replica.follow()
+    worker.deliver()
+    worker.turn(20)
 
-    assert rejected_again(worker).startswith("Unavailable")
-    assert records(PATH) == []
+    assert (records(PATH), worker.fake.replica.waiting) == ([], [])
+    worker.call(worker.fake.replica.lead)
+    assert (data_of(worker.finish())["version"], worker.sent, records(PATH)) == (1, REDONE, BOTH)
 
 
 def test_a_restore_in_progress_rejects_the_write(worker):

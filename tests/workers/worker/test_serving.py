@@ -7,8 +7,8 @@ import weakref
 import pytest
 
 from conclave.core.node.forwarding import NO_LEADER
+from conclave.core.prepared.preparer import SKIPS_PER_FAILURE
 from conclave.sdk.engine import Engine, Operation, Response, operation
-from conclave.workers.worker.preparing import SKIPS_PER_FAILURE
 from tests.clients import DEAD_TOKEN, auth_of, rejection
 from tests.support.fakes import data_of
 from tests.workers.harness import PREPARED, RELAYED, started_worker

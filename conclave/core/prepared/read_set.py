@@ -1,6 +1,6 @@
 """The read set of a prepared write: everything that its handler has read.
 
-A worker collects them on the committed state. If they still hold on the leader's newest state, the handler would have done
+They are collected on the committed state. If they still hold on the leader's newest state, the handler would have done
 the same there. Source: Kung and Robinson, "On optimistic methods for concurrency control", 1981.
 """
 
@@ -11,7 +11,9 @@ from typing import Final
 from msgspec import Struct
 from typing_extensions import override
 
+from conclave.core.request.authorization import NeedsLeader
 from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.transaction import Transaction, Underlying
 
 TAG_BYTES: Final = 16
 """An encrypted record ends with its authentication tag, which differs for each version."""
@@ -19,7 +21,7 @@ AREAS_MAX: Final = 4096
 """Limit of the areas whose last change is remembered."""
 
 
-class ReadSet(Struct, array_like=True):
+class ReadSet(Struct, array_like=True, gc=False):
     """The reads of one transaction, with their results."""
 
     index: int  # of the state
@@ -30,36 +32,44 @@ class ReadSet(Struct, array_like=True):
     areas: set[bytes] = set()  # read through a cache, so that any change counts
 
 
-class WatchedOverlay(Overlay):
-    """A worker's overlay. It has no proposals; reads that would include them are recorded instead.
+class WatchedOverlay(Underlying):
+    """The committed state, for a transaction that writes. Its reads are recorded, instead of seeing proposals.
 
-    Attributes:
-        read_set: receives these reads.
+    Args:
         busy_area: an area that changes too often to be in a read set as a whole, so writes must bypass its cache.
     """
 
-    read_set: ReadSet
-    busy_area = b""
+    def __init__(self, overlay: Overlay, busy_area: bytes = b"") -> None:
+        self.read_set = ReadSet(overlay.applied_index)
+        self.swapped_at = overlay.swapped_at
+        self._overlay = overlay
+        self._busy_area = busy_area
 
     @override
     def get(self, key: bytes, *, uncommitted: bool) -> bytes | None:
-        value = Overlay.get(self, key, uncommitted=False)
+        value = self._overlay.get(key, uncommitted=False)
         if uncommitted:
             self.read_set.tags[key] = value and value[-TAG_BYTES:]
         return value
 
     @override
     def keys(self, prefix: bytes, *, uncommitted: bool, start: bytes = b"", limit: int | None = None) -> list[bytes]:
-        found = super().keys(prefix, uncommitted=False, start=start, limit=limit)
-        if uncommitted:
-            self.read_set.listings.append((prefix, start, limit, list(found)))
+        found = self._overlay.keys(prefix, uncommitted=False, start=start, limit=limit)
+        self.read_set.listings.append((prefix, start, limit, list(found)))
         return found
 
     @override
+    def last_key(self, prefix: bytes, *, uncommitted: bool) -> bytes | None:
+        raise NeedsLeader
+
+    @override
+    def journal(self, prefix: bytes) -> set[bytes]:
+        raise NeedsLeader
+
+    @override
     def has_records(self, prefix: bytes, *, uncommitted: bool, without: Collection[bytes] = ()) -> bool:
-        found = super().has_records(prefix, uncommitted=False, without=without)
-        if uncommitted:
-            self.read_set.occupancies.append((prefix, list(without), found))
+        found = self._overlay.has_records(prefix, uncommitted=False, without=without)
+        self.read_set.occupancies.append((prefix, list(without), found))
         return found
 
     @override
@@ -68,7 +78,7 @@ class WatchedOverlay(Overlay):
 
         So the first writes to a new directory do not conflict.
         """
-        is_there = Overlay.get(self, key, uncommitted=False) is not None
+        is_there = self._overlay.get(key, uncommitted=False) is not None
         if is_there:
             self.read_set.markers.append(key)
         return is_there
@@ -76,7 +86,7 @@ class WatchedOverlay(Overlay):
     @override
     def proposes_under(self, prefix: bytes) -> bool:
         """Caches call this before they serve a writing transaction."""
-        if prefix == self.busy_area:
+        if prefix == self._busy_area:
             return True
         self.read_set.areas.add(prefix)
         return False
@@ -88,32 +98,32 @@ class WatchedOverlay(Overlay):
 
 
 class ReadSetCheck:
-    """Checks read sets against the main process's overlay, proposals included."""
+    """Checks read sets against the leader's overlay, proposals included."""
 
     def __init__(self, overlay: Overlay) -> None:
         self._overlay = overlay
         self._changed_at: dict[bytes, int] = {}  # by area: it has not changed after this index
         self._unsubscribe: list[Callable[[], None]] = []
 
-    def holds(self, read_set: ReadSet) -> bool:
-        """Tell whether every read would have the same result now."""
-        overlay = self._overlay
+    def holds(self, read_set: ReadSet, batch: Transaction) -> bool:
+        """Tell whether every read would have the same result now, after the changes of `batch`."""
+        overlay, changed = self._overlay, batch.changed_prefixes
         if read_set.index < overlay.swapped_at:
             return False
         for area in read_set.areas:
-            if overlay.proposes_under(area) or self._last_change(area) > read_set.index:
+            if area in changed or overlay.proposes_under(area) or self._last_change(area) > read_set.index:
                 return False
         for key, tag in read_set.tags.items():
-            value = overlay.get(key, uncommitted=True)
+            value = batch.get(key)
             if (value and value[-TAG_BYTES:]) != tag:
                 return False
         for prefix, start, limit, found in read_set.listings:
-            if overlay.keys(prefix, uncommitted=True, start=start, limit=limit) != found:
+            if batch.keys(prefix, start, limit) != found:
                 return False
         for prefix, without, was_occupied in read_set.occupancies:
-            if overlay.has_records(prefix, uncommitted=True, without=set(without)) != was_occupied:
+            if prefix in changed or overlay.has_records(prefix, uncommitted=True, without=set(without)) != was_occupied:
                 return False
-        return all(map(overlay.has_marker, read_set.markers))
+        return all(map(batch.has_marker, read_set.markers))
 
     def forget(self) -> None:
         """Assume that every area has just changed."""

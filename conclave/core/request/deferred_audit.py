@@ -1,22 +1,28 @@
-"""Formats the audit records of a worker's requests. The main process writes them, so each device has a single writer.
+"""Formats audit records that another process writes: the main process for a worker, or the leader for a standby.
 
 Both records of a request travel together. Before they are written, the request has had no effect and no response has left.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping
 
+from msgspec import Struct
 from typing_extensions import override
 
-from conclave.core.audit.broker import AuditDevice
 from conclave.core.audit.large_records import LARGE_BODY_BYTES, is_large_response
-from conclave.core.audit.records import Subject, request_record, response_record
+from conclave.core.audit.records import Style, Subject, request_record, response_record
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.request_audit import Audit, Describe
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import RequestError
-from conclave.workers.ipc.messages import Record
+
+
+class RecordPair(Struct, array_like=True, gc=False):
+    """The two records of a request, each in the format of every device, by the device's path."""
+
+    request: dict[str, bytes]
+    response: dict[str, bytes]
 
 
 class DeferredAudit(Audit):
@@ -34,22 +40,21 @@ class DeferredAudit(Audit):
 
     @override
     def denied(self, describe: Callable[[], Subject], error: RequestError) -> None:
-        """Record nothing: the request is relayed, and the main process denies it again."""
+        """Record nothing: the writer of the log gets the request, and denies it again."""
 
 
 class Recorder:
     """The audit devices of one configuration."""
 
-    def __init__(self, generation: int, devices: Sequence[AuditDevice]) -> None:
-        self._generation = generation
-        self._styles = {device.path: device.style() for device in devices}
+    def __init__(self, styles: Mapping[str, Style]) -> None:
+        self._styles = styles
 
     @staticmethod
     def is_too_large(request: Request) -> bool:
-        """Tell whether a request is left to the main process, which hashes it in a thread."""
+        """Tell whether a request is left to the writer of the log, which hashes it in a thread."""
         return len(request.body) > LARGE_BODY_BYTES
 
-    def record(self, subject: Subject, outcome: Outcome, began_ns: int, ended_ns: int) -> Record:
+    def record(self, subject: Subject, outcome: Outcome, began_ns: int, ended_ns: int) -> RecordPair:
         """Return the records of an authorized request.
 
         Raises:
@@ -58,8 +63,7 @@ class Recorder:
         if isinstance(outcome, Response) and is_large_response(outcome):
             raise NeedsLeader
         styles = self._styles.items()
-        return Record(
-            self._generation,
+        return RecordPair(
             {path: style.line(request_record(subject, began_ns, style)) for path, style in styles},
             {path: style.line(response_record(subject, ended_ns, style, outcome)) for path, style in styles},
         )

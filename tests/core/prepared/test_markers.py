@@ -5,13 +5,13 @@ from random import Random
 
 import pytest
 
+from conclave.core.prepared.read_set import ReadSetCheck, WatchedOverlay
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.barrier.tree import Directory
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
-from conclave.workers.ipc.read_set import ReadSet, ReadSetCheck, WatchedOverlay
 from tests.storage.barrier.test_tree import ROOT, DictView
 
 BARRIER = Barrier(Keyring.generate(0))
@@ -49,7 +49,7 @@ class Leader:
 
     def __init__(self, random):
         self.random = random
-        self.main, self.worker, self.serial = Overlay(MemoryState()), WatchedOverlay(MemoryState()), DictView()
+        self.main, self.worker, self.serial = Overlay(MemoryState()), Overlay(MemoryState()), DictView()
         self.check = ReadSetCheck(self.main)
         self.log = []
         self.prepared = deque(maxlen=4)
@@ -59,17 +59,21 @@ class Leader:
         return [new_step(self.random) for _ in range(self.random.randint(1, 3))]
 
     def prepare(self):
-        self.worker.read_set = ReadSet(self.worker.applied_index)
-        steps, local = self.new_steps(), Transaction(self.worker, uncommitted=True)
-        self.prepared.append((self.worker.read_set, steps, perform(steps, local), local.write_set(0)))
+        watched = WatchedOverlay(self.worker)
+        steps, local = self.new_steps(), Transaction(watched, uncommitted=True)
+        self.prepared.append((watched.read_set, steps, perform(steps, local), local.write_set(0)))
 
     def validate(self):
         self.random.shuffle(self.prepared)
-        if self.prepared:
-            read_set, *write = self.prepared.pop()
-            if self.check.holds(read_set):
+        batch, all_steps, all_results = Transaction(self.main, uncommitted=True), [], []
+        for _ in range(self.random.randint(0, len(self.prepared))):
+            read_set, steps, results, changes = self.prepared.pop()
+            if self.check.holds(read_set, batch):
                 self.accepted += 1
-                self.propose(*write)
+                all_steps, all_results = all_steps + steps, all_results + results
+                if changes is not None:
+                    batch.adopt(changes.puts, changes.deletes, [])
+        self.propose(all_steps, all_results, batch.write_set(0))
 
     def write(self):
         steps, local = self.new_steps(), Transaction(self.main, uncommitted=True)

@@ -2,11 +2,11 @@
 
 import pytest
 
+from conclave.core.prepared.read_set import AREAS_MAX, ReadSet, ReadSetCheck, WatchedOverlay
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import Stage, WriteSet
-from conclave.workers.ipc.read_set import AREAS_MAX, ReadSet, ReadSetCheck, WatchedOverlay
 
 AREA, EMPTY, OTHER = b"a" * 16, b"e" * 16, b"o" * 16
 FIRST, PRESENT, LAST = (AREA + bytes([number]) * 16 for number in range(3))
@@ -34,11 +34,17 @@ def filled(kind):
     return overlay
 
 
-def premises_of(read, *, is_writing=True):
-    overlay = filled(WatchedOverlay)
-    overlay.read_set = ReadSet(overlay.applied_index)
-    read(Transaction(overlay, uncommitted=is_writing))
-    return overlay.read_set
+def premises_of(read):
+    watched = WatchedOverlay(filled(Overlay))
+    read(Transaction(watched, uncommitted=True))
+    return watched.read_set
+
+
+def holds(check, read_set, earlier=None):
+    batch = Transaction(check._overlay, uncommitted=True)
+    if earlier is not None:
+        batch.adopt(earlier.puts, earlier.deletes, [])
+    return check.holds(read_set, batch)
 
 
 def delete_the_last_record(local):
@@ -68,28 +74,27 @@ CASES = {
 def test_only_a_change_of_its_result_breaks_a_premise(read, harmless, conflicting, make):
     read_set = premises_of(read)
 
-    for changes, holds in ((harmless, True), (conflicting, False)):
+    for changes, is_valid in ((harmless, True), (conflicting, False)):
         overlay = filled(Overlay)
         check = ReadSetCheck(overlay)
-        assert check.holds(read_set)
+        assert holds(check, read_set)
         make(overlay, changes)
-        assert check.holds(read_set) == holds
+        assert holds(check, read_set) == is_valid
+
+
+@pytest.mark.parametrize(("read", "_", "conflicting"), CASES.values(), ids=CASES)
+def test_an_earlier_write_of_the_same_batch_breaks_a_premise(read, _, conflicting):
+    check, read_set = ReadSetCheck(filled(Overlay)), premises_of(read)
+
+    assert [holds(check, read_set, earlier) for earlier in (put(OTHER * 2), conflicting)] == [True, False]
 
 
 def test_a_missing_marker_is_no_premise():
     assert premises_of(lambda local: local.has_marker(LAST)) == ReadSet(1)
 
 
-def test_a_reading_transaction_leaves_no_premises():
-    def read(local):
-        return local.get(PRESENT), local.keys(AREA), local.has_records(AREA), local.unsettled_keys(AREA)
-
-    assert premises_of(read, is_writing=False) == ReadSet(1)
-
-
 def test_a_cache_makes_its_area_a_premise_unless_it_is_the_busy_one():
-    overlay = filled(WatchedOverlay)
-    overlay.read_set, overlay.busy_area = ReadSet(1), OTHER
+    overlay = WatchedOverlay(filled(Overlay), busy_area=OTHER)
 
     assert (overlay.proposes_under(AREA), overlay.proposes_under(OTHER)) == (False, True)
     assert overlay.read_set.areas == {AREA}
@@ -101,15 +106,15 @@ def test_no_premise_outlasts_a_restore():
     apply(overlay, WriteSet(0, stage=Stage.BEGIN))
     apply(overlay, WriteSet(0, stage=Stage.SWAP))
 
-    assert [ReadSetCheck(overlay).holds(ReadSet(index)) for index in (2, 3)] == [False, True]
+    assert [holds(ReadSetCheck(overlay), ReadSet(index)) for index in (2, 3)] == [False, True]
 
 
 def test_an_area_that_is_no_longer_watched_counts_as_just_changed():
     overlay = filled(Overlay)
     check = ReadSetCheck(overlay)
-    assert check.holds(ReadSet(1, areas={AREA}))
-    assert check.holds(ReadSet(1, areas={number.to_bytes(16) for number in range(AREAS_MAX)}))
+    assert holds(check, ReadSet(1, areas={AREA}))
+    assert holds(check, ReadSet(1, areas={number.to_bytes(16) for number in range(AREAS_MAX)}))
 
     apply(overlay, put(OTHER * 2))
 
-    assert [check.holds(ReadSet(index, areas={AREA})) for index in (1, 2)] == [False, True]
+    assert [holds(check, ReadSet(index, areas={AREA})) for index in (1, 2)] == [False, True]

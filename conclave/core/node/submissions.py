@@ -1,0 +1,160 @@
+"""Brings prepared writes to the leader in batches: those of this node's workers, and those of a standby itself.
+
+A batch costs the leader one RPC and one entry. On a standby it stays open while each iteration of the event loop adds to it.
+"""
+
+import asyncio
+import uuid
+from collections.abc import Callable
+from typing import Final, TypeAlias
+
+import msgspec
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.features import PROTOCOL
+from conclave.core.audit.broker import NOT_RECORDED
+from conclave.core.local_node import LocalNode
+from conclave.core.node.forwarding import UNKNOWN_OUTCOME, Forwarder, Reply, RpcKind
+from conclave.core.node.runner import STOPPING
+from conclave.core.node.validation import Validation
+from conclave.core.prepared.clock import corrected_shift_ns
+from conclave.core.prepared.messages import PreparedWrite, Verdict, Verdicts
+from conclave.core.request import outcomes
+from conclave.core.request.outcomes import Outcome
+from conclave.core.state.shared_entry import ENTRY_BYTES_FULL, size_of
+from conclave.sdk.errors import InternalError, RequestError, Unavailable
+from conclave.storage.errors import StorageError
+
+BATCH_WRITES_MAX: Final = 128
+"""The leader checks a batch without a pause, in a few milliseconds."""
+BATCH_SECONDS_MAX: Final = 0.01
+
+Submitted: TypeAlias = Callable[[bool | RequestError], None]
+"""Called once: True if the write is committed, False if nothing has happened, or the error for its client."""
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_verdicts = msgspec.msgpack.Decoder(Verdicts).decode
+
+
+class _Batch:
+    __slots__ = ("callbacks", "opened_seconds", "size_bytes", "writes")
+
+    def __init__(self, opened_seconds: float) -> None:
+        self.writes: list[PreparedWrite] = []
+        self.callbacks: list[Submitted] = []
+        self.size_bytes = 0
+        self.opened_seconds = opened_seconds
+
+
+class Submissions:
+    """The prepared writes of one node."""
+
+    def __init__(self, node: LocalNode, validation: Validation, forwarder: Forwarder) -> None:
+        self._node = node
+        self._validation = validation
+        self._forwarder = forwarder
+        self._batch: _Batch | None = None
+        self._shift_ns = 0
+
+    @property
+    def clock_shift_ns(self) -> int:
+        """The leader's time minus this node's."""
+        return 0 if self._node.leading_term else self._shift_ns
+
+    @property
+    def is_possible(self) -> bool:
+        """Whether a leader may accept prepared writes: this node serves, and no member is older."""
+        node = self._node
+        return node.keys is not None and not node.is_stopping and node.membership.cluster_version() == PROTOCOL
+
+    def submit(self, write: PreparedWrite, done: Submitted) -> None:
+        """Have the leader commit a write."""
+        size_bytes, batch = size_of(write.puts, write.deletes, write.events), self._batch
+        if batch is None or len(batch.writes) >= BATCH_WRITES_MAX or batch.size_bytes + size_bytes > ENTRY_BYTES_FULL:
+            self.flush()
+            batch = self._batch = _Batch(self._node.store.monotonic_seconds())
+            asyncio.get_running_loop().call_soon(self._watch, batch, 1)
+        batch.writes.append(write)
+        batch.callbacks.append(done)
+        batch.size_bytes += size_bytes
+
+    def _watch(self, batch: _Batch, count_seen: int) -> None:
+        if batch is not self._batch:
+            return
+        is_young = self._node.store.monotonic_seconds() - batch.opened_seconds < BATCH_SECONDS_MAX
+        if len(batch.writes) > count_seen and is_young and not self._node.leading_term:
+            asyncio.get_running_loop().call_soon(self._watch, batch, len(batch.writes))
+        else:
+            self.flush()
+
+    def flush(self) -> None:
+        """Send the open batch, if there is one."""
+        batch, self._batch = self._batch, None
+        if batch is None:
+            return
+        if not self.is_possible:
+            self._settled(batch, Reply.NOT_HAPPENED)
+        elif self._node.is_active:
+            self._commit_here(batch)
+        else:
+            self._node.spawn(self._forward(batch))
+
+    def _commit_here(self, batch: _Batch) -> None:
+        try:
+            self._validation.commit(batch.writes, b"", lambda outcome: self._settled(batch, outcome))
+        except Exception as error:  # noqa: BLE001  # the edge of the batch's requests
+            self._settled(batch, self._node.failure(error))
+
+    async def _forward(self, batch: _Batch) -> None:
+        node, sent_ns = self._node, self._node.store.now_ns()
+        outcome: Outcome | None
+        try:
+            outcome = await self._forwarder.forward_batch(_encode(batch.writes), retry_here=lambda: node.is_active)
+        except Exception as error:  # noqa: BLE001  # as above
+            outcome = error if isinstance(error, RequestError) else node.failure(error)
+        except asyncio.CancelledError:
+            self._settled(batch, Unavailable(STOPPING))
+            raise
+        self._settled(batch, Reply.NOT_HAPPENED if outcome is None else outcome, sent_ns)
+
+    def _settled(self, batch: _Batch, outcome: Outcome | Reply, sent_ns: int = 0) -> None:
+        callbacks, batch.callbacks = batch.callbacks, []
+        if outcome is Reply.UNKNOWN:
+            outcome = self._node.unavailable(UNKNOWN_OUTCOME)
+        if isinstance(outcome, RequestError):
+            for done in callbacks:  # Each client gets an error of its own, because headers are added to it.
+                done(outcomes.copy_of(outcome))
+            return
+        verdicts = [] if isinstance(outcome, Reply) else self._verdicts_in(outcome.raw or b"", sent_ns)
+        for done, verdict in zip(callbacks, verdicts or [Verdict.REDO] * len(callbacks), strict=False):
+            done(InternalError(NOT_RECORDED) if verdict is Verdict.UNRECORDED else verdict is Verdict.COMMITTED)
+
+    def _verdicts_in(self, encoded: bytes, sent_ns: int) -> list[Verdict]:
+        found = _decode_verdicts(encoded)
+        if sent_ns:
+            self._shift_ns = corrected_shift_ns(
+                self._shift_ns, sent_ns=sent_ns, leader_ns=found.time_ns, received_ns=self._node.store.now_ns()
+            )
+        return found.verdicts
+
+    # -- copies of resources --
+
+    def borrow(self, mount_uuid: str, name: str, keep: Callable[[bytes], None]) -> None:
+        """Get the leader's copy of a resource; see `prepared.runtime.Borrow`."""
+        if self._node.is_active or not self.is_possible:
+            keep(self._validation.pickled_copy(mount_uuid, name))
+        else:
+            self._node.spawn(self._borrow(_encode((mount_uuid, name)), keep))
+
+    async def _borrow(self, message: bytes, keep: Callable[[bytes], None]) -> None:
+        """The copy is encrypted for this request and these rules. So only the same program, unsealed, can have made it."""
+        request_id, pickled = uuid.uuid4().bytes, b""
+        try:
+            encrypted = await self._forwarder.ask(RpcKind.BORROW, message, request_id)
+            pickled = self._node.serving_keys().barrier.decrypt_record(
+                self._validation.rules_id() + request_id, encrypted
+            )
+        except (ClusterError, RequestError, StorageError):
+            pass  # The leader executes such requests, and a later one asks again.
+        finally:
+            keep(pickled)

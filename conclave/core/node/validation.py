@@ -1,0 +1,146 @@
+"""Commits the prepared writes of a batch that would have the same result if the leader executed them now.
+
+Check and proposal are one step on the event loop, and the batch is one transaction. So a standby's batch is one forwarded
+request, whose outcome is the list of verdicts: it happens exactly once, like any other (`forwarding.py`).
+"""
+
+import pickle
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+from typing_extensions import override
+
+from conclave.cluster.features import PROTOCOL
+from conclave.core.audit.broker import AuditBroker
+from conclave.core.background.job_runner import JobRunner
+from conclave.core.context.attempts import Attempt
+from conclave.core.local_node import LocalNode
+from conclave.core.node.execution import Execution, Settled
+from conclave.core.node.forwarding import Reply, Validator
+from conclave.core.prepared.messages import PreparedWrite, Verdict, Verdicts, rules_id
+from conclave.core.prepared.read_set import ReadSetCheck
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import RequestError
+from conclave.storage.barrier.cipher import RECORDS_PER_KEY_MAX
+from conclave.storage.errors import StorageError
+from conclave.storage.state.transaction import Transaction
+
+AGE_NS_MAX: Final = 250_000_000
+"""An older preparation is repeated: its token may have expired, and its lifetimes would start too early."""
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_batch = msgspec.msgpack.Decoder(list[PreparedWrite]).decode
+_decode_name = msgspec.msgpack.Decoder(tuple[str, str]).decode
+
+
+class Validation(Validator):
+    """The leader's side of prepared writes."""
+
+    def __init__(self, node: LocalNode, execution: Execution, jobs: JobRunner, broker: AuditBroker) -> None:
+        self.read_sets = ReadSetCheck(node.store.overlay)
+        self._node = node
+        self._execution = execution
+        self._jobs = jobs
+        self._broker = broker
+
+    def rules_id(self) -> bytes:
+        """Return the id of this node's rules; empty if it cannot serve."""
+        keys, devices = self._node.keys, self._broker.devices
+        return b"" if keys is None or devices is None else rules_id(keys.barrier, self._node.pipeline.limits, devices)
+
+    @override
+    def commit_encoded(self, batch: bytes, request_id: bytes, done: Settled) -> None:
+        try:
+            writes = _decode_batch(batch)
+        except msgspec.DecodeError:  # from another version
+            writes = []
+        self.commit(writes, request_id, done)
+
+    def commit(self, writes: Sequence[PreparedWrite], request_id: bytes, done: Settled) -> None:
+        """Propose the valid writes of a batch. Once they are committed, `done` gets `Verdicts` as a raw response."""
+        node = self._node
+        if not node.is_active:
+            done(Reply.NOT_HAPPENED)
+            return
+        now_ns, batch = node.store.now_ns(), node.store.writing(may_share=True)
+        is_able = not node.store.is_frozen and node.membership.cluster_version() == PROTOCOL
+        rules = self.rules_id() if is_able else b""
+        verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
+        response = _response_with(verdicts)
+        if Verdict.COMMITTED in verdicts.verdicts:
+            settled = partial(self._settled, writes, verdicts, done)
+            self._execution.conclude(batch, Attempt(request_id, node.leading_term), response, settled, may_share=True)
+        else:
+            done(response)
+
+    def _verdict_on(self, write: PreparedWrite, batch: Transaction, rules: bytes, now_ns: int) -> Verdict:
+        """Add a valid write to the batch, after the audit record of its request."""
+        try:
+            if not (rules and write.rules_id == rules and 0 <= now_ns - write.time_ns <= AGE_NS_MAX):
+                return Verdict.REDO
+            barrier = self._node.serving_keys().barrier
+            if barrier.encryption_count + write.encryptions >= RECORDS_PER_KEY_MAX:
+                return Verdict.REDO
+            if not (self._agrees_with_memory(write) and self.read_sets.holds(write.read_set, batch)):
+                return Verdict.REDO
+            if write.records is not None:
+                self._broker.request_lines(write.records.request)
+        except (RequestError, StorageError):  # The usual path has the right response.
+            return Verdict.REDO
+        barrier.encryption_count += write.encryptions
+        batch.adopt(write.puts, write.deletes, write.events)
+        return Verdict.COMMITTED
+
+    def _agrees_with_memory(self, write: PreparedWrite) -> bool:
+        """Check what only the leader knows: its resources, its plugins and the failed logins."""
+        pipeline = self._node.pipeline
+        for mount_uuid, name, version in write.borrowed:
+            copy = self._jobs.copy_of(mount_uuid, name)
+            if copy is None or copy.version != version:
+                return False
+        if write.plugin is not None:
+            is_auth, key, plugin_version = write.plugin
+            if (pipeline.methods if is_auth else pipeline.engines).version_of(key) != plugin_version:
+                return False
+        return write.login is None or not pipeline.lockouts.has_failures(*write.login)
+
+    def _settled(
+        self, writes: Sequence[PreparedWrite], verdicts: Verdicts, done: Settled, outcome: Outcome | Reply
+    ) -> None:
+        if isinstance(outcome, RequestError):  # Nothing was proposed; the usual path has the right response.
+            outcome = _response_with(Verdicts(verdicts.time_ns, [Verdict.REDO] * len(writes)))
+        elif isinstance(outcome, Response):
+            final = [each and self._record(write) for write, each in zip(writes, verdicts.verdicts, strict=True)]
+            if Verdict.UNRECORDED in final:
+                outcome = _response_with(Verdicts(verdicts.time_ns, final))
+        done(outcome)
+
+    def _record(self, write: PreparedWrite) -> Verdict:
+        """Count a committed write, and record its response."""
+        for labels in write.tokens:
+            self._node.pipeline.metrics.token_creation.add(*labels)
+        try:
+            if write.records is not None:
+                self._broker.write_response_lines(write.records.response)
+        except RequestError:
+            return Verdict.UNRECORDED
+        return Verdict.COMMITTED
+
+    # -- copies of resources --
+
+    def pickled_copy(self, mount_uuid: str, name: str) -> bytes:
+        """Return the substitute for an open resource; empty if it has none."""
+        copy = self._jobs.copy_of(mount_uuid, name)
+        return b"" if copy is None else pickle.dumps(copy)
+
+    @override
+    def lend(self, message: bytes, request_id: bytes) -> bytes:
+        keys, pickled = self._node.keys, self.pickled_copy(*_decode_name(message))
+        return keys.barrier.encrypt_record(self.rules_id() + request_id, pickled) if keys and pickled else b""
+
+
+def _response_with(verdicts: Verdicts) -> Response:
+    return Response(raw=_encode(verdicts))

@@ -1,0 +1,58 @@
+"""A prepared write, and the leader's verdicts on a batch. Only programs with the same `rules_id` exchange them."""
+
+from collections.abc import Sequence
+from enum import IntEnum
+from typing import Final
+
+from msgspec import Struct, msgpack
+
+import conclave
+from conclave.cluster.features import PROTOCOL
+from conclave.core.audit.broker import AuditDevice
+from conclave.core.prepared.read_set import ReadSet
+from conclave.core.request.deferred_audit import RecordPair
+from conclave.core.state.view import Limits
+from conclave.storage.barrier.cipher import Barrier
+
+_RULES: Final = b"prepared writes."
+_encode = msgpack.Encoder().encode
+
+
+class PreparedWrite(Struct, array_like=True, gc=False):
+    """The effect of a request, and everything that it depends on."""
+
+    rules_id: bytes
+    time_ns: int
+    read_set: ReadSet
+    puts: list[tuple[bytes, bytes]]
+    deletes: list[bytes]
+    events: list[bytes]
+    encryptions: int
+    login: tuple[str, str] | None  # the mount's accessor and the user's name, if failed logins lock that name
+    borrowed: list[tuple[str, str, bytes]]  # the mount's id, name and version of each copied resource
+    plugin: tuple[bool, str, str] | None  # whether it is an auth method, its key and its version
+    tokens: list[tuple[str, ...]]  # labels of created tokens, for the metrics
+    records: RecordPair | None
+
+
+class Verdict(IntEnum):
+    """What has happened to a prepared write."""
+
+    REDO = 0  # nothing; the leader must execute the request
+    COMMITTED = 1
+    UNRECORDED = 2  # committed, but no audit device has accepted the record of its response
+
+
+class Verdicts(Struct, array_like=True, gc=False):
+    """The outcome of a batch."""
+
+    time_ns: int  # the leader's, when it checked the batch
+    verdicts: list[Verdict]  # empty if the leader cannot read the batch
+
+
+def rules_id(barrier: Barrier, limits: Limits, devices: Sequence[AuditDevice]) -> bytes:
+    """Return a keyed hash of the inputs of a write that are not records. A sealed node cannot compute it."""
+    program = (conclave.__version__, PROTOCOL)
+    lifetimes = (limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
+    rules = (program, barrier.keyring.active, lifetimes, sorted(map(_encode, devices)))
+    return barrier.child_key(_RULES, _encode(rules)).removeprefix(_RULES)

@@ -1,0 +1,145 @@
+"""Executes a write on the committed state: token, policies, handler and encryption.
+
+That has no effect by itself. The leader commits the result if its read set is unchanged. Otherwise, and after any rejection,
+the leader executes the request itself. Only handlers in `Engine.preparable` run here.
+"""
+
+import time
+from typing import Final, NamedTuple
+
+from conclave.core.context.caches import CACHED_PLANS_MAX, bounded_put
+from conclave.core.context.plans import Plan
+from conclave.core.prepared.messages import PreparedWrite
+from conclave.core.prepared.read_set import WatchedOverlay
+from conclave.core.prepared.runtime import Borrow, PreparingRuntime
+from conclave.core.request.authorization import NeedsLeader
+from conclave.core.request.completion import Completion
+from conclave.core.request.deferred_audit import DeferredAudit, Recorder
+from conclave.core.request.pipeline import Pipeline
+from conclave.core.routing.mounts import RUNNING_VERSION
+from conclave.core.state.view import AREA_AUDIT, AREA_TOKENS, StateView, area_id
+from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefixes
+from conclave.sdk.engine import Request, Response
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.state.overlay import Overlay
+from conclave.storage.state.transaction import Transaction
+from conclave.storage.state.writeset import WriteSet
+
+SKIPS_PER_FAILURE: Final = 2
+"""Writes to a path that are left to the leader after a failed preparation, so that contention wastes little work."""
+SKIPS_MAX: Final = 64
+
+
+class Basis(NamedTuple):
+    """The state and the rules of a process at one moment."""
+
+    overlay: Overlay
+    barrier: Barrier
+    now_ns: int
+    rules_id: bytes
+    recorder: Recorder | None
+
+
+class Prepared(NamedTuple):
+    """A write, and the response if the leader commits it."""
+
+    write: PreparedWrite
+    response: Response
+    plan: Plan
+    milliseconds: float
+
+
+class Preparer:
+    """Prepares the writes of one process.
+
+    Attributes:
+        clock_shift_ns: the leader's time minus this node's.
+    """
+
+    def __init__(self, pipeline: Pipeline, borrow: Borrow) -> None:
+        self.clock_shift_ns = 0
+        self._pipeline = pipeline
+        self._runtime = PreparingRuntime(borrow)
+        self._tokens: list[tuple[str, ...]] = []
+        self._completion = Completion(pipeline.caches, lambda *labels: self._tokens.append(labels), self._runtime)
+        self._skips: dict[int, int] = {}  # by the hash of a path
+
+    def wants(self, plan: Plan, request: Request) -> bool:
+        """Tell whether to prepare this write."""
+        if not plan.is_preparable or request.wrap_ttl_seconds or request.is_forwarding_rejected:
+            return False
+        skips = self._skips.pop(hash(request.path), 0)
+        if skips > 1:
+            self._skips[hash(request.path)] = skips - 1
+        return not skips
+
+    def prepare(self, request: Request, basis: Basis) -> Prepared:
+        """Execute a request.
+
+        Raises:
+            NeedsLeader, RequestError: the leader must execute it.
+        """
+        barrier, runtime = basis.barrier, self._runtime
+        runtime.borrowed, runtime.uses, self._tokens = [], self._pipeline.runtime.uses, []
+        own_count, barrier.encryption_count = barrier.encryption_count, 0  # The leader counts them.
+        try:
+            return self._execute(request, basis)
+        except NeedsLeader:
+            self._wasted(request, has_borrowed=bool(runtime.borrowed))
+            raise
+        finally:
+            barrier.encryption_count = own_count
+
+    def committed(self, prepared: Prepared) -> None:
+        """Count a write that the leader has committed."""
+        if prepared.plan.times is not None:
+            prepared.plan.times.observe(prepared.milliseconds)
+
+    def refused(self, request: Request, prepared: Prepared) -> None:
+        """Note that the leader has to execute a request after all."""
+        self._wasted(request, has_borrowed=bool(prepared.write.borrowed))
+
+    def _wasted(self, request: Request, *, has_borrowed: bool) -> None:
+        key = hash(request.path)
+        bounded_put(self._skips, key, min(SKIPS_MAX, self._skips.get(key, 0) + SKIPS_PER_FAILURE), CACHED_PLANS_MAX)
+        if has_borrowed:  # The copy may lack a new key.
+            self._runtime.forget_copies()
+
+    def _execute(self, request: Request, basis: Basis) -> Prepared:
+        pipeline, barrier, recorder, began_seconds = self._pipeline, basis.barrier, basis.recorder, time.perf_counter()
+        now_ns = max(basis.now_ns + self.clock_shift_ns, basis.overlay.now_ns)
+        watched = WatchedOverlay(basis.overlay, busy_area=area_id(barrier, AREA_TOKENS))
+        watched.read_set.areas.add(area_id(barrier, AREA_AUDIT))
+        root = pipeline.view(Transaction(watched, uncommitted=True), barrier, now_ns)
+        plan, request, view = pipeline.planner.route(request, root)
+        if not plan.is_preparable or (recorder is not None and recorder.is_too_large(request)):
+            raise NeedsLeader
+        # A revocation by prefix compares times, so a lease must not be older than a revocation that precedes it in the log.
+        view.area(AREA_TOKENS).recall(REVOKED_PREFIXES, RevokedPrefixes)
+        audit = DeferredAudit(has_devices=recorder is not None)
+        response, login = pipeline.prepare(plan, request, view, audit, self._runtime, self._completion)
+        seconds = time.perf_counter() - began_seconds
+        changes = view.transaction.write_set(now_ns) or WriteSet(now_ns)
+        ended_ns = now_ns + int(seconds * 1e9)
+        write = PreparedWrite(
+            rules_id=basis.rules_id,
+            time_ns=now_ns,
+            read_set=watched.read_set,
+            puts=changes.puts,
+            deletes=changes.deletes,
+            events=view.transaction.events,
+            encryptions=barrier.encryption_count,
+            login=login,
+            borrowed=self._runtime.borrowed,
+            plugin=_plugin_of(plan, view),
+            tokens=self._tokens,
+            records=recorder.record(audit.subject, response, now_ns, ended_ns) if recorder and audit.subject else None,
+        )
+        return Prepared(write, response, plan, seconds * 1e3)
+
+
+def _plugin_of(plan: Plan, view: StateView) -> tuple[bool, str, str] | None:
+    mount = plan.location.mount
+    if mount is None or (version := view.version_of(mount)) == RUNNING_VERSION:
+        return None
+    return mount.is_auth, mount.engine_key, version

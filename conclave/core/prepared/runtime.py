@@ -1,0 +1,75 @@
+"""The runtime of a handler that is being prepared. It has copies of the leader's resources; all else raises `NeedsLeader`."""
+
+import pickle
+from collections.abc import Callable
+from functools import partial
+from typing import NoReturn, TypeAlias, TypeVar, cast
+
+from msgspec import Struct
+
+from conclave.cluster.features import PROTOCOL
+from conclave.core.context.caches import bounded_put
+from conclave.core.request.authorization import NeedsLeader
+from conclave.core.uses.notes import Notes
+from conclave.sdk.connectors.resources import OPEN_MAX, Copy
+from conclave.sdk.engine import MountInfo, Resource
+
+S = TypeVar("S", bound=Struct)
+R = TypeVar("R", bound=Resource)
+
+Borrow: TypeAlias = Callable[[str, str, Callable[[bytes], None]], None]
+"""Asks for a resource by its mount's id and its name. Calls back once, with a pickled `Copy` or with no bytes."""
+
+
+class PreparingRuntime:
+    """A context's `Runtime`, and its `LeaderServices`.
+
+    Attributes:
+        borrowed: the copies that the current write has used.
+        cluster_version: this program's, because the leader commits prepared writes only at that version.
+    """
+
+    cluster_version = PROTOCOL
+
+    def __init__(self, borrow: Borrow) -> None:
+        self.borrowed: list[tuple[str, str, bytes]] = []
+        self.uses: Notes | None = None
+        self._borrow = borrow
+        self._copies: dict[tuple[str, str], Copy] = {}
+        self._asked: set[tuple[str, str]] = set()
+
+    @property
+    def leader_services(self) -> "PreparingRuntime":
+        return self
+
+    def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
+        """Return the copy of a resource (`resources.Copyable`); without one, ask for it for later requests."""
+        del make
+        key = (mount.uuid, name)
+        copy = self._copies.get(key)
+        if copy is None or copy.settings != settings:
+            if key not in self._asked:
+                self._asked.add(key)
+                self._borrow(*key, partial(self._keep, key))
+            raise NeedsLeader
+        self.borrowed.append((*key, copy.version))
+        return cast("R", copy.thing)
+
+    def _keep(self, key: tuple[str, str], pickled: bytes) -> None:
+        self._asked.discard(key)
+        if pickled:
+            copy = pickle.loads(pickled)  # noqa: S301  # from this program, with the barrier's key (`Submissions.borrow`)
+            bounded_put(self._copies, key, copy, OPEN_MAX)
+
+    def forget_copies(self) -> None:
+        """Drop the copies, which may be outdated."""
+        self._copies.clear()
+
+    @property
+    def leader_address(self) -> str:
+        raise NeedsLeader
+
+    def _reject(self, *_arguments: object, **_named: object) -> NoReturn:
+        raise NeedsLeader
+
+    atomically = expect = call = in_thread = _reject

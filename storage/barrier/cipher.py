@@ -10,16 +10,17 @@ The barrier stores nothing and knows no paths; `tree` and `tables` do. Sealing t
 Layout: docs/internals/storage.md.
 """
 
-import os
 from collections.abc import Callable
 from functools import lru_cache, partial
 from hashlib import blake2b
+from io import BytesIO
 from typing import Final
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from conclave.storage.barrier.keyring import NONCE_BYTES, Keyring
+from conclave.storage.barrier.nonces import next_nonce
 from conclave.storage.barrier.sorted_names import SortedNamesCache
 from conclave.storage.errors import Corrupt, KeyExhausted
 from conclave.storage.timings import Timings
@@ -30,6 +31,8 @@ ID_BYTES: Final = 16
 """Length of a directory's id, and of a name's hash: 128 bits, so that no two of 2**50 names ever collide."""
 HEADER_BYTES: Final = 1 + 4 + NONCE_BYTES
 RECORD_OVERHEAD_BYTES: Final = HEADER_BYTES + 16
+COPIED_BYTES_MAX: Final = 16 << 10
+"""Up to this size, it is cheaper to copy a ciphertext than to use a view of its record."""
 DIRECTORIES_CACHED_MAX: Final = 65_536
 MARKERS_CACHED_MAX: Final = 16_384
 """How many directory ids, and how many storage keys of markers, are cached."""
@@ -44,6 +47,9 @@ DERIVED_CACHED_MAX: Final = 8_192
 DERIVED_BYTES_CACHED_MAX: Final = 32 * 1024 * 1024
 """The most bytes of encrypted records whose decoded form is cached. Decoded, they take several times that much memory."""
 NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
+_PREFIX: Final = slice(HEADER_BYTES - NONCE_BYTES)  # of a record: its version and key term
+_NONCE: Final = slice(_PREFIX.stop, HEADER_BYTES)
+_CIPHERTEXT: Final = slice(HEADER_BYTES, None)
 _PERSON_CHILD: Final = b"conclave.child"
 _PERSON_AUDIT_CHAIN: Final = b"conclave.audit"
 _PERSON_COOKIE: Final = b"conclave.cookie"
@@ -80,7 +86,7 @@ class Barrier:
         self._name_key = keyring.name_key
         self._ciphers = {_prefix_of(key_term): AESGCM(data_key.key) for key_term, data_key in keyring.terms.items()}
         prefix = _prefix_of(keyring.active)
-        self._encrypt = partial(_encrypt, self._ciphers[prefix], prefix)
+        self._encrypt = _encryptor(self._ciphers[prefix], prefix)
 
     def replace_keyring(self, keyring: Keyring) -> None:
         """Use a rotated keyring; the count of encryptions restarts if the active term is new."""
@@ -102,7 +108,10 @@ class Barrier:
         Raises:
             KeyExhausted: this key term has encrypted 2**32 records; rotate first.
         """
-        return self.reserve_encryption()(location, plaintext)
+        if self.encryption_count >= RECORDS_PER_KEY_MAX:
+            raise self._exhausted()
+        self.encryption_count += 1
+        return self._encrypt(location, plaintext)
 
     def reserve_encryption(self) -> Callable[[bytes, bytes], bytes]:
         """Count one record now, and return a function that does the rest of `encrypt_record` and cannot fail.
@@ -111,11 +120,12 @@ class Barrier:
             KeyExhausted: see there.
         """
         if self.encryption_count >= RECORDS_PER_KEY_MAX:
-            raise KeyExhausted(
-                f"key term {self.keyring.active} has reached its limit of encryptions; rotate the keyring"
-            )
+            raise self._exhausted()
         self.encryption_count += 1
         return self._encrypt
+
+    def _exhausted(self) -> KeyExhausted:
+        return KeyExhausted(f"key term {self.keyring.active} has reached its limit of encryptions; rotate the keyring")
 
     def decrypt_record(self, location: bytes, record: bytes) -> bytes:
         """Return the plaintext that `encrypt_record` encrypted for this location.
@@ -123,15 +133,19 @@ class Barrier:
         Raises:
             Corrupt: the record was changed, moved, cut short, or encrypted under a key this keyring lacks.
         """
-        if len(record) < RECORD_OVERHEAD_BYTES or record[0] != RECORD_VERSION:
-            raise Corrupt("a record is cut short or of an unknown version")
-        cipher = self._ciphers.get(record[:5])
-        if cipher is None:
-            raise Corrupt("a record is encrypted under a key term that the keyring lacks")
+        ciphertext = (record if len(record) <= COPIED_BYTES_MAX else memoryview(record))[_CIPHERTEXT]
         try:
-            return cipher.decrypt(record[5:HEADER_BYTES], record[HEADER_BYTES:], location)
-        except InvalidTag as error:
-            raise Corrupt("a record was changed or moved") from error
+            return self._ciphers[record[_PREFIX]].decrypt(record[_NONCE], ciphertext, location)
+        except (KeyError, ValueError, InvalidTag) as error:  # no such key, too short a nonce, or a wrong tag
+            raise Corrupt(self._fault_of(record)) from error
+
+    def _fault_of(self, record: bytes) -> str:
+        """Return why a record does not decrypt."""
+        if len(record) < RECORD_OVERHEAD_BYTES or record[0] != RECORD_VERSION:
+            return "a record is cut short or of an unknown version"
+        if record[_PREFIX] not in self._ciphers:
+            return "a record is encrypted under a key term that the keyring lacks"
+        return "a record was changed or moved"
 
     def cookie_key(self) -> bytes:
         """Return a 32-byte key for cookies. It is derived from the name key, so sessions outlast a rotation."""
@@ -215,9 +229,19 @@ def _prefix_of(key_term: int) -> bytes:
     return bytes([RECORD_VERSION]) + key_term.to_bytes(4, "big")
 
 
-def _encrypt(cipher: AESGCM, prefix: bytes, location: bytes, plaintext: bytes) -> bytes:
-    nonce = os.urandom(NONCE_BYTES)
-    return prefix + nonce + cipher.encrypt(nonce, plaintext, location)
+def _encryptor(cipher: AESGCM, prefix: bytes) -> Callable[[bytes, bytes], bytes]:
+    """Return the function that makes the records of one key term."""
+
+    def encrypt(location: bytes, plaintext: bytes) -> bytes:
+        nonce = next_nonce()
+        if len(plaintext) <= COPIED_BYTES_MAX:
+            return prefix + nonce + cipher.encrypt(nonce, plaintext, location)
+        # Unlike a bytearray, a BytesIO becomes `bytes` without a copy.
+        record = BytesIO((prefix + nonce).ljust(len(plaintext) + RECORD_OVERHEAD_BYTES))
+        cipher.encrypt_into(nonce, plaintext, location, record.getbuffer()[_CIPHERTEXT])
+        return record.getvalue()
+
+    return encrypt
 
 
 def _descend(name_key: bytes, directory_id: bytes, path: str) -> bytes:

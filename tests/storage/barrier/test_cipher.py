@@ -4,14 +4,17 @@ Vector: AES-256-GCM, test case 16 of McGrew and Viega, "The Galois/Counter Mode 
 NIST's submission published).
 """
 
+import os
 import weakref
 
 import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from hypothesis import given
 from hypothesis.strategies import binary, integers
 
 from conclave.storage.barrier.cipher import (
     CACHED_PATH_CHARACTERS_MAX,
+    COPIED_BYTES_MAX,
     NAMES_CACHED_MAX,
     RECORD_OVERHEAD_BYTES,
     RECORDS_PER_KEY_MAX,
@@ -62,6 +65,37 @@ def test_what_was_sealed_opens_where_it_was_sealed(plaintext: bytes, location: b
     assert barrier.decrypt_record(location, record) == plaintext
 
 
+@pytest.mark.parametrize(
+    "size", [0, COPIED_BYTES_MAX - RECORD_OVERHEAD_BYTES, COPIED_BYTES_MAX, COPIED_BYTES_MAX + 1, 1 << 20]
+)
+def test_small_and_large_records_have_one_format(size: int) -> None:
+    barrier, plaintext = Barrier(fixed_keyring()), os.urandom(size)
+
+    record, later = (barrier.encrypt_record(LOCATION, plaintext) for _ in range(2))
+
+    nonce = record[5:17]
+    assert record == b"\x01\0\0\0\x01" + nonce + AESGCM(VECTOR_KEY).encrypt(nonce, plaintext, LOCATION)
+    assert later[5:17] != nonce
+    opened = barrier.decrypt_record(LOCATION, record)
+    assert (type(record), type(opened), opened) == (bytes, bytes, plaintext)
+
+
+@pytest.mark.parametrize("size", [6, COPIED_BYTES_MAX + 1])
+def test_the_error_says_what_is_wrong_with_a_record(barrier: Barrier, size: int) -> None:
+    record = barrier.encrypt_record(LOCATION, bytes(size))
+    faults = {
+        record[:9]: "cut short",
+        record[: RECORD_OVERHEAD_BYTES - 1]: "cut short",
+        b"\x02" + record[1:]: "unknown version",
+        record[:4] + b"\x02" + record[5:]: "key term that the keyring lacks",
+        record[:-1]: "changed or moved",
+    }
+
+    for damaged, message in faults.items():
+        with pytest.raises(Corrupt, match=message):
+            barrier.decrypt_record(LOCATION, damaged)
+
+
 def test_a_moved_record_does_not_open(barrier: Barrier) -> None:
     record = barrier.encrypt_record(LOCATION, b"secret")
 
@@ -103,6 +137,15 @@ def test_an_exhausted_key_seals_no_more() -> None:
 
     with pytest.raises(KeyExhausted):
         barrier.encrypt_record(LOCATION, b"one too many")
+
+
+def test_a_reserved_encryption_counts_at_once_and_cannot_fail() -> None:
+    barrier = Barrier(Keyring.generate(0), encryption_count=RECORDS_PER_KEY_MAX - 1)
+    encrypt = barrier.reserve_encryption()
+
+    with pytest.raises(KeyExhausted):
+        barrier.reserve_encryption()
+    assert barrier.decrypt_record(LOCATION, encrypt(LOCATION, b"the last")) == b"the last"
 
 
 def test_long_paths_lead_to_the_same_place_and_are_not_remembered(barrier: Barrier) -> None:

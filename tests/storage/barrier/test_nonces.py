@@ -1,0 +1,60 @@
+"""No nonce is used twice, although they are drawn in blocks."""
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from textwrap import dedent
+from types import SimpleNamespace
+
+import pytest
+
+from conclave.storage.barrier import nonces
+from conclave.storage.barrier.keyring import NONCE_BYTES
+from conclave.storage.barrier.nonces import BLOCK_NONCES, BLOCK_SECONDS, next_nonce
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """A clock that stands still, and no block yet."""
+    clock = SimpleNamespace(seconds=1.0)
+    monkeypatch.setattr(nonces, "monotonic", lambda: clock.seconds)
+    monkeypatch.setattr(nonces, "_expiry_seconds", 0.0)
+    return clock
+
+
+@pytest.mark.usefixtures("clock")
+def test_threads_never_get_the_same_nonce():
+    count = 100 * BLOCK_NONCES
+    with ThreadPoolExecutor(4) as pool:
+        drawn = pool.map(lambda _: {next_nonce() for _ in range(count)}, range(4))
+
+    different = set().union(*drawn)
+    assert len(different) == 4 * count
+    assert set(map(len, different)) == {NONCE_BYTES}
+
+
+def test_a_block_is_not_used_after_it_expires(clock):
+    next_nonce()
+    in_a_snapshot = set(nonces._unused)
+    assert next_nonce() in in_a_snapshot
+
+    clock.seconds += BLOCK_SECONDS
+
+    assert in_a_snapshot.isdisjoint(next_nonce() for _ in range(2 * BLOCK_NONCES))
+
+
+def test_a_forked_process_has_other_nonces_than_its_parent():
+    program = """
+        import os
+        from conclave.storage.barrier import nonces
+
+        nonces.monotonic = lambda: 1.0
+        nonces.next_nonce()
+        if os.fork():
+            os.wait()
+        print(*(nonces.next_nonce().hex() for _ in range(nonces.BLOCK_NONCES)))
+    """
+
+    drawn = subprocess.check_output([sys.executable, "-c", dedent(program)], timeout=60).split()
+
+    assert len(set(drawn)) == 2 * BLOCK_NONCES

@@ -155,7 +155,7 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-standby bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-namespaces bench-search bench-import bench-agent bench-signer bench-stores bench-events stress
+.PHONY: bench bench-check bench-standby bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-barrier bench-namespaces bench-search bench-import bench-agent bench-signer bench-stores bench-events stress
 
 SOME_OR_RECORD = $(if $(FIGURES),--operations $(FIGURES),--record)
 # A missed goal fails the target, but its figures are on the page.
@@ -202,6 +202,10 @@ bench-growth: tools ## measure more secrets, connections, nodes, bytes and lease
 bench-floors: tools ## measure where a request's time goes
 	scripts/bench --record --floors
 	$(BIN)/python -m bench.pages
+
+bench-barrier: tools ## measure the barrier and each layer above it; fail if it is too much slower than AES-GCM
+	scripts/bench --help >/dev/null
+	$(call THEN_PAGES,$(BIN)/python -m bench.barrier --record)
 
 bench-namespaces: tools ## compare one namespace with many
 	$(BIN)/python -m bench.namespaces --record

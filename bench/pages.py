@@ -11,7 +11,7 @@ import msgspec
 
 from bench.harness.nodes import CONCLAVE, ONE_WORKER, OPENBAO
 from bench.harness.stress_report import Check
-from bench.reporting import standby_page, workers_page
+from bench.reporting import barrier_page, standby_page, workers_page
 from bench.reporting.plots import RATIOS, by_dimension, draw, plot_name
 from bench.reporting.results import Result, recorded
 from bench.reporting.tables import Row, Table, paragraph, shown
@@ -330,6 +330,7 @@ SECTIONS: Final = (
         "the requests. A worker's event loop is one thread, so this time limits its rate.",
         {"floors": (_floors,)},
     ),
+    Section("The barrier", barrier_page.INTRODUCTION, {"barrier": (_tables, barrier_page.picture)}),
 )
 
 
@@ -339,6 +340,8 @@ def main() -> None:
     PAGE.write_text(page(results), encoding="utf-8")
     try:
         draw(PAGE.parent / "plots", results["peer"].figures["operations"], results["growth"].figures["growth"])
+        if "barrier" in results:
+            barrier_page.draw(PAGE.parent / "plots", results["barrier"].figures)
     except ModuleNotFoundError as error:
         print(f"the plots are unchanged: {error}; scripts/bench installs it")
 

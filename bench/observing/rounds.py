@@ -77,15 +77,17 @@ class Ratio(NamedTuple):
         return self.low <= self.median <= self.high
 
 
-class _Sample(NamedTuple):
+class Sample(NamedTuple):
+    """Requests per second, and the CPU time of all nodes for each."""
+
     rate: float
     cpu_microseconds: float
 
 
 def compare(name: str, off: Side, on: Side, plan: Plan, *, cost_max: float) -> list[Ratio]:
     """Return the requests per second, of which `on` may lose the share `cost_max`, and the CPU time for each request."""
-    without: list[_Sample] = []
-    beside: list[_Sample] = []
+    without: list[Sample] = []
+    beside: list[Sample] = []
     current: Side | None = None
     for number in range(WARM_UP_ROUNDS + plan.rounds):
         turns = ((off, without), (on, beside))
@@ -93,7 +95,7 @@ def compare(name: str, off: Side, on: Side, plan: Plan, *, cost_max: float) -> l
             if side is not current:
                 current = side
                 side.switch()
-            samples.append(_sample(side, plan.seconds))
+            samples.append(sample(side, plan.seconds))
     (off_rates, off_cpu), (on_rates, on_cpu) = (zip(*each[WARM_UP_ROUNDS:], strict=True) for each in (without, beside))
     return [
         Ratio(f"{name}, requests/s", off_rates, on_rates, low=1 - cost_max),
@@ -101,24 +103,24 @@ def compare(name: str, off: Side, on: Side, plan: Plan, *, cost_max: float) -> l
     ]
 
 
-def _sample(side: Side, seconds: float) -> _Sample:
+def sample(side: Side, seconds: float) -> Sample:
     """Measure one side; again and for longer if a stall of the machine has swallowed the whole measurement."""
     try:
         return _measured(side, seconds)
     except NoResponse:
         if seconds >= STALL_SECONDS_MAX:
             raise
-    return _sample(side, 2 * seconds)
+    return sample(side, 2 * seconds)
 
 
-def _measured(side: Side, seconds: float) -> _Sample:
+def _measured(side: Side, seconds: float) -> Sample:
     address = (side.node or side.cluster.leader).address
     options = LoadOptions(CONNECTIONS, math.ceil(seconds) + 1)
     before = _cpu_seconds(side.cluster)
     with load.running(address, side.targets, options, token=side.token or side.cluster.root_token) as running:
         time.sleep(seconds)  # wrk's own duration is in whole seconds
         done = running.end()
-    return _Sample(done.rate, (_cpu_seconds(side.cluster) - before) / done.requests * 1e6)
+    return Sample(done.rate, (_cpu_seconds(side.cluster) - before) / done.requests * 1e6)
 
 
 def _cpu_seconds(cluster: Cluster) -> float:

@@ -9,7 +9,7 @@ import random
 import statistics
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -206,11 +206,11 @@ def http() -> Iterator[Figure]:
     """From a request's bytes to a response's bytes, with only an echo as the handler."""
     body = b'{"data":{"password":"%b"}}' % (b"x" * 100)
     requests = {
-        "parse a read, respond with 100 B": _request_bytes("GET", "secret/data/bench"),
-        "parse a write of 100 B, respond": _request_bytes("PUT", "secret/data/bench", body),
+        "parse a read, respond with 100 B": request_bytes("GET", "secret/data/bench"),
+        "parse a write of 100 B, respond": request_bytes("PUT", "secret/data/bench", body),
     }
     loop = asyncio.new_event_loop()
-    with _connections(loop, Echo()) as clients:
+    with connections(loop, Echo()) as clients:
         for name, request in requests.items():
             send = partial(_send_on_all, loop, clients, request)
             yield _measure("http", name, send, operations=CLIENTS)
@@ -233,17 +233,17 @@ def core() -> Iterator[Figure]:
     loop.run_until_complete(fake.mount("transit/", "transit"))
     write("transit/keys/bench", {})
     requests = {
-        "token lookup-self": _request_bytes("GET", "auth/token/lookup-self", token=fake.root),
-        "kv-v2 read": _request_bytes("GET", "secret/data/bench", token=fake.root),
-        "transit encrypt": _request_bytes("PUT", "transit/encrypt/bench", b'{"plaintext":"aGVsbG8="}', token=fake.root),
-        "kv-v2 write": _request_bytes(
+        "token lookup-self": request_bytes("GET", "auth/token/lookup-self", token=fake.root),
+        "kv-v2 read": request_bytes("GET", "secret/data/bench", token=fake.root),
+        "transit encrypt": request_bytes("PUT", "transit/encrypt/bench", b'{"plaintext":"aGVsbG8="}', token=fake.root),
+        "kv-v2 write": request_bytes(
             "PUT", "secret/data/bench", b'{"data":{"password":"%b"}}' % (b"x" * 100), token=fake.root
         ),
-        "token create": _request_bytes(
+        "token create": request_bytes(
             "PUT", "auth/token/create", b'{"ttl":"1h","policies":["default"]}', token=fake.root
         ),
     }
-    with _connections(loop, fake.vault) as clients:
+    with connections(loop, fake.vault) as clients:
         for name, request in requests.items():
             send = partial(_send_on_all, loop, clients, request)
             yield _measure("core", name, send, operations=CLIENTS)
@@ -252,14 +252,14 @@ def core() -> Iterator[Figure]:
 
 
 def _send_on_all(loop: asyncio.AbstractEventLoop, clients: Sequence[Connection], request: bytes) -> None:
-    """Send a request on each connection, and run the loop until all have responses."""
-    loop.run_until_complete(_request(clients, request))
+    loop.run_until_complete(exchange(clients, [request] * len(clients)))
 
 
-async def _request(clients: Sequence[Connection], request: bytes) -> None:
+async def exchange(clients: Sequence[Connection], requests: Iterable[bytes]) -> None:
+    """Send one request on each connection, and wait until all have responses."""
     wires = [cast("_Wire", client.transport) for client in clients]
     wanted = sum(wire.responses for wire in wires) + len(wires)
-    for client in clients:
+    for client, request in zip(clients, requests, strict=True):
         client.data_received(request)
     while sum(wire.responses for wire in wires) < wanted:  # noqa: ASYNC110  # waits for event loop iterations
         await asyncio.sleep(0)
@@ -307,7 +307,7 @@ def protocols(handler: Handler) -> Callable[[], Connection]:
 
 
 @contextmanager
-def _connections(loop: asyncio.AbstractEventLoop, handler: Handler) -> Iterator[list[Connection]]:
+def connections(loop: asyncio.AbstractEventLoop, handler: Handler) -> Iterator[list[Connection]]:
     """Yield open connections of one server to this handler."""
     asyncio.set_event_loop(loop)
     try:
@@ -320,7 +320,8 @@ def _connections(loop: asyncio.AbstractEventLoop, handler: Handler) -> Iterator[
         asyncio.set_event_loop(None)
 
 
-def _request_bytes(method: str, path: str, body: bytes = b"", *, token: str = "") -> bytes:
+def request_bytes(method: str, path: str, body: bytes = b"", *, token: str = "") -> bytes:
+    """Return an HTTP request."""
     head = f"{method} /v1/{path} HTTP/1.1\r\nHost: 127.0.0.1:8200\r\nX-Vault-Token: {token}\r\n"
     length = f"Content-Length: {len(body)}\r\n" if body else ""
     return f"{head}{length}\r\n".encode() + body

@@ -1,9 +1,11 @@
 """Listings: the names in a directory, optionally in pages. Engines respond to LIST and SCAN with them.
 
-`list_page` is for directories that stay small. Directories without a limit are listed by `list_names` and `scan_names` in
-steps, and other requests run in between. Such a listing contains every name that existed throughout, and none that
-never existed; it is a consistent snapshot only if a single step is sufficient. The pages of a large directory come from a
-cache of its sorted names.
+`list_page` is for directories that stay small. `list_names` and `scan_names` are for directories without a limit: they work
+in steps, and other requests run in between.
+
+The names of one directory are those of one moment; a large directory has a cache of its sorted names. Scans, selections and
+listings of several directories are a consistent snapshot only if a single step is sufficient. They contain every name that
+existed throughout, and none that never existed.
 """
 
 import asyncio
@@ -17,13 +19,15 @@ from msgspec import Meta, Struct
 from conclave.sdk.engine import Later, Response, Storage
 from conclave.sdk.errors import NotFound
 from conclave.sdk.records import Records
+from conclave.storage.barrier.sorted_names import LargeListing
 
 PIECE_NAMES: Final = 256
 """Names read in one step; reading one for the first time takes about 15 microseconds."""
 MERGED_AT_ONCE: Final = 4096
-"""Names sorted in one step."""
+"""Names sorted in one step, or returned without waiting for other requests."""
 
 _Select: TypeAlias = Callable[[str], bool]
+_Show: TypeAlias = Callable[[list[str]], Response]
 
 
 class Page(Struct):
@@ -39,7 +43,7 @@ def list_page(storage: Storage, directory: str, page: Page) -> Response:
     Raises:
         NotFound: there are none; like Vault, this does not distinguish an empty directory from a missing one.
     """
-    return _listed(storage.list(directory.rstrip("/"), after=page.after, limit=page.limit if page.limit > 0 else None))
+    return _listed(storage.list(directory.rstrip("/"), after=page.after, limit=_limit_of(page)))
 
 
 def _listed(names: list[str]) -> Response:
@@ -48,9 +52,7 @@ def _listed(names: list[str]) -> Response:
     return Response({"keys": names})
 
 
-def list_names(
-    storage: Storage, directory: str, page: Page, show: Callable[[list[str]], Response] = _listed
-) -> Response | Later:
+def list_names(storage: Storage, directory: str, page: Page, show: _Show = _listed) -> Response | Later:
     """Respond like `list_page`, for a directory of any size; `show` creates the response from the sorted names."""
     return list_merged(storage, [directory], page, show)
 
@@ -64,36 +66,51 @@ def list_merged(
     storage: Storage,
     directories: Iterable[str],
     page: Page,
-    show: Callable[[list[str]], Response] | None = None,
+    show: _Show | None = None,
     *,
     is_deep: bool = False,
     select: _Select = bool,
 ) -> Response | Later:
     """Respond like `list_names`, or with `is_deep` like `scan_names`, for directories that are read one after the other."""
     directories = list(directories)
-    if page.limit > 0 and len(directories) == 1 and not is_deep and select is bool:
-        steps = _page_of_large(storage, directories[0], page)
-        if steps is not None:
-            names = next(steps)
-            return _page_later(steps, show or _listed) if names is None else (show or _listed)(names)
+    show = show or (_scanned if is_deep else _listed)
+    if len(directories) == 1 and not is_deep:
+        return _list_one(storage, directories[0], page, show, select)
     pieces = (names for directory in directories for names in _names(storage, directory, is_deep=is_deep))
-    return _respond(pieces, page, show or (_scanned if is_deep else _listed), select)
+    return _respond(pieces, page, show, select)
 
 
-def _page_of_large(storage: Storage, directory: str, page: Page) -> Iterator[list[str] | None] | None:
-    """Return the steps of `Directory.list_sorted`; None if the directory is small, or the cache cannot be used."""
+def _list_one(storage: Storage, directory: str, page: Page, show: _Show, select: _Select) -> Response | Later:
     assert isinstance(storage, Records), "engines get this type"
-    path = directory.rstrip("/")
-    is_large = storage.directory.count(path, limit=PIECE_NAMES) == PIECE_NAMES
-    return storage.directory.list_sorted(path, after=page.after, limit=page.limit) if is_large else None
+    listing, limit = storage.directory.listing(directory.rstrip("/")), _limit_of(page)
+    if not isinstance(listing, LargeListing):
+        return show([name for name in listing if name > page.after and select(name)][:limit])
+    if select is not bool:
+        return _select_later(listing, page, show, select)
+    if listing.is_quick(limit, MERGED_AT_ONCE):
+        return show(listing.page(page.after, limit))
+    return _page_later(listing, page, show)
 
 
-async def _page_later(steps: Iterator[list[str] | None], show: Callable[[list[str]], Response]) -> Response:
-    for names in steps:
-        if names is not None:
-            return show(names)
-        await asyncio.sleep(0)
-    raise AssertionError("the last step yields the names")
+async def _page_later(listing: LargeListing, page: Page, show: _Show) -> Response:
+    await listing.prepare()
+    return show(listing.page(page.after, _limit_of(page)))
+
+
+async def _select_later(listing: LargeListing, page: Page, show: _Show, select: _Select) -> Response:
+    found: list[str] = []
+    after, limit = page.after, _limit_of(page)
+    while True:
+        await listing.prepare()
+        names = listing.page(after, PIECE_NAMES)
+        found += islice(filter(select, names), None if limit is None else min(limit - len(found), PIECE_NAMES))
+        if len(names) < PIECE_NAMES or len(found) == limit:
+            return show(found)
+        after = names[-1]
+
+
+def _limit_of(page: Page) -> int | None:
+    return page.limit if page.limit > 0 else None
 
 
 def all_paths(storage: Storage, directory: str) -> Iterator[str]:
@@ -101,9 +118,7 @@ def all_paths(storage: Storage, directory: str) -> Iterator[str]:
     return chain.from_iterable(_names(storage, directory, is_deep=True))
 
 
-def scan_names(
-    storage: Storage, directory: str, page: Page, show: Callable[[list[str]], Response] | None = None
-) -> Response | Later:
+def scan_names(storage: Storage, directory: str, page: Page, show: _Show | None = None) -> Response | Later:
     """Return the paths of all records below a directory, relative to it; `show` as for `list_names`.
 
     Without records, the response is empty, as measured, instead of a rejection.
@@ -132,9 +147,7 @@ def _names(storage: Storage, directory: str, *, is_deep: bool) -> Iterator[list[
         yield names
 
 
-def _respond(
-    pieces: Iterator[list[str]], page: Page, show: Callable[[list[str]], Response], select: _Select = bool
-) -> Response | Later:
+def _respond(pieces: Iterator[list[str]], page: Page, show: _Show, select: _Select = bool) -> Response | Later:
     found: list[str] = []
     looked_at = 0
     for names in pieces:
@@ -146,7 +159,7 @@ def _respond(
 
 
 async def _respond_later(
-    pieces: Iterator[list[str]], found: list[str], page: Page, show: Callable[[list[str]], Response], select: _Select
+    pieces: Iterator[list[str]], found: list[str], page: Page, show: _Show, select: _Select
 ) -> Response:
     runs = [sorted(found)]
     found, looked_at = [], 0
@@ -168,4 +181,4 @@ async def _respond_later(
 def _paged(names: Iterator[str], page: Page) -> Iterator[str]:
     """Return a page of sorted names, each once."""
     behind = (name for name, _ in groupby(names) if name > page.after)
-    return islice(behind, page.limit if page.limit > 0 else None)
+    return islice(behind, _limit_of(page))

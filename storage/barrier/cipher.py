@@ -196,6 +196,14 @@ class Barrier:
         self._derived.clear()
         self._derived_bytes = 0
 
+    def forget_plaintext(self) -> None:
+        """Empty all caches with records, names or paths, because a namespace was sealed."""
+        self.forget_derived()
+        self._names.clear()
+        self.sorted_names.clear()
+        for cache in (self._descend, self._marker_key, self._recalled):
+            cache.cache_clear()
+
     def descend(self, directory_id: bytes, path: str) -> bytes:
         """Return the id of the directory at `path` below another; `path` is "" or ends in a slash."""
         if not path:

@@ -1,130 +1,259 @@
-"""The names of a large directory in order, so that a page of them does not need all its records.
+"""The names of large directories in order, so that a listing costs what it returns.
 
 Storage keys are hashes, so the order of names is only known after every record has been decrypted. That is done once, in
-steps. Afterwards the overlay's journal tells which keys have changed, and only these are read.
+steps. Afterwards the names follow the overlay's feed: a deletion takes effect at once, an overwrite costs nothing, and a new
+record is decrypted by the next listing. The names exist in memory only.
 """
 
+import asyncio
+import sys
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator, Sequence
-from heapq import merge
-from itertools import islice
+from collections.abc import Set as AbstractSet
 from typing import Final, Protocol
 
-READ_AT_ONCE: Final = 64
-MERGED_AT_ONCE: Final = 1024
-"""The names of one step: about a millisecond."""
-DIRECTORIES_MAX: Final = 16
-NAMES_MAX: Final = 500_000
-"""Limits of the cache: about 100 MB with names of usual length."""
-NAME_CHARACTERS_USUAL: Final = 200
-"""A name counts once more for each piece of this length."""
+LARGE_NAMES: Final = 256
+"""The size from which the names of a directory are cached."""
+READ_AT_ONCE: Final = 256
+"""Records decrypted in one step: about a millisecond."""
+SCANNED_AT_ONCE: Final = 1024
+"""Storage keys fetched in one step."""
+CHUNK_NAMES_MAX: Final = 1024
+"""The most names that an insertion or a deletion moves."""
+UNREAD_SPARE: Final = 4096
+"""A directory starts again when its unread records exceed its names by this number. That at most doubles the next listing's
+work, and bounds the memory of a directory that is no longer listed."""
+DIRECTORIES_MAX: Final = 256
+CACHED_BYTES_MAX: Final = 256 << 20
+"""Limits of the cache: about 1,200,000 names of usual length."""
+_NAME_OVERHEAD_BYTES: Final = 200  # the objects of name and storage key, and their entries in a dictionary and a list
 
 
 class Source(Protocol):
-    """The committed records of a directory."""
+    """The records of a directory, as one view sees them."""
 
     def keys_in(self, directory_id: bytes, start: bytes = b"", *, limit: int) -> Sequence[bytes]:
         """Return storage keys in order, from `start` on."""
 
+    def record_under(self, key: bytes) -> tuple[str, bytes] | None:
+        """Return name and value of the record with a storage key; None if there is none."""
+
     def name_under(self, key: bytes) -> str | None:
-        """Return the name of the record with a storage key; None if there is none."""
+        """Return only the name."""
+
+    def unsettled_keys(self, directory_id: bytes) -> AbstractSet[bytes]:
+        """Return the storage keys at which the view may differ from the committed state."""
+
+
+class LargeListing:
+    """The names of a large directory, for one operation. Concurrent listings share the work of reading them.
+
+    Args:
+        names: of the directory.
+        cache: holds them.
+        committed: the committed state, which they follow.
+        view: the operation's own view.
+    """
+
+    def __init__(self, names: "SortedNames", cache: "SortedNamesCache", committed: Source, view: Source) -> None:
+        self._names = names
+        self._cache = cache
+        self._committed = committed
+        self._view = view
+
+    def is_quick(self, limit: int | None, names_max: int) -> bool:
+        """Whether a page needs no `steps`, and has at most about `names_max` names."""
+        return self._names.is_nearly_read and min(limit or sys.maxsize, len(self._names)) <= names_max
+
+    def steps(self) -> Iterator[None]:
+        """Read the records that `page` would have to read, and yield before each step.
+
+        Raises:
+            Corrupt: a record does not decrypt.
+        """
+        names = self._names
+        while not names.is_nearly_read:
+            before = names.unread_count
+            yield
+            # A step also makes up for the records that were added meanwhile, so that writers cannot outrun it.
+            self._read(READ_AT_ONCE + max(0, names.unread_count - before))
+
+    async def prepare(self) -> None:
+        """Wait for a turn, and run the `steps`. However many listings wait, other requests run after each step."""
+        await self._cache.take_turn()
+        for _ in self.steps():
+            await self._cache.take_turn()
+
+    def page(self, after: str, limit: int | None) -> list[str]:
+        """Return the first names after one, as the view sees them at this moment.
+
+        Raises:
+            Corrupt: a record does not decrypt.
+        """
+        names, limit = self._names, sys.maxsize if limit is None else limit
+        while not names.is_read:
+            self._read(READ_AT_ONCE)
+        unsettled = self._view.unsettled_keys(names.directory_id)
+        found = names.page(after, limit + len(unsettled))
+        if not unsettled:
+            return found
+        replaced = set(map(names.name_at, unsettled))
+        present = [name for name in map(self._view.name_under, unsettled) if name is not None and name > after]
+        return sorted([name for name in found if name not in replaced] + present)[:limit]
+
+    def _read(self, count: int) -> None:
+        self._names.read(self._committed, count)
+        self._cache.trim()
 
 
 class SortedNames:
-    """The names of one directory. Concurrent listings share the work of reading them.
-
-    Args:
-        directory_id: 16 bytes.
-        journal: receives the keys that change from now on.
+    """The committed names of one directory; a `Follower` of the overlay.
 
     Attributes:
-        weight: the number of names, where long ones count several times.
+        size_bytes: the approximate memory use of the names.
     """
 
-    def __init__(self, directory_id: bytes, journal: set[bytes]) -> None:
-        self.journal = journal
-        self.weight = 0
-        self._directory_id = directory_id
+    def __init__(self, directory_id: bytes) -> None:
+        self.directory_id = directory_id
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget all names."""
+        self.size_bytes = 0
         self._by_key: dict[bytes, str] = {}
-        self._sorted: list[str] = []
-        self._cursor: bytes | None = b""  # None: all keys have been read
-        self._runs: list[list[str]] = []
-        self._unmerged: Iterator[str] | None = None
-        self._due: list[bytes] = []
+        self._sorted = _SortedList()
+        self._unread: dict[bytes, None] = {}  # the keys of records whose names are missing
+        self._cursor: bytes | None = b""  # None: every key is in `_by_key` or `_unread`
 
-    def page(self, after: str, limit: int) -> list[str]:
-        """Return the first names after one."""
-        start = bisect_right(self._sorted, after)
-        return self._sorted[start : start + limit]
+    def note_put(self, key: bytes) -> None:
+        """Note that a record was written."""
+        if key not in self._by_key:
+            self._unread[key] = None
+            if len(self._unread) > len(self._by_key) + UNREAD_SPARE:
+                self.reset()
 
-    def begin_update(self) -> None:
-        """Make all changes up to now part of the work of `step`."""
-        self._due += self.journal
-        self.journal.clear()
+    def note_delete(self, key: bytes) -> None:
+        """Note that a record was deleted."""
+        self._unread.pop(key, None)
+        name = self._by_key.pop(key, None)
+        if name is not None:
+            self._sorted.remove(name)
+            self.size_bytes -= _size_bytes(name)
 
-    def step(self, source: Source) -> bool:
-        """Do a part of the work; return True if the names are up to date.
+    def __len__(self) -> int:
+        """Return the number of names that have been read."""
+        return len(self._by_key)
+
+    @property
+    def unread_count(self) -> int:
+        """The number of known records whose names are missing."""
+        return len(self._unread)
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the names are those of the committed state."""
+        return self._cursor is None and not self._unread
+
+    @property
+    def is_nearly_read(self) -> bool:
+        """Whether at most one step is left."""
+        return self._cursor is None and len(self._unread) <= READ_AT_ONCE
+
+    def read(self, committed: Source, count: int) -> None:
+        """Read up to `count` missing names.
 
         Raises:
-            Corrupt: a record does not decrypt; the step can be repeated.
+            Corrupt: a record does not decrypt; it stays unread.
         """
-        if self._cursor is not None:
-            self._read_piece(source, self._cursor)
-        elif self._unmerged is not None:
-            piece = list(islice(self._unmerged, MERGED_AT_ONCE))
-            self._sorted += piece
-            self._unmerged = self._unmerged if piece else None
-        else:
-            for key in self._due[-READ_AT_ONCE:]:
-                self._change(key, source.name_under(key))
-            del self._due[-READ_AT_ONCE:]
-            return not self._due
-        return False
+        unread = self._unread
+        if self._cursor is not None and len(unread) < count:
+            keys = committed.keys_in(self.directory_id, self._cursor, limit=SCANNED_AT_ONCE)
+            unread |= {key: None for key in keys if key not in self._by_key}
+            self._cursor = keys[-1] + b"\0" if len(keys) == SCANNED_AT_ONCE else None
+        for _ in range(min(count, len(unread))):
+            key = next(reversed(unread))
+            record = committed.record_under(key)
+            unread.popitem()
+            if record is not None:
+                name = self._by_key[key] = record[0]
+                self._sorted.add(name)
+                self.size_bytes += _size_bytes(name)
 
-    def _read_piece(self, source: Source, cursor: bytes) -> None:
-        keys = source.keys_in(self._directory_id, cursor, limit=READ_AT_ONCE)
-        names = {key: name for key in keys if (name := source.name_under(key)) is not None}
-        self._by_key |= names
-        self.weight += sum(map(_weight, names.values()))
-        if not self._runs or len(self._runs[-1]) >= MERGED_AT_ONCE:
-            self._runs.append([])
-        self._runs[-1] = sorted([*self._runs[-1], *names.values()])
-        if len(keys) == READ_AT_ONCE:
-            self._cursor = keys[-1] + b"\0"
-        else:
-            self._cursor, self._unmerged, self._runs = None, iter(merge(*self._runs)), []
+    def name_at(self, key: bytes) -> str | None:
+        """Return the name behind a storage key, if it has been read."""
+        return self._by_key.get(key)
 
-    def _change(self, key: bytes, name: str | None) -> None:
-        if name is not None and key not in self._by_key:
-            self._by_key[key] = name
-            self.weight += _weight(name)
-            insort(self._sorted, name)
-        elif name is None and key in self._by_key:
-            gone = self._by_key.pop(key)
-            self.weight -= _weight(gone)
-            del self._sorted[bisect_left(self._sorted, gone)]
+    def page(self, after: str, limit: int) -> list[str]:
+        """Return the first names after one, among those that have been read."""
+        return self._sorted.page(after, limit)
 
 
-def _weight(name: str) -> int:
-    return 1 + len(name) // NAME_CHARACTERS_USUAL
+def _size_bytes(name: str) -> int:
+    """Estimate a name's memory. Beyond ASCII, a character takes up to 4 bytes, and as many in the string's copy in UTF-8."""
+    return _NAME_OVERHEAD_BYTES + len(name) * (1 if name.isascii() else 8)
+
+
+class _SortedList:
+    """Distinct strings in order. They are kept in chunks, because a single list would move half of them for each change."""
+
+    def __init__(self) -> None:
+        self._chunks: list[list[str]] = [[]]
+        self._bounds: list[str] = []  # the lower bound of each chunk but the first
+
+    def add(self, name: str) -> None:
+        number = bisect_right(self._bounds, name)
+        chunk = self._chunks[number]
+        insort(chunk, name)
+        if len(chunk) > CHUNK_NAMES_MAX:
+            half = len(chunk) // 2
+            self._chunks[number : number + 1] = chunk[:half], chunk[half:]
+            self._bounds.insert(number, chunk[half])
+
+    def remove(self, name: str) -> None:
+        number = bisect_right(self._bounds, name)
+        chunk = self._chunks[number]
+        del chunk[bisect_left(chunk, name)]
+        if not chunk and self._bounds:
+            del self._chunks[number], self._bounds[max(0, number - 1)]
+
+    def page(self, after: str, limit: int) -> list[str]:
+        found: list[str] = []
+        number = bisect_right(self._bounds, after)
+        start = bisect_right(self._chunks[number], after)
+        while number < len(self._chunks) and len(found) < limit:
+            found += self._chunks[number][start : start + limit - len(found)]
+            number, start = number + 1, 0
+        return found
 
 
 class SortedNamesCache:
-    """The sorted names of the directories that were listed last."""
+    """Keeps the names of the directories that were listed last. Dropped ones live on until their listings end."""
 
     def __init__(self) -> None:
         self._directories: dict[bytes, SortedNames] = {}  # the least recently used first
+        self._turn = asyncio.Lock()
 
-    def of(self, directory_id: bytes, journal: set[bytes]) -> SortedNames:
-        """Return the names of a directory; they start empty unless they have followed this very journal."""
-        found = self._directories.pop(directory_id, None)
-        if found is None or found.journal is not journal:
-            found = SortedNames(directory_id, journal)
-        self._directories[directory_id] = found
-        return found
+    @property
+    def name_count(self) -> int:
+        """The number of names in all directories."""
+        return sum(map(len, self._directories.values()))
+
+    def keep(self, names: SortedNames) -> None:
+        """Make a directory the most recently used one."""
+        self._directories.pop(names.directory_id, None)
+        self._directories[names.directory_id] = names
 
     def trim(self) -> None:
         """Drop the least recently used directories, until the cache is within its limits."""
         cached = self._directories
-        while len(cached) > DIRECTORIES_MAX or sum(each.weight for each in cached.values()) > NAMES_MAX:
+        while len(cached) > DIRECTORIES_MAX or sum(each.size_bytes for each in cached.values()) > CACHED_BYTES_MAX:
             del cached[next(iter(cached))]
+
+    def clear(self) -> None:
+        """Drop all directories."""
+        self._directories.clear()
+
+    async def take_turn(self) -> None:
+        """Return in a later iteration of the event loop, in which no other caller returns."""
+        async with self._turn:
+            await asyncio.sleep(0)

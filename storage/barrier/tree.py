@@ -8,17 +8,21 @@ Invariant: if a directory has children, its parent contains a marker record unde
 to the root. An empty directory has no marker. `put` and `delete` maintain this.
 
 Listings cache names by storage key, so they decrypt each record only once. Corruption of a record shows when it is read.
+The names of large directories are also cached in order (`sorted_names`).
 
 The tree works on a `View` (a transaction, or a dictionary in tests), which the caller commits.
 Layout: docs/internals/storage.md; why: docs/internals/adr/0005-encrypted-names.md.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
+from collections.abc import Set as AbstractSet
 from time import perf_counter
 from typing import Final, Protocol, TypeAlias, TypeVar
 
 from conclave.storage.barrier.cipher import NO_RECORD_PATH, Barrier
+from conclave.storage.barrier.sorted_names import LARGE_NAMES, LargeListing, SortedNames
 from conclave.storage.errors import Corrupt, LimitExceeded
+from conclave.storage.follower import Follower
 from conclave.storage.timings import TIMED_MASK
 
 NAME_BYTES_MAX: Final = 4096
@@ -49,8 +53,14 @@ class View(Protocol):
     def has_marker(self, key: bytes) -> bool:
         """Whether a directory's marker exists. If it does not, the caller must put it."""
 
-    def journal(self, prefix: bytes, /) -> set[bytes] | None:
-        """Return `Overlay.journal` of a 16-byte prefix; None if this view may show more than committed records."""
+    def committed(self) -> "View":
+        """Return the view of the committed records."""
+
+    def followers(self) -> MutableMapping[bytes, Follower] | None:
+        """Return `Overlay.followers`; None if there is no feed, so that sorted names cannot be cached."""
+
+    def unsettled_keys(self, prefix: bytes, /) -> AbstractSet[bytes]:
+        """Return the keys under a 16-byte prefix at which this view may differ from the committed records."""
 
     def put(self, key: bytes, value: bytes) -> None:
         """Set an encrypted record."""
@@ -223,34 +233,30 @@ class Directory:
         timing = self._barrier.timings.list
         timing.count += 1
         began = perf_counter() if timing.count & TIMED_MASK == 1 else 0.0
-        directory_id = self._barrier.descend(self.id, _as_directory(path))
-        names = self._names(self._view.keys(directory_id))
-        found = sorted(names if not after else (name for name in names if name > after))[:limit]
+        listing = self.listing(path)
+        if isinstance(listing, LargeListing):
+            found = listing.page(after, limit)
+        else:
+            found = [name for name in listing if name > after][:limit]
         if began:
             timing.took(perf_counter() - began)
         return found
 
-    def list_sorted(self, path: str, *, after: str, limit: int) -> Iterator[_Names | None] | None:
-        """Return a page like `list`, for a directory of any size: None for each step of the work, and then the names.
-
-        The sorted names are cached, so only the first page reads all records. If the view is not the committed state, there
-        is no cache, and this returns None.
-        """
+    def listing(self, path: str) -> _Names | LargeListing:
+        """Return the sorted names of a small directory; for a large one, a listing that can read them in steps."""
         directory_id = self._barrier.descend(self.id, _as_directory(path))
-        journal = self._view.journal(directory_id)
-        if journal is None:
-            return None
+        followers = self._view.followers()
+        if followers is None:
+            return sorted(self._names(self._view.keys(directory_id)))
+        names = followers.get(directory_id)
+        if not isinstance(names, SortedNames):
+            keys = self._view.keys(directory_id, limit=LARGE_NAMES)
+            if len(keys) < LARGE_NAMES:
+                return sorted(self._names(keys))
+            names = followers[directory_id] = SortedNames(directory_id)
         cache = self._barrier.sorted_names
-        names = cache.of(directory_id, journal)
-        names.begin_update()
-
-        def steps() -> Iterator[_Names | None]:
-            while not names.step(self):
-                yield None
-            cache.trim()
-            yield names.page(after, limit)
-
-        return steps()
+        cache.keep(names)
+        return LargeListing(names, cache, Directory(self._view.committed(), self._barrier, directory_id), self)
 
     def name_under(self, key: bytes) -> str | None:
         """Return the name of this directory's record with a storage key, as the feed tells it; None if there is none."""
@@ -263,6 +269,10 @@ class Directory:
     def keys_in(self, directory_id: bytes, start: bytes = b"", *, limit: int) -> Sequence[bytes]:
         """Return storage keys of this directory or one below it, in order, from `start` on."""
         return self._view.keys(directory_id, start, limit)
+
+    def unsettled_keys(self, directory_id: bytes) -> AbstractSet[bytes]:
+        """Return the storage keys of this directory or one below it whose changes are not committed yet."""
+        return self._view.unsettled_keys(directory_id)
 
     def record_under(self, key: bytes) -> tuple[str, bytes] | None:
         """Return name and value of a record in or below this directory, by its storage key; None if there is none.

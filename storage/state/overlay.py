@@ -27,12 +27,14 @@ knows nothing of consensus.
 
 import logging
 from collections import defaultdict, deque
-from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, MutableMapping, Sequence
 from collections.abc import Set as AbstractSet
 from heapq import nsmallest
 from itertools import chain, islice
 from typing import Final, TypeAlias, overload
+from weakref import WeakValueDictionary
 
+from conclave.storage.follower import Follower
 from conclave.storage.state.store import Applied, Staging, StateReader, StateStore
 from conclave.storage.state.writeset import Stage, WriteSet
 
@@ -49,9 +51,6 @@ SAMPLED_RECORDS_MIN: Final = 256
 """The least number of records among which `has_records` chooses the one that it remembers."""
 REMEMBERED_MAX: Final = 4096
 """The number of directories for which `has_records` remembers a record."""
-JOURNALS_MAX: Final = 16
-JOURNAL_KEYS_MAX: Final = 16_384
-"""Limits of the journals. Beyond them, a journal ends, and its reader has to start again."""
 OUTCOMES_MAX: Final = 16_384
 OUTCOME_BYTES_MAX: Final = 32 << 20
 OUTCOME_AGE_NS_MAX: Final = 120 * 10**9
@@ -151,6 +150,7 @@ class Overlay:
         now_ns: the clock of the newest write set.
         staging_since: the index of the entry that began the staged state; 0 if there is none.
         swapped_at: the index of the last swap since this object was created or the state was replaced; 0 if there was none.
+        followers: by 16-byte prefix. Each is told of the committed changes under it, as long as anything else refers to it.
     """
 
     def __init__(self, state: StateStore, *, keeps_outcomes: bool = True) -> None:
@@ -158,6 +158,7 @@ class Overlay:
         self._keeps_outcomes = keeps_outcomes
         self._key_callbacks: dict[bytes, list[KeyCallback]] = {}
         self._write_set_callbacks: list[WriteSetCallback] = []
+        self.followers: MutableMapping[bytes, Follower] = WeakValueDictionary()
         self._load()
 
     def _load(self) -> None:
@@ -180,7 +181,7 @@ class Overlay:
         self._dirty_since_seconds: float | None = None
         self._is_flush_wanted = False
         self._remembered: dict[bytes, bytes] = {}  # for `has_records`: a record of each directory; it may be gone
-        self._journals: dict[bytes, set[bytes]] = {}  # by prefix, the least recently used first
+        self._reset_followers()
         self._outcomes = _Outcomes(applied.index + 1)
 
     def reload(self, state: StateStore | None = None) -> None:
@@ -294,7 +295,7 @@ class Overlay:
     def _swap(self, index: int) -> None:
         """Make the staged table the live one, and drop the old records."""
         self._batch.clear(self._live)
-        self._journals.clear()
+        self._reset_followers()
         self._live = 1 - self._live
         self.staging_since, self._staged_count, self.swapped_at = 0, 0, index
         self._update_layers()
@@ -451,28 +452,22 @@ class Overlay:
 
         return unsubscribe
 
-    def journal(self, prefix: bytes) -> set[bytes]:
-        """Return a set that receives the keys under a 16-byte prefix whose changes are committed from now on.
+    def _reset_followers(self) -> None:
+        for follower in self.followers.values():
+            follower.reset()
 
-        It is for one reader that catches up on demand, and removes the keys that it has seen. The result is the same object
-        as long as no change is missing from it; a new one means that anything may have changed.
-        """
-        journal = self._journals[prefix] = self._journals.pop(prefix, set())
-        if len(self._journals) > JOURNALS_MAX:
-            del self._journals[next(iter(self._journals))]
-        return journal
-
-    def _write_journals(self, write_set: WriteSet) -> None:
-        for key in chain((key for key, _ in write_set.puts), write_set.deletes):
-            journal = self._journals.get(key[:PREFIX_BYTES])
-            if journal is not None and len(journal) < JOURNAL_KEYS_MAX:
-                journal.add(key)
-            elif journal is not None:
-                del self._journals[key[:PREFIX_BYTES]]
+    def _tell_followers(self, write_set: WriteSet) -> None:
+        follower_of = self.followers.get
+        for key, _ in write_set.puts:
+            if (follower := follower_of(key[:PREFIX_BYTES])) is not None:
+                follower.note_put(key)
+        for key in write_set.deletes:
+            if (follower := follower_of(key[:PREFIX_BYTES])) is not None:
+                follower.note_delete(key)
 
     def _publish(self, index: int, write_set: WriteSet) -> None:
-        if self._journals:
-            self._write_journals(write_set)
+        if self.followers:  # first, because a callback may list a directory
+            self._tell_followers(write_set)
         for on_write_set in tuple(self._write_set_callbacks):
             on_write_set(index, write_set)
         followed = self._key_callbacks

@@ -91,6 +91,10 @@ class Scratch(Transaction):
         return self._buffer[key] is not None
 
     @override
+    def followers(self) -> None:
+        """Offer none, because there is no feed."""
+
+    @override
     def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
         return frozenset()
 

@@ -5,13 +5,14 @@ saw is committed once `overlay.last_proposed_index`, as of its end, has been app
 on the event loop, so its view cannot change.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, MutableMapping
 from collections.abc import Set as AbstractSet
 from typing import Final, NoReturn, Protocol
 
 from typing_extensions import override
 
 from conclave.storage.errors import NotWritable, TransactionClosed
+from conclave.storage.follower import Follower
 from conclave.storage.state.overlay import PREFIX_BYTES, merged
 from conclave.storage.state.writeset import WriteSet
 
@@ -24,6 +25,7 @@ class Underlying(Protocol):
     """What a transaction reads: an `Overlay`, which documents these members, or a substitute."""
 
     swapped_at: int
+    followers: MutableMapping[bytes, Follower]
 
     def get(self, key: bytes, *, uncommitted: bool) -> bytes | None: ...
     def keys(
@@ -34,7 +36,6 @@ class Underlying(Protocol):
     def has_marker(self, key: bytes) -> bool: ...
     def proposes_under(self, prefix: bytes) -> bool: ...
     def proposed_keys(self, prefix: bytes) -> AbstractSet[bytes]: ...
-    def journal(self, prefix: bytes) -> set[bytes]: ...
 
 
 class _ClosedChanges(dict[bytes, dict[bytes, bytes | None]]):
@@ -124,9 +125,13 @@ class Transaction:
         own = self._changes.get(key[:PREFIX_BYTES])
         return own[key] is not None if own is not None and key in own else self._overlay.has_marker(key)
 
-    def journal(self, prefix: bytes) -> set[bytes] | None:
-        """Return the overlay's journal of a 16-byte prefix; None if this transaction sees more than committed data."""
-        return None if self.is_writable else self._overlay.journal(prefix)
+    def committed(self) -> "Transaction":
+        """Return a transaction that sees only committed data. Its reads are in no read set."""
+        return Transaction(self._overlay, uncommitted=False)
+
+    def followers(self) -> MutableMapping[bytes, Follower] | None:
+        """Return `Overlay.followers`; None if there is no overlay."""
+        return self._overlay.followers
 
     def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
         """Return the keys under a 16-byte prefix at which this transaction may see something that is not committed."""

@@ -105,7 +105,7 @@ from conclave.sdk.connectors.azure import session as azure_session
 from conclave.sdk.connectors.google.credentials import KEY_FILE_CHARACTERS_MAX
 from conclave.sdk.databases import scram
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
-from conclave.storage.barrier import tree
+from conclave.storage.barrier import sorted_names, tree
 from conclave.system import access
 from conclave.system import seals as seal_services
 from conclave.system.backup import founding
@@ -190,6 +190,7 @@ FIGURES: dict[str, list[float]] = {
     "`kv export`, `kv import`": [DATA_BYTES_MAX, VERSION_NUMBER_MAX, inputs.TEXT_CHARACTERS_MAX, manifests.DEPTH_MAX],
     "search": [search.QUERY_CHARACTERS_MAX, search.WORDS_MAX, search.RESULTS_MAX, PAGE_BYTES_MAX],
     "search indexes": [INDEX_BYTES_MAX],
+    "sorted names of folders": [sorted_names.DIRECTORIES_MAX, sorted_names.CACHED_BYTES_MAX, sorted_names.LARGE_NAMES],
     "page of a report": [FINDINGS_MAX, survey.PAGE_BYTES_MAX, survey.EXAMINED_MAX, DOWNLOAD_BYTES_MAX],
     "notes of reads": [NOTES_BYTES_MAX, BATCH_NOTES_MAX],
     "owner of a secret": [OWNER_CHARACTERS_MAX],

@@ -1,25 +1,24 @@
 """The pages of a large directory are always current, and only the first one reads all records."""
 
 import pytest
-from hypothesis import given, settings
-from hypothesis.strategies import randoms
 
 from conclave.sdk import listing
 from conclave.sdk.engine import Response
-from conclave.storage.barrier import sorted_names
+from conclave.storage.barrier.sorted_names import LARGE_NAMES
 from conclave.storage.barrier.tree import Directory
-from conclave.storage.state import overlay
 from tests.clients import client
 from tests.support.fakes import data_of, on_loop, started_vault
+from tests.support.teams import SEAL, started_teams
 from tests.system.snapshot_files import restore, saved
 
-LARGE = 3 * listing.PIECE_NAMES
+LARGE = 3 * LARGE_NAMES
+NAMES = [f"n{number:04}" for number in range(LARGE)]
 
 
 def fill(view):
     storage = view.mount_storage(view.router.locate("kv/").mount.uuid)
-    for number in range(LARGE):
-        storage.put(f"data/n{number:04}", b"{}")
+    for name in NAMES:
+        storage.put(f"data/{name}", b"{}")
     return view
 
 
@@ -36,48 +35,64 @@ def vault():
         yield vault
 
 
-def test_a_later_page_reads_only_the_records_that_have_changed(vault, monkeypatch):
+@pytest.fixture
+def read(monkeypatch):
+    """The storage keys of the records whose names were read for the cache."""
+    keys, record_under = [], Directory.record_under
+    monkeypatch.setattr(Directory, "record_under", lambda self, key: keys.append(key) or record_under(self, key))
+    return keys
+
+
+def test_a_later_page_reads_only_the_new_records(vault, read):
     assert page(vault, "", 2) == ["n0000", "n0001"]
     vault.write("kv/n0001-new/inner", {"k": "v"})
+    vault.write("kv/n0003", {"k": "v"})
     vault.delete("kv/n0002")
-    read, name_under = [], Directory.name_under
-    monkeypatch.setattr(Directory, "name_under", lambda self, key: read.append(key) or name_under(self, key))
 
     assert page(vault, "n0001", 2) == ["n0001-new/", "n0003"]
-    assert len(read) == 2
+    assert len(read) == LARGE + 1
 
 
-def test_a_page_within_a_write_is_the_same(vault):
+def test_whole_listings_and_those_within_a_write_use_the_cache(vault, read, monkeypatch):
     token = vault.new_token(policies=["root"], num_uses=5).client_token
+    monkeypatch.delattr(listing, "_names")
 
     assert page(vault, "n0001", 2, token=token) == ["n0002", "n0003"]
+    assert vault.keys("kv/") == page(vault, "", 2**62) == NAMES
+    assert page(vault, NAMES[-1], 1) == []
+    assert len(read) == LARGE
 
 
-@settings(max_examples=30)
-@given(randoms(use_true_random=True))
-def test_every_page_is_a_part_of_the_whole_listing(random):
-    with pytest.MonkeyPatch.context() as patch, client() as vault:
-        for module, name, value in (
-            (listing, "PIECE_NAMES", 2),
-            (sorted_names, "READ_AT_ONCE", 2),
-            (sorted_names, "MERGED_AT_ONCE", 3),
-            (sorted_names, "NAMES_MAX", 14),
-            (overlay, "JOURNALS_MAX", 2),
-            (overlay, "JOURNAL_KEYS_MAX", 4),
-        ):
-            patch.setattr(module, name, value)
-        vault.write("sys/mounts/kv", {"type": "kv"})
-        for _ in range(30):
-            for _ in range(random.randint(0, 6)):
-                path = "kv/" + "/".join(random.choices("abcde", k=random.randint(1, 2)))
-                vault.write(path, {"k": "v"}) if random.random() < 0.6 else vault.delete(path)
-            folder, after, limit = (
-                random.choice(["", "", "a/", "b/"]),
-                random.choice(["", "b", "b/"]),
-                random.randint(1, 9),
-            )
+@pytest.mark.parametrize("limit", [0, 1, listing.PIECE_NAMES + 1, LARGE])
+def test_a_selection_examines_names_until_its_page_is_full(vault, limit):
+    view, examined = vault.fake.view(), []
+    storage = view.mount_storage(view.router.locate("kv/").mount.uuid)
 
-            assert page(vault, after, limit, folder) == page(vault, after, 0, folder)[:limit]
+    def is_even(name):
+        examined.append(name)
+        return int(name[1:]) % 2 == 0
+
+    response = vault.run(listing.list_selected(storage, ["data"], listing.Page("n0009", limit), is_even))
+
+    assert response.data["keys"] == NAMES[10::2][: limit or None]
+    assert examined == NAMES[10:][: 2 * limit - 1 if limit else None]
+
+
+def test_a_sealed_namespace_leaves_no_names_in_memory():
+    with started_teams() as teams:
+        teams.create("safe", seal=SEAL)
+        vault = teams.vault
+        for name in NAMES[:LARGE_NAMES]:
+            vault.write(f"safe/kv/large/{name}", {"k": "v"})
+        assert vault.keys("safe/kv/large") == NAMES[:LARGE_NAMES]
+        assert "large/" in vault.keys("safe/kv/")
+
+        vault.write("sys/namespaces/safe/seal")
+
+        assert not vault.fake.overlay.followers
+        assert "large/" not in vault.fake.view().barrier._names.values()
+        teams.unseal("safe")
+        assert vault.keys("safe/kv/large") == NAMES[:LARGE_NAMES]
 
 
 @on_loop

@@ -82,7 +82,7 @@ class NamespaceKeys:
     def _drop(self, storage_key: bytes) -> None:
         if storage_key in self._ids:
             del self._held[self._ids.pop(storage_key)]
-            self._keys().barrier.forget_derived()
+            self._keys().barrier.forget_plaintext()
 
     async def share(self, namespace_id: str, key: bytes) -> None:
         """Hold the key of a namespace whose record is committed, and send it to the other members."""

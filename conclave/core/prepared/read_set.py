@@ -42,6 +42,7 @@ class WatchedOverlay(Underlying):
     def __init__(self, overlay: Overlay, busy_area: bytes = b"") -> None:
         self.read_set = ReadSet(overlay.applied_index)
         self.swapped_at = overlay.swapped_at
+        self.followers = overlay.followers
         self._overlay = overlay
         self._busy_area = busy_area
 
@@ -55,15 +56,12 @@ class WatchedOverlay(Underlying):
     @override
     def keys(self, prefix: bytes, *, uncommitted: bool, start: bytes = b"", limit: int | None = None) -> list[bytes]:
         found = self._overlay.keys(prefix, uncommitted=False, start=start, limit=limit)
-        self.read_set.listings.append((prefix, start, limit, list(found)))
+        if uncommitted:
+            self.read_set.listings.append((prefix, start, limit, list(found)))
         return found
 
     @override
     def last_key(self, prefix: bytes, *, uncommitted: bool) -> bytes | None:
-        raise NeedsLeader
-
-    @override
-    def journal(self, prefix: bytes) -> set[bytes]:
         raise NeedsLeader
 
     @override

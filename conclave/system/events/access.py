@@ -6,6 +6,7 @@ nothing, and yet each change applies to the next event.
 """
 
 from collections.abc import Callable, Collection
+from collections.abc import Set as AbstractSet
 from functools import partial
 from os.path import commonprefix
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -155,5 +156,6 @@ class _NotingTransaction(Transaction):
         return super().has_records(prefix)
 
     @override
-    def journal(self, prefix: bytes) -> None:
-        """Offer none, because a cache that follows it would skip reads."""
+    def unsettled_keys(self, prefix: bytes) -> AbstractSet[bytes]:
+        self.read.add(prefix)  # A cache serves the directory in place of the other methods.
+        return super().unsettled_keys(prefix)

@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
 from typing import Final
 
-from conclave.sdk.listing import PIECE_NAMES
 from conclave.sdk.records import Records
+from conclave.storage.barrier.sorted_names import LARGE_NAMES, LargeListing
 
 STEP_NAMES: Final = 16
 """Names of a small directory that one step decrypts."""
-PAGE_NAMES: Final = 16_384
-"""Names taken from the cache at once. Other listings may displace a directory there, and it is then sorted again."""
+PAGE_NAMES: Final = 1024
+"""Names taken from the cache at once."""
 _PAUSE: Final = ""
 """Sorts before all names, so that a merge passes it on at once."""
 
@@ -54,17 +54,16 @@ def paths_from(
 def _names_from(storage: Records, folder: str, first: str) -> Iterator[str]:
     if first and storage.exists(folder + first):
         yield first
-    if storage.directory.count(folder, limit=PIECE_NAMES) < PIECE_NAMES:
+    if storage.directory.count(folder, limit=LARGE_NAMES) < LARGE_NAMES:
         yield from _few_names(storage, folder, first)
         return
-    after = first
+    listing, after = storage.directory.listing(folder), first
+    assert isinstance(listing, LargeListing), "it has just been counted"
     while True:
-        steps = storage.directory.list_sorted(folder, after=after, limit=PAGE_NAMES)
-        assert steps is not None, "a reading transaction can use the cache of sorted names"
-        page: list[str] = []
-        for names in steps:
-            page = names or page
+        yield _PAUSE
+        for _ in listing.steps():
             yield _PAUSE
+        page = listing.page(after, PAGE_NAMES)
         yield from page
         if len(page) < PAGE_NAMES:
             return

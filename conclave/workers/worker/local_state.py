@@ -22,7 +22,8 @@ from conclave.workers.worker.mirror import Mirror
 FOLLOW_SECONDS: Final = 0.05
 """Between requests, the mirror is updated this often."""
 UNUSED_ENTRIES_MAX: Final = 4096
-"""After this number of entries without a request, following costs more than starting again."""
+"""After this number of entries without a request, following costs more than starting again. Each cached name of a large
+directory adds one, because it would have to be read again."""
 
 
 class LocalState:
@@ -104,7 +105,7 @@ class LocalState:
         self._use_keyring(rules.keyring)
         pipeline = self.pipeline
         if self.barrier is not None and pipeline.namespace_keys.keys() - rules.namespace_keys.keys():
-            self.barrier.forget_derived()
+            self.barrier.forget_plaintext()
         pipeline.namespace_keys.clear()
         pipeline.namespace_keys.update(rules.namespace_keys)
         lifetimes = (rules.default_lease_ttl_seconds, rules.max_lease_ttl_seconds)
@@ -134,10 +135,14 @@ class LocalState:
         while True:
             status, pause_seconds = self.status(), FOLLOW_SECONDS
             if status is not None and mirror.is_open:
-                if status.commit_index - self._used_index > UNUSED_ENTRIES_MAX:
+                if self._is_unused(status):
                     mirror.close()
                 elif mirror.follow(status):
                     mirror.trim(status)
                 else:
                     pause_seconds = 0
             await asyncio.sleep(pause_seconds)
+
+    def _is_unused(self, status: Status) -> bool:
+        excess = status.commit_index - self._used_index - UNUSED_ENTRIES_MAX
+        return excess > 0 and (self.barrier is None or excess > self.barrier.sorted_names.name_count)

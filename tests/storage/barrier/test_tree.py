@@ -34,8 +34,14 @@ class DictView:
     def has_records(self, prefix: bytes) -> bool:
         return any(key.startswith(prefix) for key in self.records)
 
-    def journal(self, _prefix: bytes, /) -> None:
+    def committed(self) -> "DictView":
+        return self
+
+    def followers(self) -> None:
         return None
+
+    def unsettled_keys(self, _prefix: bytes, /) -> set[bytes]:
+        return set()
 
     def put(self, key: bytes, value: bytes) -> None:
         self.records[key] = value

@@ -155,7 +155,7 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-standby bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-barrier bench-namespaces bench-search bench-import bench-agent bench-signer bench-stores bench-events stress
+.PHONY: bench bench-check bench-standby bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-barrier bench-namespaces bench-search bench-lists bench-import bench-agent bench-signer bench-stores bench-events stress
 
 SOME_OR_RECORD = $(if $(FIGURES),--operations $(FIGURES),--record)
 # A missed goal fails the target, but its figures are on the page.
@@ -214,6 +214,10 @@ bench-namespaces: tools ## compare one namespace with many
 bench-search: tools ## measure search and paged listings with 100,000 secrets
 	$(BIN)/python -m bench.search --record
 	$(BIN)/python -m bench.pages
+
+bench-lists: tools ## compare pages of a large and a small folder; fail if they differ by more than a factor of two
+	scripts/servers wrk
+	$(call THEN_PAGES,$(BIN)/python -m bench.comparisons.lists --record)
 
 bench-import: tools ## measure the import of 100,000 secrets and 100,000 tokens
 	scripts/servers wrk

@@ -280,6 +280,12 @@ SECTIONS: Final = (
         {"namespaces": (_tables,)},
     ),
     Section(
+        "Lists",
+        "Pages of 100 names from two kv-v2 folders, on 32 connections. Each ratio is the median of short rounds that measure "
+        "both folders. CPU is that of all nodes, and includes the writer's share.",
+        {"lists": (_tables,)},
+    ),
+    Section(
         "Search",
         "Searches and listings go to a standby. The reads go to the leader, while one client searches there without a pause. "
         "Each secret has three keys, and every tenth has custom metadata.",

@@ -5,19 +5,15 @@ Each figure is a module of this package with a function `measure(plan) -> list[R
 
 import argparse
 import importlib
-import math
 import os
-import statistics
 from typing import Any, Final
 
 from bench.harness.nodes import with_workers
-from bench.observing.rounds import Plan, Ratio
+from bench.observing.rounds import Plan, Ratio, table_of
 from bench.reporting import results
-from bench.reporting.tables import Row, Table
 
 BASE_PORT: Final = 25_400
 FIGURES: Final = ("subscribers", "delay", "read_times", "audit_chain")
-HEADS: Final = ("figure", "baseline", "measured", "ratio", "95 % interval", "range of the rounds", "limit")
 
 
 def main() -> None:
@@ -45,22 +41,9 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         print(f"measuring {name}", flush=True)
         ratios += importlib.import_module(f"bench.observing.{name}").measure(plan)
     return {
-        "tables": [Table(HEADS, [_row(each) for each in ratios])],
+        "tables": [table_of(ratios)],
         "missed": [each.name for each in ratios if not each.is_within_limit],
     }
-
-
-def _row(ratio: Ratio) -> Row:
-    limit = f"≥ {ratio.low:g}" if ratio.low else f"≤ {ratio.high:g}" if ratio.high < math.inf else None
-    return (
-        ratio.name,
-        statistics.median(ratio.baseline),
-        statistics.median(ratio.judged),
-        f"{ratio.median:.3f}",
-        "{:.3f} to {:.3f}".format(*ratio.interval),
-        f"{ratio.ratios[0]:.2f} to {ratio.ratios[-1]:.2f}",
-        limit,
-    )
 
 
 if __name__ == "__main__":

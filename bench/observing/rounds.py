@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from bench.harness import load
 from bench.harness.load import LoadOptions, NoResponse, Target
 from bench.harness.nodes import Cluster, NodeProcess, Program
+from bench.reporting.tables import Row, Table
 
 CONNECTIONS: Final = 32
 WARM_UP_ROUNDS: Final = 2
@@ -75,6 +76,25 @@ class Ratio(NamedTuple):
     def is_within_limit(self) -> bool:
         """Whether the median ratio is acceptable."""
         return self.low <= self.median <= self.high
+
+
+def table_of(ratios: Sequence[Ratio], *, baseline: str = "baseline", judged: str = "measured") -> Table:
+    """Return a table with a row for each ratio, and these heads for its two sides."""
+    heads = ("figure", baseline, judged, "ratio", "95 % interval", "range of the rounds", "limit")
+    return Table(heads, [_row(each) for each in ratios])
+
+
+def _row(ratio: Ratio) -> Row:
+    limit = f"≥ {ratio.low:g}" if ratio.low else f"≤ {ratio.high:g}" if ratio.high < math.inf else None
+    return (
+        ratio.name,
+        statistics.median(ratio.baseline),
+        statistics.median(ratio.judged),
+        f"{ratio.median:.3f}",
+        "{:.3f} to {:.3f}".format(*ratio.interval),
+        f"{ratio.ratios[0]:.2f} to {ratio.ratios[-1]:.2f}",
+        limit,
+    )
 
 
 class Sample(NamedTuple):

@@ -93,16 +93,14 @@ def _list_one(storage: Storage, directory: str, page: Page, show: _Show, select:
 
 
 async def _page_later(listing: LargeListing, page: Page, show: _Show) -> Response:
-    await listing.prepare()
-    return show(listing.page(page.after, _limit_of(page)))
+    return show(await listing.page_in_steps(page.after, _limit_of(page)))
 
 
 async def _select_later(listing: LargeListing, page: Page, show: _Show, select: _Select) -> Response:
     found: list[str] = []
     after, limit = page.after, _limit_of(page)
     while True:
-        await listing.prepare()
-        names = listing.page(after, PIECE_NAMES)
+        names = await listing.page_in_steps(after, PIECE_NAMES)
         found += islice(filter(select, names), None if limit is None else min(limit - len(found), PIECE_NAMES))
         if len(names) < PIECE_NAMES or len(found) == limit:
             return show(found)

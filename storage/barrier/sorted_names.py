@@ -20,6 +20,10 @@ SCANNED_AT_ONCE: Final = 1024
 """Storage keys fetched in one step."""
 CHUNK_NAMES_MAX: Final = 1024
 """The most names that an insertion or a deletion moves."""
+SCATTERED_NAMES_MAX: Final = 131_072
+"""Cached names lie in memory in the order of their hashes, so encoding them in their own order takes ten times as long: up to
+40 ms for this many. A longer page is copied in steps, so that its encoding cannot delay heartbeats until an election."""
+COPIED_AT_ONCE: Final = 4096
 UNREAD_SPARE: Final = 4096
 """A directory starts again when its unread records exceed its names by this number. That at most doubles the next listing's
 work, and bounds the memory of a directory that is no longer listed."""
@@ -78,11 +82,23 @@ class LargeListing:
             # A step also makes up for the records that were added meanwhile, so that writers cannot outrun it.
             self._read(READ_AT_ONCE + max(0, names.unread_count - before))
 
-    async def prepare(self) -> None:
-        """Wait for a turn, and run the `steps`. However many listings wait, other requests run after each step."""
+    async def page_in_steps(self, after: str, limit: int | None) -> list[str]:
+        """Return a `page` after its `steps`. However many listings wait, other requests run after each step.
+
+        Raises:
+            Corrupt: a record does not decrypt.
+        """
         await self._cache.take_turn()
         for _ in self.steps():
             await self._cache.take_turn()
+        found = self.page(after, limit)
+        if len(found) > SCATTERED_NAMES_MAX:
+            async with self._cache.copying:
+                for start in range(0, len(found), COPIED_AT_ONCE):
+                    piece = slice(start, start + COPIED_AT_ONCE)
+                    found[piece] = [name.encode().decode() for name in found[piece]]
+                    await asyncio.sleep(0)
+        return found
 
     def page(self, after: str, limit: int | None) -> list[str]:
         """Return the first names after one, as the view sees them at this moment.
@@ -227,9 +243,14 @@ class _SortedList:
 
 
 class SortedNamesCache:
-    """Keeps the names of the directories that were listed last. Dropped ones live on until their listings end."""
+    """Keeps the names of the directories that were listed last. Dropped ones live on until their listings end.
+
+    Attributes:
+        copying: held by the listing that copies a long page, so that such copies do not add up.
+    """
 
     def __init__(self) -> None:
+        self.copying = asyncio.Lock()
         self._directories: dict[bytes, SortedNames] = {}  # the least recently used first
         self._turn = asyncio.Lock()
 

@@ -19,7 +19,7 @@ from conclave.storage.state.scratch import Scratch
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import Stage, WriteSet
 from tests.storage.barrier.test_tree import BARRIER, ROOT, names
-from tests.support.fakes import on_loop
+from tests.support.fakes import on_loop, until
 
 FOLDERS = ["a/", "b/", "a/x/"]
 
@@ -197,14 +197,28 @@ def test_writers_cannot_outrun_a_listing():
 async def test_concurrent_listings_share_the_work_and_take_one_step_at_a_time(decrypted):
     node, counts = filled(40), [0]
 
-    waiting = asyncio.gather(*(node.root().listing("a/").prepare() for _ in range(30)))
+    waiting = asyncio.gather(*(node.root().listing("a/").page_in_steps("", None) for _ in range(30)))
     while not waiting.done():
         await asyncio.sleep(0)
         counts.append(len(decrypted))
 
-    assert node.root().list("a/") == names(node.committed, "a/")
+    assert waiting.result() == 30 * [names(node.committed, "a/")]
     assert len(decrypted) == 40
     assert max(map(int.__sub__, counts[1:], counts)) <= sorted_names.READ_AT_ONCE + sorted_names.SCANNED_AT_ONCE
+
+
+@on_loop
+async def test_a_long_page_is_of_one_moment_although_it_is_copied_in_steps(monkeypatch):
+    monkeypatch.setattr(sorted_names, "SCATTERED_NAMES_MAX", 5)
+    monkeypatch.setattr(sorted_names, "COPIED_AT_ONCE", 3)
+    node = filled(20)
+    before = node.root().list("a/")
+
+    listed = asyncio.create_task(node.root().listing("a/").page_in_steps("", None))
+    await until(node.barrier.sorted_names.copying.locked)
+    node.write(["a/new"], ["a/019"])
+
+    assert await listed == before
 
 
 @pytest.mark.parametrize(("limit", "value"), [("DIRECTORIES_MAX", 2), ("CACHED_BYTES_MAX", 5000)])

@@ -9,6 +9,7 @@ import pytest
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.prepared.preparer import SKIPS_PER_FAILURE
 from conclave.sdk.engine import Engine, Operation, Response, operation
+from conclave.storage.barrier.sorted_names import LARGE_NAMES
 from tests.clients import DEAD_TOKEN, auth_of, rejection
 from tests.support.fakes import data_of
 from tests.workers.harness import PREPARED, RELAYED, started_worker
@@ -223,3 +224,23 @@ def test_a_rate_limit_takes_a_message_only_within_its_scope(worker):
     assert (worker.data(PATH)["data"], worker.sent) == ({"v": 1}, ["Count"])
     assert rejection(worker.read(PATH)).startswith("TooManyRequests")
     assert (worker.data("auth/token/lookup-self")["policies"], worker.sent) == (["root"], [])
+
+
+@pytest.mark.parametrize(("unused", "stays_open"), [(LARGE_NAMES, True), (LARGE_NAMES + 1, False)])
+def test_an_unused_mirror_is_kept_while_that_costs_less_than_reading_its_names(worker, monkeypatch, unused, stays_open):
+    monkeypatch.setattr("conclave.workers.worker.local_state.UNUSED_ENTRIES_MAX", 0)
+    for number in range(LARGE_NAMES):
+        worker.main.write(f"secret/data/large/{number}", VALUE)
+    assert len(worker.keys("secret/metadata/large")) == LARGE_NAMES
+    for _ in range(unused):
+        worker.main.write(PATH, VALUE)
+
+    async def keep_up_once():
+        task = asyncio.create_task(worker.local.keep_up())
+        await asyncio.sleep(0)
+        task.cancel()
+
+    worker.run(keep_up_once())
+
+    assert worker.local.mirror.is_open == stays_open
+    assert worker.local.barrier.sorted_names.name_count == (LARGE_NAMES if stays_open else 0)

@@ -211,3 +211,4 @@ nav:
           - "0031: read times are notes in memory": internals/adr/0031-read-times.md
           - "0032: small writes share a log entry": internals/adr/0032-shared-entries.md
           - "0033: standbys prepare writes": internals/adr/0033-standbys-prepare-writes.md
+          - "0034: tokens of one second are stored together": internals/adr/0034-bucketed-tokens.md

@@ -48,6 +48,7 @@ class Feature(Enum):
     READ_TIMES = 4, "recording the reads of secrets"
     SECRET_DEADLINES = 4, "the owner, expiry and rotation period of a secret"
     AUDIT_CHAIN = 4, "a chained audit device"
+    BUCKETED_TOKENS = 4, "tokens whose records are stored in buckets"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

@@ -79,7 +79,7 @@ from conclave.sdk.fields.marks import (
     redacted_in_reads,
 )
 from conclave.sdk.hints import hints
-from conclave.sdk.listing import PIECE_NAMES, Page, all_paths, list_merged, list_names, list_selected, scan_names
+from conclave.sdk.listing import PIECE_NAMES, Page, all_paths, list_merged, list_names, list_renamed, scan_names
 from conclave.sdk.records import Records
 
 __all__ = [
@@ -132,7 +132,7 @@ __all__ = [
     "keeps_omitted",
     "list_merged",
     "list_names",
-    "list_selected",
+    "list_renamed",
     "needs",
     "operation",
     "raw_json",

@@ -7,6 +7,9 @@ id is derived from its parent's id and its name. "a" (a record) and "a/" (a dire
 Invariant: if a directory has children, its parent contains a marker record under its name ("a/", empty value), and so on up
 to the root. An empty directory has no marker. `put` and `delete` maintain this.
 
+Hashes scatter new records, so each of them costs the state a page. In a directory with a *bucketing*, a name may contain a
+bucket. The keys of a bucket start alike, so records that are written together can share pages.
+
 Listings cache names by storage key, so they decrypt each record only once. Corruption of a record shows when it is read.
 The names of large directories are also cached in order (`sorted_names`).
 
@@ -14,12 +17,13 @@ The tree works on a `View` (a transaction, or a dictionary in tests), which the 
 Layout: docs/internals/storage.md; why: docs/internals/adr/0005-encrypted-names.md.
 """
 
+import re
 from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
 from collections.abc import Set as AbstractSet
 from time import perf_counter
 from typing import Final, Protocol, TypeAlias, TypeVar
 
-from conclave.storage.barrier.cipher import NO_RECORD_PATH, Barrier
+from conclave.storage.barrier.cipher import ID_BYTES, NO_RECORD_PATH, Barrier
 from conclave.storage.barrier.sorted_names import LARGE_NAMES, LargeListing, SortedNames
 from conclave.storage.errors import Corrupt, LimitExceeded
 from conclave.storage.follower import Follower
@@ -33,6 +37,7 @@ Real paths are much shorter."""
 PIECE_RECORDS: Final = 512
 """Records per step of an operation that takes several."""
 _LENGTH_BYTES: Final = 2
+_BUCKET_END: Final = ID_BYTES + 2  # leaves 112 bits of the name's hash
 
 _Names: TypeAlias = list[str]
 T = TypeVar("T")
@@ -72,20 +77,29 @@ class View(Protocol):
 class Directory:
     """One directory with everything below it. Paths are relative to it, without a leading slash."""
 
-    __slots__ = ("_barrier", "_last_location", "_last_path", "_view", "id")
+    __slots__ = ("_barrier", "_bucketing", "_last_location", "_last_path", "_view", "id")
 
-    def __init__(self, view: View, barrier: Barrier, directory_id: bytes) -> None:
-        """Open the directory with this id (16 bytes); it may be empty."""
+    def __init__(
+        self, view: View, barrier: Barrier, directory_id: bytes, bucketing: re.Pattern[str] | None = None
+    ) -> None:
+        """Open the directory with this id (16 bytes); it may be empty.
+
+        `bucketing` matches the names of records that have a bucket, at any depth, and captures the bucket. It is part of the
+        format: with another pattern, these records are not found.
+        """
         assert len(directory_id) == 16, "a directory's id has 16 bytes"
         self._view = view
         self._barrier = barrier
+        self._bucketing = bucketing
         self._last_path: str | None = None  # A write often follows a read of the same record.
         self._last_location = (b"", b"")
         self.id = directory_id
 
     def directory(self, path: str) -> "Directory":
         """Return the directory at `path` ("a/b/") below this one."""
-        return Directory(self._view, self._barrier, self._barrier.descend(self.id, _as_directory(path)))
+        return Directory(
+            self._view, self._barrier, self._barrier.descend(self.id, _as_directory(path)), self._bucketing
+        )
 
     def get(self, path: str) -> bytes | None:
         """Return the value of the record at `path`, or None.
@@ -117,6 +131,8 @@ class Directory:
             Corrupt, ValueError: as `get`.
         """
         key = self._barrier.recalled_key(self.id, path)
+        if self._bucketing is not None:
+            key = self._in_bucket(key, self._bucketing.match(path, path.rfind("/") + 1))
         record = self._view.get(key)
         if record is None:
             return None
@@ -314,8 +330,17 @@ class Directory:
                 raise ValueError(NO_RECORD_PATH)
             parent_id = self._barrier.descend(self.id, parent + slash) if slash else self.id
             name = last.encode()
-            self._last_path, self._last_location = path, (self._barrier.child_key(parent_id, name), name)
+            key = self._barrier.child_key(parent_id, name)
+            if self._bucketing is not None:
+                key = self._in_bucket(key, self._bucketing.match(last))
+            self._last_path, self._last_location = path, (key, name)
         return self._last_location
+
+    def _in_bucket(self, key: bytes, bucketed: re.Match[str] | None) -> bytes:
+        """Move a record's storage key into its bucket, if it has one: its hash then starts like the hash of the bucket."""
+        if bucketed is None:
+            return key
+        return self._barrier.recalled_key(key[:ID_BYTES], bucketed[1])[:_BUCKET_END] + key[_BUCKET_END:]
 
     def _locate_marker(self, path: str) -> tuple[bytes, bytes]:
         """Return storage key and name of a directory's marker ("a/b/")."""

@@ -60,7 +60,6 @@ class Caches:
         self._tokens: dict[str, object] = {}
         self._token_names: dict[bytes, str] = {}  # storage key -> name of a cached token
         self._overlay: Overlay | None = None
-        self._barrier: Barrier | None = None
         self._area_ids: dict[str, bytes] = {}
         self._unsubscribe: list[Callable[[], None]] = []
 
@@ -71,7 +70,6 @@ class Caches:
         assert self._overlay is None, "detach() comes first"
         self.clear()
         self._overlay = overlay
-        self._barrier = barrier
         areas = (AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, AREA_IDENTITY)
         self._area_ids = {name: area_id(barrier, name) for name in areas}
         self._unsubscribe = [
@@ -87,7 +85,7 @@ class Caches:
         for unsubscribe in self._unsubscribe:
             unsubscribe()
         self._unsubscribe = []
-        self._overlay = self._barrier = None
+        self._overlay = None
         self.clear()
 
     def clear(self) -> None:
@@ -199,14 +197,13 @@ class Caches:
             return view.area(AREA_TOKENS)
         return TokenRecords(view, self._tokens, self.remember_token_record)
 
-    def remember_token_record(self, name: str, record: object) -> None:
-        """Cache a committed record; None means that there is none."""
-        assert self._barrier is not None, "only usable caches are written"
+    def remember_token_record(self, name: str, key: bytes, record: object) -> None:
+        """Cache a committed record until its storage key changes; None means that there is none."""
         if len(self._tokens) >= CACHED_TOKENS_MAX:
             self._tokens.clear()
             self._token_names.clear()
         self._tokens[name] = record
-        self._token_names[self._barrier.child_key(self._area_ids[AREA_TOKENS], name.encode())] = name
+        self._token_names[key] = name
 
 
 class TokenRecords:
@@ -215,7 +212,7 @@ class TokenRecords:
     __slots__ = ("_remember", "_remembered", "_view")
 
     def __init__(
-        self, view: StateView, remembered: Mapping[str, object], remember: Callable[[str, object], None]
+        self, view: StateView, remembered: Mapping[str, object], remember: Callable[[str, bytes, object], None]
     ) -> None:
         self._view = view
         self._remembered = remembered
@@ -239,7 +236,7 @@ class TokenRecords:
         if found is UNKNOWN:
             found = self._records.get(path, as_type)
             if found is not None or path == REVOKED_PREFIXES:  # invalid tokens are not worth caching
-                self._remember(path, found)
+                self._remember(path, self._records.directory.key_of(path), found)
         return found  # type: ignore[return-value]  # each name has records of one type
 
     def exists(self, path: str) -> bool:

@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from conclave.core.quotas.lease_counts import LeaseQuotas
 from conclave.core.routing.namespaces import namespace_id_in
+from conclave.core.state.token_buckets import BUCKETED_LEASE
 from conclave.core.state.view import AREA_LEASE_QUOTAS, AREA_LEASES, AREA_OVERDUE, StateView
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.records import Records
@@ -46,7 +47,7 @@ class LeaseKind(StrEnum):
 class LeaseRecord(Struct, array_like=True, frozen=True):
     """A stored lease. New fields go last, with defaults."""
 
-    id: str
+    id: str  # not stored for a bucketed token, because the path of the record says the same
     kind: LeaseKind
     issued_ns: int
     expires_ns: int
@@ -98,7 +99,8 @@ class Leases:
 
     def keep(self, lease: LeaseRecord) -> None:
         """Store the record of a lease whose expiry no longer matters."""
-        self._storage.put(lease.id, lease)
+        is_bucketed = BUCKETED_LEASE.match(lease.id, lease.id.rfind("/") + 1)
+        self._storage.put(lease.id, msgspec.structs.replace(lease, id="") if is_bucketed else lease)
 
     def register(self, lease: LeaseRecord) -> None:
         """Store a new lease.
@@ -172,7 +174,8 @@ class Leases:
         """Return a lease; None if it does not exist."""
         if not lease_id or lease_id.endswith("/"):
             return None
-        return self._storage.get(lease_id, LeaseRecord)
+        lease = self._storage.get(lease_id, LeaseRecord)
+        return lease if lease is None or lease.id else msgspec.structs.replace(lease, id=lease_id)
 
     def renew(self, lease: LeaseRecord, expires_ns: int, now_ns: int) -> LeaseRecord:
         """Change the expiry of a lease, and return its new record."""

@@ -59,7 +59,7 @@ def complete_login(
     remote_address: str,
     rights_of: Callable[[str], EntityRights],
     *,
-    is_direct: bool,
+    cluster_version: int,
 ) -> tuple[Auth, list[str]]:
     """Create the token of a login; return its `auth` block and warnings.
 
@@ -71,7 +71,7 @@ def complete_login(
         path: of the request: "auth/userpass/login/bob".
         remote_address: where it came from.
         rights_of: returns the current state of an entity in this transaction.
-        is_direct: whether every member can find a direct token.
+        cluster_version: decides the form of the token.
 
     Raises:
         InvalidRequest: such a token is not allowed.
@@ -105,7 +105,7 @@ def complete_login(
         groups=groups,
         entity_id=entity_id,
         bound_cidrs=_bound_cidrs(parameters, remote_address),
-        is_direct=is_direct,
+        cluster_version=cluster_version,
     )
     register_token(view, record, login.role)
     return auth_of(record, text, lived.ttl_seconds, rights), list(lived.warnings)

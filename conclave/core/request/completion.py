@@ -12,7 +12,7 @@ from conclave.core.login.mfa import SecondFactors, is_enforced
 from conclave.core.request import activity, namespace_routing, wrapping
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
-from conclave.sdk.engine import Auth, Feature, Login, MountInfo, Request, Response
+from conclave.sdk.engine import Auth, Login, MountInfo, Request, Response
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.names import ROOT_NAME
 from conclave.telemetry.metrics import ttl_label
@@ -82,7 +82,7 @@ class Completion:
             path,
             remote_address,
             rights_of,
-            is_direct=self._runtime.cluster_version >= Feature.DIRECT_TOKENS.version,
+            cluster_version=self._runtime.cluster_version,
         )
         self._count_token(auth, mount, view)
         activity.note_client(view, mount, auth)

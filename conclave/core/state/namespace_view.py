@@ -4,6 +4,7 @@ In a sealable namespace, a value is encrypted twice: by the namespace's key, and
 snapshots and the scrubber can verify the record, and a sealed namespace can be deleted, without that key.
 """
 
+import re
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Final, TypeVar
@@ -76,13 +77,20 @@ class SealableDirectory(Directory):
 
     __slots__ = ("_cipher",)
 
-    def __init__(self, view: View, barrier: Barrier, directory_id: bytes, cipher: NamespaceCipher) -> None:
-        super().__init__(view, barrier, directory_id)
+    def __init__(
+        self,
+        view: View,
+        barrier: Barrier,
+        directory_id: bytes,
+        cipher: NamespaceCipher,
+        bucketing: re.Pattern[str] | None = None,
+    ) -> None:
+        super().__init__(view, barrier, directory_id, bucketing)
         self._cipher = cipher
 
     def directory(self, path: str) -> Directory:
         """Return a directory below this one, with the same key."""
-        return SealableDirectory(self._view, self._barrier, super().directory(path).id, self._cipher)
+        return SealableDirectory(self._view, self._barrier, super().directory(path).id, self._cipher, self._bucketing)
 
     def derived(self, path: str, derive: Callable[[bytes], T]) -> T | None:
         """Return a cached result only while the namespace is unsealed."""

@@ -8,6 +8,7 @@ A `StateView` belongs to one namespace, and its areas lie below that namespace's
 namespace only explicitly, through `root`, `within`, `of` or `above`.
 """
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
@@ -19,6 +20,7 @@ from conclave.core.routing.mounts import Mount
 from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace, NamespaceTable, namespace_id_in
 from conclave.core.routing.router import Router
 from conclave.core.state.namespace_view import NamespaceCipher, NamespaceRecords, SealableDirectory
+from conclave.core.state.token_buckets import BUCKETED_LEASE, BUCKETED_NAME
 from conclave.sdk.engine import Engine
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
@@ -51,6 +53,7 @@ AREA_BUSY: Final = "busy-namespaces"
 AREA_UNSEALED: Final = "unsealed-namespaces"
 AREA_EVENTS: Final = "events"
 
+_BUCKETINGS: Final = {AREA_TOKENS: BUCKETED_NAME, AREA_LEASES: BUCKETED_LEASE}
 _SEALABLE_AREAS: Final = frozenset({AREA_HELD, AREA_IDENTITY, AREA_LEASES, AREA_POLICIES, AREA_TOKENS})
 NAMESPACE_AREAS: Final = _SEALABLE_AREAS | {AREA_DISABLED_MOUNTS, AREA_PENDING_DELETIONS, AREA_MOUNTS, AREA_OVERDUE}
 """The areas of every namespace. The last four do not need its key, so that a sealed namespace can be deleted."""
@@ -150,7 +153,7 @@ class StateView:
         records = self._directories.get(name)
         if records is None:
             records = self._directories[name] = Records(
-                Directory(self.transaction, self.barrier, area_id(self.barrier, name))
+                Directory(self.transaction, self.barrier, area_id(self.barrier, name), _BUCKETINGS.get(name))
             )
         return records
 
@@ -253,7 +256,7 @@ class NamespaceView(StateView):
         if records is None:
             assert name in NAMESPACE_AREAS, "other areas exist in the root namespace only"
             cipher = self.cipher if name in _SEALABLE_AREAS else None
-            directory = self._directory(f"namespace/{self.namespace.uuid}/{name}/", cipher)
+            directory = self._directory(f"namespace/{self.namespace.uuid}/{name}/", cipher, _BUCKETINGS.get(name))
             above = partial(_area_above, self._root, name)
             records = self._directories[name] = NamespaceRecords(directory, self.namespace.id, above)
         return records
@@ -263,11 +266,13 @@ class NamespaceView(StateView):
         """Return the directory of a mount's own data, which stays in its place when the mount changes namespaces."""
         return Records(self._directory(f"{AREA_LOGICAL}/{uuid}/", self.cipher))
 
-    def _directory(self, path: str, cipher: NamespaceCipher | None) -> Directory:
+    def _directory(
+        self, path: str, cipher: NamespaceCipher | None, bucketing: re.Pattern[str] | None = None
+    ) -> Directory:
         directory_id = self.barrier.descend(ROOT, path)
         if cipher is None:
-            return Directory(self.transaction, self.barrier, directory_id)
-        return SealableDirectory(self.transaction, self.barrier, directory_id, cipher)
+            return Directory(self.transaction, self.barrier, directory_id, bucketing)
+        return SealableDirectory(self.transaction, self.barrier, directory_id, cipher, bucketing)
 
     @property
     @override

@@ -5,6 +5,8 @@ from a parent to its children. A batch token has no record: its text is the encr
 
 * The hash of a *direct* token is also its accessor, which saves a record. *Indexed* tokens have a random accessor, and an
   index from it to the name. Release 0.1.0 cannot find direct tokens, so they are created only in an upgraded cluster.
+* A *bucketed* token is a direct token whose records lie beside those of the same second (`core/state/token_buckets.py`). Its
+  name is its accessor with a mark.
 * A token is valid if its record exists, has not expired and has uses left, and its parent is valid, up to a token without a
   parent. So deleting one record revokes a whole tree of tokens at once; `core/leases/revocation.py` deletes the rest of
   the tree in limited steps.
@@ -23,6 +25,7 @@ Source: Vault's pages "Tokens" and "Token auth method (API)"; features measured 
 import base64
 import binascii
 import hashlib
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -31,6 +34,7 @@ from msgspec import Struct
 
 from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.namespace_view import NamespaceRecords, namespace_id_of
+from conclave.core.state.token_buckets import bucket_at, bucketed_name, lease_digits, without_mark
 from conclave.core.tokens.imported import (
     BATCH_KEYS,
     BATCH_PREFIXES,
@@ -42,7 +46,7 @@ from conclave.core.tokens.imported import (
 from conclave.crypto.primitives import Random, hash_base62, hash_text, new_base62
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Storage, TokenView
+from conclave.sdk.engine import Feature, Storage, TokenView
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.names import DEFAULT, ROOT
 from conclave.sdk.records import Records
@@ -58,9 +62,13 @@ TEXT_CHARACTERS: Final = 24
 UUID_CHARACTERS: Final = 36
 """An imported accessor from before Vault 1.0 is a UUID."""
 DIRECT_PREFIX: Final = SERVICE_PREFIX + "A"
-"""Starts every direct token, which leaves 136 random bits; and by chance, one indexed token in 62."""
+"""Starts every direct token without a bucket, which leaves 136 random bits; and by chance, one indexed token in 62."""
+BUCKETED_PREFIX: Final = SERVICE_PREFIX + "B"
+"""The same for bucketed tokens, whose last character is their bucket: 130 random bits are left."""
+_DIRECT_PREFIXES: Final = (DIRECT_PREFIX, BUCKETED_PREFIX)
+_BUCKETED_TEXT: Final = re.compile(re.escape(BUCKETED_PREFIX) + "[0-9A-Za-z]{22}([0-9A-Za-z])")
 ACCESSOR_DIRECTORIES: Final = ("accessor", "")
-"""The directories with accessors among their names; see `is_listed_accessor`."""
+"""The directories with accessors among their names; see `listed_accessor`."""
 ANCESTORS_MAX: Final = 128
 """Limit of a chain of parents, because each lookup follows it."""
 TEXT_CHARACTERS_MAX: Final = 16_384
@@ -117,14 +125,20 @@ class TokenRecord(Struct, array_like=True, frozen=True):
         return self.type == BATCH
 
     @property
+    def is_indexed(self) -> bool:
+        """Whether its accessor needs an index record to lead to its name."""
+        return without_mark(self.name) != self.accessor
+
+    @property
     def lease_id(self) -> str:
         """The lease of its expiry or revocation; empty if it has none."""
         if not (self.expires_ns or self.has_lease) or self.is_batch:
             return ""
-        if self.name != self.accessor:
+        if self.is_indexed:
             return self.imported_lease_id or f"{self.path}/h{self.name}"
         # The right to list leases must not reveal accessors.
-        return qualified(f"{self.path}/h{hash_text(self.name, 'conclave-lease')}", self.namespace_id)
+        digits = lease_digits(self.name, hash_text(self.name, "conclave-lease"))
+        return qualified(f"{self.path}/h{digits}", self.namespace_id)
 
     @property
     def last_ttl_seconds(self) -> int:
@@ -210,7 +224,7 @@ class Tokens:
                 return record if record is not None and record.is_imported else None
         if not text:
             return None
-        direct = storage.recall(direct_name_of(text), TokenRecord) if text.startswith(DIRECT_PREFIX) else None
+        direct = storage.recall(direct_name_of(text), TokenRecord) if text.startswith(_DIRECT_PREFIXES) else None
         return direct or storage.recall(name_of(text), TokenRecord)
 
     def lookup_accessor(self, storage: Storage, accessor: str, now_ns: int) -> TokenRecord | None:
@@ -218,8 +232,10 @@ class Tokens:
         accessor = clean_value(accessor)
         if not _is_accessor(accessor):
             return None
-        name = storage.get(f"accessor/{accessor}")
-        record = storage.get(accessor if name is None else name.decode(), TokenRecord)
+        record = storage.get(bucketed_name(accessor), TokenRecord)
+        if record is None:
+            name = storage.get(f"accessor/{accessor}")
+            record = storage.get(accessor if name is None else name.decode(), TokenRecord)
         return record if record is not None and is_valid(storage, record, now_ns) else None
 
     def children(self, storage: Records, name: str, limit: int) -> Children:
@@ -271,7 +287,7 @@ class Tokens:
         max_ttl_seconds: int = 0,
         evidence: str = "",
         groups: list[str] | None = None,
-        is_direct: bool = False,
+        cluster_version: int = 0,
     ) -> tuple[str, TokenRecord]:
         """Create a token.
 
@@ -293,7 +309,7 @@ class Tokens:
             max_ttl_seconds: its maximum age with renewals; 0: the system's.
             evidence: confidential data of the auth method, for renewals.
             groups: the names of the login's external groups, for renewals.
-            is_direct: whether every member can find a direct token.
+            cluster_version: decides the form of the token, because every member must find it.
 
         Returns:
             the token, which cannot be recovered later, and its record.
@@ -301,9 +317,9 @@ class Tokens:
         Raises:
             InvalidRequest: the token already exists, or the chain of parents is too long.
         """
-        is_batch = token_type == BATCH
+        is_batch, is_chosen = token_type == BATCH, bool(text)
         namespace_id = namespace_id_of(storage)
-        text, name, accessor = ("", "", "") if is_batch else self._new_ids(text, namespace_id, is_direct=is_direct)
+        text, name, accessor = ("", "", "") if is_batch else self._new_ids(text, namespace_id, cluster_version, now_ns)
         record = TokenRecord(
             name=name,
             accessor=accessor,
@@ -340,7 +356,7 @@ class Tokens:
                     f"{TEXT_CHARACTERS_MAX}, so create a service token"
                 )
             return text, record
-        if storage.exists(name):
+        if is_chosen and storage.exists(name):  # a random token has too many bits to exist already
             raise InvalidRequest("cannot create a token with a duplicate ID")
         self.add(storage, record)
         return text, record
@@ -348,19 +364,23 @@ class Tokens:
     def add(self, storage: Storage, record: TokenRecord) -> None:
         """Store the record of a new service token, and index it."""
         storage.put(record.name, record)
-        if record.accessor != record.name:
+        if record.is_indexed:
             storage.put(f"accessor/{record.accessor}", record.name.encode())
         if record.parent:
             _owner(storage, record.parent).put(f"child/{record.parent}/{record.name}", b"")
 
-    def _new_ids(self, chosen: str, namespace_id: str, *, is_direct: bool) -> tuple[str, str, str]:
+    def _new_ids(self, chosen: str, namespace_id: str, cluster_version: int, now_ns: int) -> tuple[str, str, str]:
         """Return the text, name and accessor of a new service token."""
-        if is_direct and not chosen:
-            text = DIRECT_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS - 1), namespace_id)
-            name = direct_name_of(text)
-            return text, name, name
-        text = chosen or SERVICE_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
-        return text, name_of(text), qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
+        if chosen or cluster_version < Feature.DIRECT_TOKENS.version:
+            text = chosen or SERVICE_PREFIX + qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
+            return text, name_of(text), qualified(new_base62(self._random, TEXT_CHARACTERS), namespace_id)
+        if cluster_version < Feature.BUCKETED_TOKENS.version:
+            text = DIRECT_PREFIX + new_base62(self._random, TEXT_CHARACTERS - 1)
+        else:
+            text = BUCKETED_PREFIX + new_base62(self._random, TEXT_CHARACTERS - 2) + bucket_at(now_ns)
+        text = qualified(text, namespace_id)
+        name = direct_name_of(text)
+        return text, name, without_mark(name)
 
     # -- changing --
 
@@ -387,7 +407,7 @@ class Tokens:
     def remove(self, storage: Records, record: TokenRecord) -> None:
         """Revoke a token and all its children: they become invalid at once, and are marked for deletion."""
         storage.delete(record.name)
-        if record.accessor != record.name:
+        if record.is_indexed:
             storage.delete(f"accessor/{record.accessor}")
         if record.parent:
             _owner(storage, record.parent).delete(f"child/{record.parent}/{record.name}")
@@ -422,13 +442,17 @@ def name_of(text: str) -> str:
 
 
 def direct_name_of(text: str) -> str:
-    """Return the name of a direct token's record, which has the form of an accessor."""
-    return qualified(hash_base62(text, "conclave-token", TEXT_CHARACTERS), namespace_id_in(text))
+    """Return the name of a direct token's record, which has the form of an accessor, or of one with a mark."""
+    hashed = hash_base62(text, "conclave-token", TEXT_CHARACTERS)
+    if bucketed := _BUCKETED_TEXT.match(text):
+        hashed = bucketed_name(hashed[:-1] + bucketed[1])
+    return qualified(hashed, namespace_id_in(text))
 
 
-def is_listed_accessor(storage: Storage, name: str) -> bool:
-    """Whether a name in one of `ACCESSOR_DIRECTORIES` is an accessor, and not the remaining record of a revoked token."""
-    return _is_accessor(name) and not storage.exists(f"ending/{name}")
+def listed_accessor(storage: Storage, name: str) -> str:
+    """Return the accessor for a name in one of `ACCESSOR_DIRECTORIES`; empty for other names, and for a revoked token."""
+    accessor = without_mark(name)
+    return accessor if _is_accessor(accessor) and not storage.exists(f"ending/{name}") else ""
 
 
 def _is_accessor(text: str) -> bool:

@@ -36,7 +36,7 @@ from conclave.core.tokens.store import (
     RESERVED_PREFIXES,
     SERVICE,
     TokenRecord,
-    is_listed_accessor,
+    listed_accessor,
     name_of,
     with_default,
 )
@@ -45,7 +45,6 @@ from conclave.sdk import (
     HIDDEN,
     Context,
     Engine,
-    Feature,
     InvalidRequest,
     Later,
     MountContext,
@@ -58,7 +57,7 @@ from conclave.sdk import (
     common,
     ignored,
     list_names,
-    list_selected,
+    list_renamed,
     operation,
     unsupported_path,
 )
@@ -263,7 +262,7 @@ class TokenMethod(Engine):
     def list_accessors(self, ctx: RequestContext, body: Page) -> Response | Later:
         """List the accessors of all tokens."""
         storage = ctx.view.area(AREA_TOKENS)
-        return list_selected(storage, ACCESSOR_DIRECTORIES, body, partial(is_listed_accessor, storage))
+        return list_renamed(storage, ACCESSOR_DIRECTORIES, body, partial(listed_accessor, storage))
 
     @operation("tidy", update=True, writes=False)
     def tidy(self, ctx: RequestContext) -> Response:
@@ -434,7 +433,7 @@ def _create(
         role=role.name if role is not None else "",
         bound_cidrs=_bound_cidrs(role, parent if parent_name else None) if lived.expires_ns else [],
         text=body.id if token_type == SERVICE else "",
-        is_direct=ctx.supports(Feature.DIRECT_TOKENS),
+        cluster_version=ctx.cluster_version,
     )
     register_token(ctx.view, record)
     store = PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)

@@ -15,7 +15,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.routing.mounts import TOKEN_PATH, Mount
 from conclave.core.search.visibility import Visibility
 from conclave.core.state.view import AREA_TOKENS, StateView
-from conclave.core.tokens.store import is_listed_accessor
+from conclave.core.tokens.store import listed_accessor
 from conclave.core.uses.times import UseTimes, read_times
 from conclave.sdk.engine import Operation
 from conclave.sdk.engine.reports import Certificates, Facts, Stored
@@ -152,16 +152,16 @@ class Survey:
         if not may(base, Operation.LIST, sudo_needed=True):
             return
         storage, tokens = view.area(AREA_TOKENS), tokens_of(view)
-        for accessor in paths_from(storage, ("accessor/", ""), start, prefix, lambda _: False):
-            if accessor is None or not is_listed_accessor(storage, accessor):
+        for name in paths_from(storage, ("accessor/", ""), start, prefix, lambda _: False):
+            if name is None or not (accessor := listed_accessor(storage, name)):
                 yield None
                 continue
             token = tokens.lookup_accessor(storage, accessor, view.now_ns)
             fields = {"accessor": accessor}.copy
             if token and token.is_root and may(f"{TOKEN_PATH}lookup-accessor", Operation.UPDATE, parameters=fields):
-                yield Examined(base + accessor, [findings.of_root_token(Place(base + accessor, TOKEN_PATH), token)])
+                yield Examined(base + name, [findings.of_root_token(Place(base + accessor, TOKEN_PATH), token)])
             else:
-                yield Examined(base + accessor, ())
+                yield Examined(base + name, ())
 
 
 def _kinds_of(stored: Stored) -> frozenset[Kind]:

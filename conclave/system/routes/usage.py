@@ -14,7 +14,7 @@ from msgspec import Meta, Struct
 from conclave.core.context.request_context import RequestContext
 from conclave.core.state import versions
 from conclave.core.state.view import AREA_IDENTITY, AREA_TOKENS
-from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, is_listed_accessor
+from conclave.core.tokens.store import ACCESSOR_DIRECTORIES, listed_accessor
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Response, operation
 from conclave.sdk.errors import NotFound
@@ -85,7 +85,7 @@ class UsageOperations(Engine):
     @operation("internal/counters/tokens", read=True, writes=True)
     async def count_tokens(self, ctx: RequestContext) -> Response:
         """Count the service tokens."""
-        select = partial(is_listed_accessor, ctx.view.area(AREA_TOKENS))
+        select = partial(listed_accessor, ctx.view.area(AREA_TOKENS))
         total = sum([await _count(ctx, AREA_TOKENS, path, select) for path in ACCESSOR_DIRECTORIES])
         return Response({"counters": {"service_tokens": {"total": total}}})
 
@@ -102,13 +102,13 @@ class UsageOperations(Engine):
         raise NotFound("The functionality has been removed on this path")
 
 
-async def _count(ctx: RequestContext, area: str, path: str, select: Callable[[str], bool] = bool) -> int:
+async def _count(ctx: RequestContext, area: str, path: str, select: Callable[[str], object] = bool) -> int:
     """Count the selected names in a directory, in steps."""
     directory = ctx.view.area(area).directory
     total, cursor = 0, b""
     while True:
         names, cursor = directory.list_piece(path, cursor, limit=COUNTED_MAX)
-        total += sum(map(select, names))
+        total += sum(1 for name in names if select(name))
         if not cursor:
             return total
         await asyncio.sleep(0)

@@ -16,8 +16,8 @@ from conclave.core.tokens.store import (
     TokenRecord,
     Tokens,
     direct_name_of,
-    is_listed_accessor,
     is_valid,
+    listed_accessor,
     name_of,
     with_default,
 )
@@ -27,6 +27,8 @@ from conclave.storage.barrier.keyring import Keyring
 from tests.support.fakes import START_NS, FakeContext
 
 SECOND = 10**9
+FORMS = INDEXED, DIRECT, BUCKETED = 0, 3, 4
+"""The first cluster version with each form of token."""
 
 
 @pytest.fixture
@@ -44,11 +46,11 @@ def make(tokens: Tokens, context: FakeContext, **more: object) -> tuple[str, Tok
     return tokens.create(context.storage, **wanted)  # type: ignore[arg-type]  # each test says what it needs
 
 
-@pytest.mark.parametrize("is_direct", [False, True])
+@pytest.mark.parametrize("cluster_version", FORMS)
 def test_a_token_is_found_by_its_text_and_by_its_accessor(
-    tokens: Tokens, context: FakeContext, is_direct: bool
+    tokens: Tokens, context: FakeContext, cluster_version: int
 ) -> None:
-    text, record = make(tokens, context, is_direct=is_direct)
+    text, record = make(tokens, context, cluster_version=cluster_version)
 
     assert text.startswith(SERVICE_PREFIX)
     assert tokens.lookup(context.storage, text, START_NS) == record
@@ -179,31 +181,35 @@ def test_stored_tokens_are_read_for_ever() -> None:
     assert (record.name, record.accessor, record.policies, record.path) == ("n", "a", ["default"], "a")
 
 
-def test_the_names_of_both_kinds_of_tokens_never_change() -> None:
+def test_the_names_of_all_kinds_of_tokens_never_change() -> None:
     assert name_of("hvs." + "a" * 24) == "3ba713254814ba2cfcea91cdc972f07e0d0548fe88bf84c02bea8f890644babf"
     assert direct_name_of("hvs." + "a" * 28) == "glzyYYcZWjZmu0SPIZJHCvJj"
+    assert direct_name_of("hvs.B" + "a" * 22 + "7") == "FdYvZ5enm9LVffuQ5cLraMW7~"
 
 
-def test_an_indexed_token_that_starts_like_a_direct_one_is_found(tokens: Tokens, context: FakeContext) -> None:
-    text, record = tokens.create(context.storage, now_ns=0, policies=[], path="a", text="hvs." + "A" * 24)
+@pytest.mark.parametrize("letter", ["A", "B"])
+def test_an_indexed_token_that_starts_like_a_direct_one_is_found(
+    tokens: Tokens, context: FakeContext, letter: str
+) -> None:
+    text, record = tokens.create(context.storage, now_ns=0, policies=[], path="a", text="hvs." + letter * 24)
 
     assert tokens.find(context.storage, text) == record
 
 
-@pytest.mark.parametrize(("is_direct", "indexes"), [(False, {"accessor/"}), (True, set())])
+@pytest.mark.parametrize(("cluster_version", "indexes"), [(INDEXED, {"accessor/"}), (DIRECT, set()), (BUCKETED, set())])
 def test_only_an_upgraded_cluster_needs_no_index_of_accessors(
-    tokens: Tokens, context: FakeContext, is_direct: bool, indexes: set[str]
+    tokens: Tokens, context: FakeContext, cluster_version: int, indexes: set[str]
 ) -> None:
-    _, record = make(tokens, context, is_direct=is_direct)
+    _, record = make(tokens, context, cluster_version=cluster_version)
 
     assert set(context.storage.list()) == {record.name, *indexes}
 
 
-@pytest.mark.parametrize("is_direct", [False, True])
+@pytest.mark.parametrize("cluster_version", FORMS)
 def test_token_accessor_and_lease_id_do_not_replace_each_other(
-    tokens: Tokens, context: FakeContext, is_direct: bool
+    tokens: Tokens, context: FakeContext, cluster_version: int
 ) -> None:
-    text, record = make(tokens, context, ttl_seconds=60, is_direct=is_direct)
+    text, record = make(tokens, context, ttl_seconds=60, cluster_version=cluster_version)
 
     assert re.fullmatch("[0-9A-Za-z]{24}", record.accessor)
     assert re.fullmatch("auth/token/create/h[0-9a-f]{64}", record.lease_id)
@@ -213,11 +219,14 @@ def test_token_accessor_and_lease_id_do_not_replace_each_other(
     assert tokens.lookup_accessor(context.storage, record.lease_id[-64:], START_NS) is None
 
 
-def test_the_accessor_of_a_released_direct_token_is_gone_at_once(tokens: Tokens, context: FakeContext) -> None:
-    _, parent = make(tokens, context, is_direct=True)
-    _, child = make(tokens, context, parent=parent.name, is_direct=True)
+@pytest.mark.parametrize("cluster_version", [DIRECT, BUCKETED])
+def test_the_accessor_of_a_released_direct_token_is_gone_at_once(
+    tokens: Tokens, context: FakeContext, cluster_version: int
+) -> None:
+    _, parent = make(tokens, context, cluster_version=cluster_version)
+    _, child = make(tokens, context, parent=parent.name, cluster_version=cluster_version)
 
     tokens.release(context.storage, parent)
 
-    assert [name for name in context.storage.list() if is_listed_accessor(context.storage, name)] == [child.accessor]
+    assert {listed_accessor(context.storage, name) for name in context.storage.list()} == {"", child.accessor}
     assert tokens.lookup_accessor(context.storage, parent.accessor, START_NS) is None

@@ -102,7 +102,7 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
                 let_lead(cluster, node)  # by turns an old node follows a new one, and a new one an old one
                 assert [differing(pack, each) for each in cluster.nodes] == [[], [], []]
                 token = use_a_new_token(cluster)
-            assert token.startswith("hvs.A")  # a direct token; the old nodes would have rejected one
+            assert token.startswith("hvs.B")  # a bucketed token; the old nodes would have rejected one
             with run.fault("first namespace", cluster.leader()):
                 use_a_namespace(cluster)
             verdict = run.finish()

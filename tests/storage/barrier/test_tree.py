@@ -1,5 +1,6 @@
 """The encrypted tree against a dictionary, and what it must not show."""
 
+import re
 from collections.abc import Iterable
 
 import pytest
@@ -233,3 +234,20 @@ def test_names_are_counted_up_to_a_limit() -> None:
 
     assert [root.count(path, limit=10) for path in ("", "d", "d/", "d/c", "none")] == [2, 3, 3, 1, 0]
     assert root.count("d", limit=2) == 2
+
+
+def test_the_records_of_a_bucket_are_adjacent_and_others_stay_where_they_were():
+    view = DictView()
+    plain, bucketed = Directory(view, BARRIER, ROOT), Directory(view, BARRIER, ROOT, re.compile(r"\d+-(.)"))
+    names = [f"{number}-{bucket}" for number in range(20) for bucket in "xy"]
+    plain.put("old", b"old")
+
+    for name in names:
+        bucketed.put(f"a/{name}", name.encode())
+
+    in_key_order, _ = bucketed.list_piece("a", limit=100)
+    assert "".join(name[-1] for name in in_key_order) in ("x" * 20 + "y" * 20, "y" * 20 + "x" * 20)
+    assert bucketed.get("old") == b"old"
+    assert bucketed.derived("a/7-x", bytes) == bucketed.directory("a").get("7-x") == b"7-x"
+    assert all(bucketed.delete(f"a/{name}") for name in names)
+    assert bucketed.list() == ["old"]

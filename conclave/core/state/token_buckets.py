@@ -1,0 +1,45 @@
+"""The names of bucketed tokens and of their leases. Pure.
+
+Tokens that are created in the same second have the same *bucket*, one of 62 characters in turn. It is the last character of
+the token and of its accessor, so both lead to the record. The tree keeps the records of a bucket together, so a flush writes
+a few full pages instead of a page for each record. A mark in the name tells these records from earlier ones.
+
+Layout: docs/internals/storage.md; why: docs/internals/adr/0034-bucketed-tokens.md.
+"""
+
+import re
+import string
+from typing import Final
+
+from conclave.formats.durations import NANOSECONDS
+
+_BUCKETS: Final = string.digits + string.ascii_letters
+_MARK: Final = "~"
+_LEASE_MARK: Final = "0" * 16  # One other lease id in 2**64 would end like this.
+_LEASE_HASH_DIGITS: Final = 46
+
+BUCKETED_NAME: Final = re.compile(f".{{23}}(.){_MARK}")
+BUCKETED_LEASE: Final = re.compile(f"h.{{{_LEASE_HASH_DIGITS}}}(..){_LEASE_MARK}")
+"""Match the name of a token's record, and the last part of a lease's id; they capture the bucket."""
+
+
+def bucket_at(time_ns: int) -> str:
+    """Return the bucket of the tokens that are created at a time."""
+    return _BUCKETS[time_ns // NANOSECONDS % len(_BUCKETS)]
+
+
+def bucketed_name(accessor: str) -> str:
+    """Return the name that a bucketed token with this accessor has: the accessor, with a mark before the namespace."""
+    own, dot, namespace_id = accessor.partition(".")
+    return own + _MARK + dot + namespace_id
+
+
+def without_mark(name: str) -> str:
+    """Return the accessor of a bucketed token's name; any other name stays as it is."""
+    return name.replace(_MARK, "")
+
+
+def lease_digits(name: str, digits: str) -> str:
+    """Return the 64 hex digits of a token's lease id, given those of a hash. A bucketed token's include its bucket."""
+    bucketed = BUCKETED_NAME.match(name)
+    return digits if bucketed is None else digits[:_LEASE_HASH_DIGITS] + bucketed[1].encode().hex() + _LEASE_MARK

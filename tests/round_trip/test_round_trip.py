@@ -17,7 +17,8 @@ from conclave.system.routes import System, tools
 from conclave.system.routes.inspection import Diagnostics
 from tests.clients import client
 from tests.engines.ldap.world import memory_directory
-from tests.round_trip.records import ACTIONS, RECORDS, SAMPLES, SECRETS
+from tests.round_trip.records.common import SAMPLES, SECRETS
+from tests.round_trip.records.everything import ACTIONS, RECORDS
 from tests.round_trip.trials import FIXED_MOUNTS, Record, Trial, guesses
 from tests.support.identity_provider import IdentityProvider
 from tests.support.outside import outside_server
@@ -122,7 +123,7 @@ def test_every_write_that_can_be_read_is_tried_or_has_a_reason() -> None:
     excused = [name for names in ACTIONS.values() for name in names]
     missing = sorted(untried.difference(excused))
 
-    assert not missing, f"add a `Record`, or a reason in `ACTIONS`, to tests/round_trip/records.py for {missing}"
+    assert not missing, f"add a `Record`, or a reason in `ACTIONS`, to tests/round_trip/records/ for {missing}"
     assert sorted(untried) == sorted(excused), "`ACTIONS` has a name twice, or one that needs no reason"
 
 

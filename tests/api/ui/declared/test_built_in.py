@@ -8,7 +8,8 @@ from conclave.formats.address_rules import AddressRules
 from conclave.sdk import Response
 from conclave.sdk.fields.descriptions import fields_of
 from tests.clients import client
-from tests.round_trip.records import RECORDS, SAMPLES
+from tests.round_trip.records.common import SAMPLES
+from tests.round_trip.records.everything import RECORDS
 from tests.round_trip.test_round_trip import MOUNTS, WRITES, confined, outside, own_logger  # noqa: F401  (fixtures)
 from tests.round_trip.trials import FIXED_MOUNTS, Trial, guesses
 from tests.support.pages import Inputs, signed_in, submit

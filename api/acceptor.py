@@ -21,7 +21,8 @@ from msgspec import Struct
 from typing_extensions import override
 
 from conclave.api.connection import Connection
-from conclave.api.listener_context import Address, ListenerContext
+from conclave.api.listener_context import Address, ListenerContext, Passage
+from conclave.api.moving import MovableConnection
 from conclave.api.protocol.proxy_headers import Networks
 from conclave.api.protocol.proxy_protocol import HEADER_BYTES_MAX, BadProxyHeader, read_header
 
@@ -65,19 +66,6 @@ class ProxyRules(Struct, frozen=True):
         return self.behavior == "deny_unauthorized" and not self.authorized.holds(address)
 
 
-class _ProxiedConnection(Connection):
-    """A connection whose client address comes from a proxy."""
-
-    def __init__(self, context: ListenerContext, client: Address) -> None:
-        super().__init__(context)
-        self._proxied_client = client
-
-    @override
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        super().connection_made(transport)
-        self.set_client(self._proxied_client)
-
-
 class OfferedConnection(Connection):
     """A plain connection that a worker may take before its first byte is read."""
 
@@ -97,6 +85,9 @@ class Acceptor:
         sockets: bound, not yet listening.
         tls_context: returns the TLS context for the next connection; None for plain HTTP.
         proxy: the rules for PROXY headers; None if there are none.
+
+    Attributes:
+        expected: the number of clients that a worker has told to connect again; this process keeps that many.
     """
 
     def __init__(
@@ -106,6 +97,7 @@ class Acceptor:
         tls_context: Callable[[], ssl.SSLContext | None],
         proxy: ProxyRules | None,
     ) -> None:
+        self.expected = 0
         self._context = context
         self._sockets = sockets
         self._tls_context = tls_context
@@ -137,34 +129,37 @@ class Acceptor:
                 log.warning("cannot accept a connection", extra={"reason": str(error)})
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
-            if self._context.hand_over is not None and self._context.hand_over(accepted.fileno()):
+            if self.expected:
+                self.expected -= 1
+                self.adopt(accepted, address, self._context.passage)
+            elif self._context.hand_over is not None and self._context.hand_over(accepted.fileno()):
                 accepted.close()
             else:
-                self.adopt(accepted, address)
+                self.adopt(accepted, address, None)
 
     @property
     def is_idle(self) -> bool:
         """Whether no connection is on its way to HTTP."""
         return not self._handshakes
 
-    def adopt(self, accepted: socket.socket, peer: object) -> None:
-        """Prepare an accepted, non-blocking connection with this peer name."""
+    def adopt(self, accepted: socket.socket, peer: object, passage: Passage | None) -> None:
+        """Prepare an accepted, non-blocking connection with this peer name; it may leave through the passage."""
         if len(self._handshakes) >= HANDSHAKES_MAX:
             accepted.close()
             return
         address = (str(peer[0]), int(peer[1])) if isinstance(peer, tuple) else ("", 0)
-        task = asyncio.create_task(self._begin(accepted, address), name="begin")
+        task = asyncio.create_task(self._begin(accepted, address, passage), name="begin")
         self._handshakes.add(task)
         task.add_done_callback(self._handshakes.discard)
 
-    async def _begin(self, accepted: socket.socket, address: Address) -> None:
+    async def _begin(self, accepted: socket.socket, address: Address, passage: Passage | None) -> None:
         """Prepare one connection for HTTP, or close it."""
         is_open = False
         try:
             client = await self._client(accepted, address)
             tls_context = self._tls_context()
             if tls_context is None or await _speaks_tls(accepted):
-                await self._hand_over(accepted, client, tls_context)
+                await self._open(accepted, client, tls_context, passage)
                 is_open = True
             else:
                 await _reject_plain_http(accepted)
@@ -188,9 +183,14 @@ class Acceptor:
             named = await _take_proxy_header(accepted)
         return named if named is not None and self._proxy.trusts(address[0]) else address
 
-    async def _hand_over(self, accepted: socket.socket, client: Address, tls_context: ssl.SSLContext | None) -> None:
+    async def _open(
+        self, accepted: socket.socket, client: Address, tls_context: ssl.SSLContext | None, passage: Passage | None
+    ) -> None:
+        context, is_plain = self._context, tls_context is None and self._proxy is None
+        connection = Connection(context) if passage is None else MovableConnection(context, passage, is_plain=is_plain)
+        connection.set_client(client)
         await asyncio.get_running_loop().connect_accepted_socket(
-            lambda: _ProxiedConnection(self._context, client),
+            lambda: connection,
             accepted,
             ssl=tls_context,
             ssl_handshake_timeout=None if tls_context is None else HANDSHAKE_SECONDS_MAX,

@@ -137,7 +137,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         """Start; reject the connection if there are too many."""
         self.transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
-        if isinstance(peer, (tuple, list)):
+        if isinstance(peer, (tuple, list)) and not self._remote[0]:
             self.set_client((str(peer[0]), int(peer[1])))
         certificates = getattr(transport.get_extra_info("ssl_object"), "client_certificates", None)
         self._certificates = certificates or ()
@@ -148,7 +148,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._send(envelope.rejection(Unavailable("too many open connections")))
 
     def set_client(self, address: Address) -> None:
-        """Set the client's address before its first byte, for connections from a proxy."""
+        """Set the client's address before the connection is made, if it may come from a proxy."""
         self._remote = self._client = address
 
     @override

@@ -15,6 +15,7 @@ import socket
 import ssl
 import sys
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import ceil
 from typing import Final, NamedTuple
 
@@ -29,6 +30,7 @@ from conclave.api.listener_context import (
     WRITE_SECONDS_MAX,
     ListenerContext,
     MetricsPage,
+    Passage,
     Unfinished,
     Workers,
 )
@@ -176,15 +178,21 @@ class Listeners:
         for listener, state in zip(self._listeners, states, strict=True):
             listener.use(state)
 
-    def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage) -> None:
-        """Start without listening sockets; connections come through `adopt`."""
-        for listener in self._listeners:
-            listener.start_as_worker(update_rules, metrics_page)
+    def start_as_worker(
+        self, update_rules: Callable[[], object], metrics_page: MetricsPage, passage_of: Callable[[int], Passage]
+    ) -> None:
+        """Start without listening sockets; connections come through `adopt`, and may leave through a passage."""
+        for number, listener in enumerate(self._listeners):
+            listener.start_as_worker(update_rules, metrics_page, passage_of(number))
         self._tasks.append(asyncio.create_task(self._sweep(), name="listeners"))
 
     def adopt(self, number: int, accepted: socket.socket) -> None:
-        """Serve a connection that the main process has accepted on one of its listeners."""
+        """Serve a connection of one of the listeners that another process has passed on."""
         self._listeners[number].adopt(accepted)
+
+    def expect(self, number: int) -> None:
+        """Keep the next new connection of a listener in this process."""
+        self._listeners[number].expect()
 
     async def _sweep(self) -> None:
         while True:
@@ -264,6 +272,7 @@ class _Listener:
             self._acceptor = Acceptor(self._context, self._sockets, lambda: self._tls_context, self.settings.proxy)
             self._acceptor.start(BACKLOG)
             return
+        self._acceptor = Acceptor(self._context, (), lambda: None, None)  # for connections that workers return
         create_server = loop.create_unix_server if self.settings.unix else loop.create_server
         for each in self._sockets:
             self._servers.append(
@@ -276,20 +285,28 @@ class _Listener:
             return workers.hand_over(number, descriptor, is_idle=is_idle)
 
         self._context.hand_over, self._context.metrics_page = hand_over, workers.metrics_page
+        self._context.passage = Passage(
+            leads_to_main=False, send=partial(workers.pass_on, number), has_spare_cores=workers.has_spare_cores
+        )
         self._changed = workers.sync_config
 
-    def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage) -> None:
+    def start_as_worker(self, update_rules: Callable[[], object], metrics_page: MetricsPage, passage: Passage) -> None:
+        self._context.passage = passage
         self._context.update_rules, self._context.metrics_page = update_rules, metrics_page
         self._context.set_date(_date())
         self._acceptor = Acceptor(self._context, (), lambda: self._tls_context, self.settings.proxy)
 
     def adopt(self, accepted: socket.socket) -> None:
-        assert self._acceptor is not None, "start_as_worker() comes first"
+        assert self._acceptor is not None, "start() or start_as_worker() comes first"
         try:
             accepted.setblocking(False)
-            self._acceptor.adopt(accepted, accepted.getpeername())
+            self._acceptor.adopt(accepted, accepted.getpeername(), self._context.passage)
         except OSError:  # the client has already left
             accepted.close()
+
+    def expect(self) -> None:
+        assert self._acceptor is not None, "start() comes first"
+        self._acceptor.expected += 1
 
     def use(self, state: ListenerState) -> None:
         if state.settings.tls is not None and state.files is not None:

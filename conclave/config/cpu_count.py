@@ -1,29 +1,59 @@
 """The number of workers of a configuration.
 
-"auto" counts the cores that this process may use, within the CPU limit of its container or service. Source: the kernel's
-documentation of control groups, versions 1 and 2.
+The default and "auto" count the cores that this process may use, within the CPU limit of its container or service. The
+default also respects the memory limit. Source: the kernel's documentation of control groups, versions 1 and 2.
 """
 
 import contextlib
 import math
 import os
-from collections.abc import Iterator
+import sys
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Final
 
-from conclave.config.schema import WORKERS_MAX, ServerConfig
+from conclave.config.schema import DEFAULT_WORKERS_MAX, WORKERS_MAX, ServerConfig
+
+PROCESS_BYTES: Final = 512 << 20
+"""The default has one process for this much of a memory limit. A worker takes about 30 MB, but a limit that was chosen for
+one process may have little room left."""
 
 
 def worker_count(config: ServerConfig) -> int:
     """Return the number of processes that serve clients. Storage in memory cannot be shared, so it has one."""
     if not config.storage.is_durable:
         return 1
+    if config.workers.isdigit():
+        return int(config.workers)
+    if sys.platform != "linux":
+        return 1
+    root, cores = Path("/"), len(os.sched_getaffinity(0))
     if config.workers == "auto":
-        return min(WORKERS_MAX, len(os.sched_getaffinity(0)), *cpu_limits(Path("/")))
-    return int(config.workers)
+        return min(WORKERS_MAX, cores, *cpu_limits(root))
+    # Two processes need more processor time than one, so a fraction of a core is no reason for another.
+    limits = [*cpu_limits(root, math.floor), *(limit // PROCESS_BYTES for limit in memory_limits(root))]
+    return max(1, min(DEFAULT_WORKERS_MAX, cores, *limits))
 
 
-def cpu_limits(root: Path) -> Iterator[int]:
-    """Yield the limits of this process's control groups and their ancestors, in cores, rounded up."""
+def cpu_limits(root: Path, rounded: Callable[[float], int] = math.ceil) -> Iterator[int]:
+    """Yield the limits of this process's control groups and their ancestors, in cores."""
+    for directory in _groups(root):
+        for files in (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us")):
+            with contextlib.suppress(OSError, ValueError):  # no such controller, or "max"
+                quota, period = (int(word) for file in files for word in (directory / file).read_text().split())
+                if quota > 0:
+                    yield rounded(quota / period)
+
+
+def memory_limits(root: Path) -> Iterator[int]:
+    """Yield the limits of this process's control groups and their ancestors, in bytes."""
+    for directory in _groups(root):
+        for file in ("memory.max", "memory.high", "memory.limit_in_bytes"):
+            with contextlib.suppress(OSError, ValueError):  # no such controller, or "max"
+                yield int((directory / file).read_text())
+
+
+def _groups(root: Path) -> Iterator[Path]:
     try:
         lines = (root / "proc/self/cgroup").read_text().splitlines()
     except OSError:
@@ -31,10 +61,5 @@ def cpu_limits(root: Path) -> Iterator[int]:
     for line in lines:
         _, controllers, name = line.split(":", 2)
         group = Path(name.lstrip("/"))
-        files = ("cpu.cfs_quota_us", "cpu.cfs_period_us") if controllers else ("cpu.max",)
         for each in (group, *group.parents):
-            directory = root / "sys/fs/cgroup" / controllers / each
-            with contextlib.suppress(OSError, ValueError):  # no such controller, or "max"
-                quota, period = (int(word) for file in files for word in (directory / file).read_text().split())
-                if quota > 0:
-                    yield math.ceil(quota / period)
+            yield root / "sys/fs/cgroup" / controllers / each

@@ -37,6 +37,8 @@ HOPS_MAX: Final = 100
 """More proxies than any request passes."""
 WORKERS_MAX: Final = 32
 """Beyond this, the main process is the limit; each worker also takes a reader slot of LMDB."""
+DEFAULT_WORKERS_MAX: Final = 4
+"""Without the key, a node on a large machine takes no more than this."""
 LOG_FILES_MAX: Final = 10_000
 PROMETHEUS_SECONDS: Final = 24 * 3600.0
 SECONDS_MAX: Final = 100 * 366 * 24 * 3600
@@ -577,8 +579,12 @@ class ServerConfig(Struct, frozen=True):
         Meta(ge=-1, le=LOG_FILES_MAX, description="How many older log files are kept; 0: all of them; -1: none."),
     ] = 0
     workers: Annotated[
-        str, Meta(description='Processes that serve clients: 1 to 32, or "auto" for one per usable core.')
-    ] = "1"
+        str,
+        Meta(
+            description='Processes that serve clients: 1 to 32, or "auto" for one per usable core. Default: one per usable '
+            "core, at most 4, and at most one per 512 MiB of a memory limit; connections then move to where they cost least."
+        ),
+    ] = ""
     plugins: Annotated[
         tuple[str, ...],
         Meta(

@@ -139,7 +139,8 @@ class Server:
         self._pool: Pool | None = None
         if fork_server is not None:
             assert isinstance(self._storage.state, LmdbState), "only LMDB can be shared"
-            self._pool = Pool(worker_count(config), fork_server, self.vault, self.listeners, self._storage.state)
+            count, state = worker_count(config), self._storage.state
+            self._pool = Pool(count, fork_server, self.vault, self.listeners, state, adapts=not config.workers)
             self._pool.traces = None if config.traces is None else (config.traces, node_id)
             self.node.on_read_lease = self._pool.feed.show_read_lease
 

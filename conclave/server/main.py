@@ -59,7 +59,7 @@ def serve(options: Options, signals: Signals) -> int:
                 traces.load()
             share_interpreter()
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would hold the keys
-            fork_server = _fork_server(stack) if worker_count(loaded.config) > 1 else None
+            fork_server = _fork_server(loaded.config, options, stack)
             uvloop.run(run(loaded, options, signals, fork_server))
     except (ConfigError, StartFailed, DevFailed, plugins.PluginError) as error:
         print(f"Error starting the server: {error}", file=sys.stderr)  # noqa: T201  (before there is a log)
@@ -67,10 +67,15 @@ def serve(options: Options, signals: Signals) -> int:
     return 0
 
 
-def _fork_server(stack: contextlib.ExitStack) -> ForkServer:
+def _fork_server(config: ServerConfig, options: Options, stack: contextlib.ExitStack) -> ForkServer | None:
+    """Return None for a single process. That is also the default in development mode, and where workers cannot run."""
+    if worker_count(config) == 1 or (options.dev is not None and not config.workers):
+        return None
     try:
         return stack.enter_context(contextlib.closing(ForkServer()))
     except OSError as error:
+        if not config.workers:
+            return None
         raise StartFailed(f"workers cannot be started: {error.strerror}; set workers = 1") from error
 
 
@@ -107,11 +112,12 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: F
     version = f"Conclave v{conclave.__version__}, with the API of OpenBao {conclave.API_VERSION}"
     found = revision.find()
     commit = {} if found is None else {"Commit": f"{found.commit}, {found.date}"}
-    process = {"Version": version, "Python": platform.python_version(), "Workers": str(worker_count(config))}
+    workers = 1 if fork_server is None else worker_count(config)
+    process = {"Version": version, "Python": platform.python_version(), "Workers": str(workers)}
     if packages := dict.fromkeys(f"{point.package} {point.version}" for point in plugins.added()):
         process["Plugins"] = ", ".join(packages)
     show(banner(config, where, process | commit))
-    if fork_server is None and config.workers not in ("1", "auto"):
+    if fork_server is None and config.workers not in ("", "1", "auto"):
         log.warning("configuration", extra={"problem": 'storage "inmem" allows only one worker'})
     for warning in loaded.warnings:
         log.warning("configuration", extra={"problem": warning})

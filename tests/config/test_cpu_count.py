@@ -24,9 +24,7 @@ def count(tmp_path):
     return count_of
 
 
-@pytest.mark.parametrize(
-    ("line", "expected"), [("", 1), ('workers = ""', 1), ("workers = 2", 2), ('workers = "32"', 32)]
-)
+@pytest.mark.parametrize(("line", "expected"), [("workers = 1", 1), ("workers = 2", 2), ('workers = "32"', 32)])
 def test_the_key_is_a_number_with_or_without_quotes(count, line, expected):
     assert count(line) == expected
 
@@ -59,6 +57,34 @@ def test_auto_takes_the_lowest_limit(count, monkeypatch, usable, limits, expecte
     monkeypatch.setattr(cpu_count, "cpu_limits", lambda _: limits)
 
     assert count('workers = "auto"') == expected
+
+
+@pytest.mark.parametrize("line", ["", 'workers = ""'])
+@pytest.mark.parametrize(
+    ("usable", "files", "expected"),
+    [
+        (2, {}, 2),
+        (64, {"memory.max": "max"}, 4),
+        (64, {"cpu.max": "250000 100000"}, 2),
+        (64, {"cpu.max": "50000 100000"}, 1),
+        (64, {"memory.max": 256 << 20}, 1),
+        (64, {"memory.max": 8 << 30, "memory.high": 1 << 30}, 2),
+        (64, {"memory.limit_in_bytes": 1600 << 20}, 3),
+    ],
+)
+def test_the_default_stays_within_cores_and_memory(count, monkeypatch, tmp_path, line, usable, files, expected):
+    for name, text in files.items():
+        (tmp_path / name).write_text(f"{text}\n")
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: set(range(usable)))
+    monkeypatch.setattr(cpu_count, "_groups", lambda _: [tmp_path])
+
+    assert count(line) == expected
+
+
+def test_the_default_is_one_process_on_other_systems(count, monkeypatch):
+    monkeypatch.setattr("sys.platform", "darwin")
+
+    assert count("") == 1
 
 
 def version_1(quota):

@@ -39,10 +39,16 @@ class Line:
         self.connection.connect()
         self.connection.auto_open = False
         self.ask("GET", "sys/seal-status")
+        self._node = node
+        self.pid = self.holder()
+
+    def holder(self):
+        """Return the id of the process that has the connection now."""
+        node = self._node
         ports = (f":{node.api_port:04X}", f":{self.connection.sock.getsockname()[1]:04X}")
         socket = wait_until(lambda: _socket_between(*ports), "the connection is listed")
         holders = [pid for pid in children(node.process.pid) if socket in open_files(pid).values()]
-        self.pid = holders[0] if holders else node.process.pid
+        return holders[0] if holders else node.process.pid
 
     def send(self, method, path, body=None, token=None, headers=()):
         data = body if body is None or isinstance(body, bytes) else json.dumps(body)

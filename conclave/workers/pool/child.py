@@ -7,7 +7,9 @@ import signal
 import socket
 from typing import Final
 
+from conclave.api.listener import Listeners
 from conclave.core.state.http_settings import InFlight
+from conclave.workers.ipc import connections
 from conclave.workers.ipc.channel import Channel
 from conclave.workers.pool.fork_server import ForkServer
 from conclave.workers.worker.process import Descriptors
@@ -36,8 +38,10 @@ class Child:
         self.in_flight: list[InFlight] = []
         self._open = contextlib.ExitStack()
 
-    async def start(self, fork_server: ForkServer, memory: int) -> None:
+    async def start(self, fork_server: ForkServer, listeners: Listeners) -> None:
         """Have the process forked; it then waits for its first configuration. Call `end` in any case.
+
+        The listeners get the connections that it returns.
 
         Raises:
             OSError: it was not started.
@@ -49,7 +53,7 @@ class Child:
                 one, other = socket.socketpair(type=kind)
                 ours.append(self._open.enter_context(one))
                 theirs.append(passed.enter_context(other).fileno())
-            fork_server.order(Descriptors._make([*theirs, memory]))
+            fork_server.order(Descriptors._make([*theirs, fork_server.memory]))
         channel, config_sync, self._connections = ours
         self._connections.setblocking(False)
         async with asyncio.timeout(START_SECONDS_MAX):
@@ -60,20 +64,24 @@ class Child:
         self._open.callback(transport.abort)
         self.config_sync, _ = await loop.connect_accepted_socket(asyncio.Protocol, config_sync)
         self._open.callback(self.config_sync.abort)
+        loop.add_reader(self._connections.fileno(), self._adopt, listeners)
+        self._open.callback(self._stop_adopting)
+
+    def _adopt(self, listeners: Listeners) -> None:
+        if not connections.receive(self._connections, listeners):
+            self._stop_adopting()
+
+    def _stop_adopting(self) -> None:
+        asyncio.get_running_loop().remove_reader(self._connections.fileno())
 
     def take(self, listener: int, descriptor: int) -> bool:
         """Pass an accepted connection to the worker; return False if it cannot take one at the moment."""
-        if not self.is_ready:
-            return False
-        try:
-            socket.send_fds(self._connections, [b"%d" % listener], [descriptor])
-        except OSError:
-            return False
-        return True
+        return self.is_ready and connections.send(self._connections, listener, descriptor)
 
     def stop(self) -> None:
-        """Tell the worker that no more connections come; it finishes its requests and ends."""
-        self._connections.shutdown(socket.SHUT_WR)
+        """Tell the worker that no more connections come or may be returned; it finishes its requests and ends."""
+        self._stop_adopting()
+        self._connections.shutdown(socket.SHUT_RDWR)
 
     async def end(self) -> int:
         """Kill the process if it still runs; return its exit code, or minus the signal that ended it."""

@@ -9,6 +9,7 @@ lost fork server is replaced by a new interpreter. Source: prctl(2).
 
 import contextlib
 import ctypes
+import errno
 import os
 import signal
 import socket
@@ -22,7 +23,9 @@ import uvloop
 
 import conclave
 from conclave import revision
+from conclave.formats.pem import memory_file
 from conclave.telemetry.runtime import settle_memory, share_interpreter
+from conclave.workers.ipc.ring import MEMORY_BYTES
 from conclave.workers.worker import process
 from conclave.workers.worker.process import Descriptors
 
@@ -35,9 +38,20 @@ _FOR_MAIN: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1
 
 
 class ForkServer:
-    """The main process's handle. It must be created while that process has a single thread."""
+    """The main process's handle. It must be created while that process has a single thread.
+
+    Attributes:
+        memory: the descriptor of the memory that the main process shares with its workers.
+
+    Raises:
+        OSError: this system, or a sandbox, does not allow workers.
+    """
 
     def __init__(self) -> None:
+        if sys.platform != "linux":
+            raise OSError(errno.ENOSYS, "they need Linux")
+        self.memory = memory_file("conclave-feed")
+        os.ftruncate(self.memory, MEMORY_BYTES)
         _prctl(_PR_SET_CHILD_SUBREAPER, 1)
         process.preload()
         settle_memory()  # a collection would write to the shared pages
@@ -46,6 +60,7 @@ class ForkServer:
         self._pid: int | None = os.fork()
         if self._pid == 0:
             self._orders.close()
+            os.close(self.memory)
             _exit_after(lambda: _serve(theirs))
         theirs.close()
 

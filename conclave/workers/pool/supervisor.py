@@ -2,12 +2,14 @@
 
 The main process accepts every connection and passes it on in turn. If no worker can take it, it serves it itself. So a node
 works while its workers start, hang or fail.
+
+Without the key `workers`, the pool adapts to the load: a worker may return a connection (`api/moving.py`).
 """
 
 import asyncio
 import logging
 import mmap
-import os
+import time
 from typing import Final
 
 import msgspec
@@ -19,17 +21,16 @@ from conclave.cluster.timing import boot_ns
 from conclave.config.schema import Traces
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
-from conclave.formats.pem import memory_file
 from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
 from conclave.workers.ipc import config_sync
 from conclave.workers.ipc.messages import Poll, Reply, Verdict
 from conclave.workers.ipc.reports import Report, add_report
-from conclave.workers.ipc.ring import MEMORY_BYTES
 from conclave.workers.pool.child import Child
 from conclave.workers.pool.feed import Feed
 from conclave.workers.pool.fork_server import ForkServer
 from conclave.workers.pool.host import Host
+from conclave.workers.pool.spare_cores import SpareCores, idle_seconds, used_seconds
 
 log = logging.getLogger(__name__)
 
@@ -51,13 +52,14 @@ class Pool:
         count: the number of processes that serve clients; at least 2.
         fork_server: forks them.
         vault, listeners, state: the node's parts, before they start.
+        adapts: whether connections move to the main process when workers do not pay.
 
     Attributes:
         feed: needs the driver's reports of the read lease.
     """
 
     def __init__(
-        self, count: int, fork_server: ForkServer, vault: Vault, listeners: Listeners, state: LmdbState
+        self, count: int, fork_server: ForkServer, vault: Vault, listeners: Listeners, state: LmdbState, *, adapts: bool
     ) -> None:
         self._is_sharing = count <= SHARING_WORKERS_MAX
         self._child_count = count - self._is_sharing
@@ -69,11 +71,14 @@ class Pool:
         self._keepers: list[asyncio.Task[None]] = []
         self._config: config_sync.WorkerConfig | None = None
         self.traces: tuple[Traces, str] | None = None
+        self._adapts = adapts
+        self._spare_cores = SpareCores(idle_seconds)
         self._next_worker = 0
+        self._expected = 0  # clients that were told to connect again, to get to a worker
         self._is_stopping = False
-        self._memory = memory_file("conclave-feed")
-        os.ftruncate(self._memory, MEMORY_BYTES)
-        self.feed = Feed(mmap.mmap(self._memory, 0), vault.store.overlay, lambda: vault.store.now_ns() - boot_ns())
+        self.feed = Feed(
+            mmap.mmap(fork_server.memory, 0), vault.store.overlay, lambda: vault.store.now_ns() - boot_ns()
+        )
         vault.store.on_applied = self.feed.applied
         vault.store.on_reloaded = self.feed.reloaded
         vault.subscribe(Event.RULES_CHANGED, self.sync_config)
@@ -83,11 +88,15 @@ class Pool:
         listeners.share(self)
 
     async def start(self) -> None:
-        """Start the workers, after the listeners are prepared. Wait briefly, so that they get the first connections."""
+        """Start the workers, after the listeners are prepared.
+
+        Wait briefly for workers that were asked for, so that they get the first connections.
+        """
         self.sync_config()
         ready = [asyncio.Event() for _ in range(self._child_count)]
         self._keepers = [asyncio.create_task(self._keep(each), name="worker") for each in ready]
-        await _until_set(ready, 4 * POLL_SECONDS)
+        if not self._adapts:
+            await _until_set(ready, 4 * POLL_SECONDS)
 
     async def stop(self) -> None:
         """Let the workers finish their requests, and end them."""
@@ -98,7 +107,6 @@ class Pool:
         for keeper in self._keepers:
             keeper.cancel()
         await asyncio.gather(*self._keepers, return_exceptions=True)
-        os.close(self._memory)
 
     def sync_config(self) -> None:
         """Send keys and settings to all workers, if they have changed."""
@@ -123,9 +131,27 @@ class Pool:
 
     def hand_over(self, listener: int, descriptor: int, *, is_idle: bool) -> bool:
         """Pass a new connection to the next worker; return False if the main process keeps it."""
-        if self._is_stopping or (self._is_sharing and is_idle):  # a single client is fastest without messages
+        if self._expected:
+            self._expected -= 1
+            return self._deal(listener, descriptor, includes_main=False)
+        if is_idle and (self._is_sharing or self._adapts):  # a single client is fastest without messages
             return False
-        places = len(self._children) + self._is_sharing
+        return self._deal(listener, descriptor, includes_main=self._is_sharing)
+
+    def pass_on(self, listener: int, descriptor: int | None) -> bool:
+        """Pass a returned connection to the next worker; for None, the next new one."""
+        if descriptor is not None:
+            return self._deal(listener, descriptor, includes_main=False)
+        has_worker = any(child.is_ready for child in self._children)
+        self._expected += has_worker
+        return has_worker
+
+    def has_spare_cores(self) -> bool:
+        """Tell whether workers should also serve requests that wait for the main process."""
+        return not self._adapts or self._spare_cores.are_useful
+
+    def _deal(self, listener: int, descriptor: int, *, includes_main: bool) -> bool:
+        places = 0 if self._is_stopping else len(self._children) + includes_main
         for _ in range(places):
             self._next_worker = (self._next_worker + 1) % places
             if self._next_worker == len(self._children):
@@ -147,7 +173,7 @@ class Pool:
         while not self._is_stopping:
             child = Child()
             try:
-                await child.start(self._fork_server, self._memory)
+                await child.start(self._fork_server, self._listeners)
                 await self._host(child, ready)
             except OSError as error:
                 # The reason is enough for an operator; log.exception would add a traceback.
@@ -175,6 +201,7 @@ class Pool:
                 ready.set()
                 await _until_set([child.channel.closed], POLL_SECONDS)
                 self.sync_config()  # the log level has no callback
+                self._spare_cores.update(time.monotonic(), used_seconds(each.pid for each in self._children))
         finally:
             self._children.remove(child)
             host.downloads.close()
@@ -202,7 +229,7 @@ class Pool:
                 add_report(report, self._vault.pipeline.metrics, Timings() if keys is None else keys.barrier.timings)
                 child.in_flight = report.in_flight
 
-        child.channel.request(Poll(), replied)
+        child.channel.request(Poll(self.has_spare_cores()), replied)
         return reported
 
 

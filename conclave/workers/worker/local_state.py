@@ -21,6 +21,8 @@ from conclave.workers.worker.mirror import Mirror
 
 FOLLOW_SECONDS: Final = 0.05
 """Between requests, the mirror is updated this often."""
+REST_SECONDS: Final = 1.0
+"""And this often while it is closed, or no entries arrive."""
 UNUSED_ENTRIES_MAX: Final = 4096
 """After this number of entries without a request, following costs more than starting again. Each cached name of a large
 directory adds one, because it would have to be read again."""
@@ -131,10 +133,12 @@ class LocalState:
 
     async def keep_up(self) -> None:
         """Update the mirror between requests, until cancelled."""
-        mirror = self.mirror
+        mirror, seen_end = self.mirror, 0
         while True:
-            status, pause_seconds = self.status(), FOLLOW_SECONDS
+            status, pause_seconds = self.status(), REST_SECONDS
             if status is not None and mirror.is_open:
+                if status.end != seen_end:
+                    seen_end, pause_seconds = status.end, FOLLOW_SECONDS
                 if self._is_unused(status):
                     mirror.close()
                 elif mirror.follow(status):

@@ -12,12 +12,14 @@ import select
 import signal
 import socket
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
 from conclave import plugins
 from conclave.api.listener import Listeners
+from conclave.api.listener_context import Passage
 from conclave.cluster.timing import boot_ns
 from conclave.core.request.pipeline import Pipeline
 from conclave.core.routing.engines import Engines
@@ -27,7 +29,7 @@ from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
 from conclave.system.routes.policies import PolicyOperations
 from conclave.telemetry.stack_dumps import log_stacks
-from conclave.workers.ipc import config_sync, messages
+from conclave.workers.ipc import config_sync, connections, messages
 from conclave.workers.ipc.channel import Channel, Replied
 from conclave.workers.ipc.reports import LogSender, take_report
 from conclave.workers.worker.local_state import LocalState
@@ -43,7 +45,7 @@ class Descriptors(NamedTuple):
 
     channel: int
     config_sync: int
-    connections: int  # a message has the number of a listener, and the descriptor of an accepted connection
+    connections: int
     memory: int
 
 
@@ -64,6 +66,7 @@ class Worker:
         self._config_sync = socket.socket(fileno=descriptors.config_sync)
         self._connections = socket.socket(fileno=descriptors.connections)
         self._connections.setblocking(False)
+        self._has_spare_cores = True
         generation, first = config_sync.receive(self._config_sync)
         directory = first.state_directory
         mirror = Mirror(
@@ -92,7 +95,7 @@ class Worker:
         transport, _ = await loop.connect_accepted_socket(lambda: self._channel, self._socket)
         logging.getLogger().handlers = [LogSender(self._channel)]
         stop_traces = self._start_traces()
-        self._listeners.start_as_worker(self._local.status, self._metrics_page)
+        self._listeners.start_as_worker(self._local.status, self._metrics_page, self._passage)
         loop.add_reader(self._config_sync.fileno(), self._config_arrived)
         loop.add_reader(self._connections.fileno(), self._adopt, stopping)
         tasks = [
@@ -126,17 +129,13 @@ class Worker:
             return None
 
     def _adopt(self, stopping: asyncio.Event) -> None:
-        try:
-            number, received, _, _ = socket.recv_fds(self._connections, 8, 1, socket.MSG_CMSG_CLOEXEC)
-        except BlockingIOError:
-            return
-        self._local.status()  # the handshake needs the newest certificates
-        for descriptor in received:
-            self._listeners.adopt(int(number), socket.socket(fileno=descriptor))
-        if not number:
+        if not connections.receive(self._connections, self._listeners):
             stopping.set()
-        elif not received:
-            log.warning("cannot accept a connection", extra={"reason": "too many open files"})
+        self._local.status()  # the handshake, which starts in a later iteration, needs the newest certificates
+
+    def _passage(self, listener: int) -> Passage:
+        send = partial(connections.send, self._connections, listener)
+        return Passage(leads_to_main=True, send=send, has_spare_cores=lambda: self._has_spare_cores)
 
     def _config_arrived(self) -> None:
         """Adopt a configuration without a request, so that an idle worker drops its keys at a seal."""
@@ -158,7 +157,8 @@ class Worker:
         self._listeners.use(given.listeners)
         logging.getLogger().setLevel(given.log_level)
 
-    def _report(self, _message: messages.Poll, reply: Replied) -> None:
+    def _report(self, message: messages.Poll, reply: Replied) -> None:
+        self._has_spare_cores = message.has_spare_cores
         if used := self._runtime.take_uses():
             self._channel.tell(used)
         local = self._local

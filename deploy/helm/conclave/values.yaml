@@ -148,6 +148,8 @@ server:
   extraPorts: []
   extraLabels: {}
   annotations: {}
+  # The server runs one process per core of its CPU limit and per 512Mi of its memory limit, at most four.
+  # VAULT_WORKERS in extraEnvironmentVars sets another number.
   resources: {}
   uid: 100
   gid: 1000

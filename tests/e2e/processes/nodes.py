@@ -162,11 +162,16 @@ class Node:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env={**os.environ, **self.more_environment},
+                env={**os.environ, **self._variables()},
                 umask=umask,
                 start_new_session=True,
             )
         wait_until(self._responds, f"{self.name} responds:\n{self.log.read_text()}")
+
+    def _variables(self) -> dict[str, str]:
+        """One process starts sooner, so a node has workers only if its test asks for them."""
+        is_set = "VAULT_WORKERS" in os.environ or "\nworkers =" in self.config.read_text()
+        return {**({} if is_set else {"VAULT_WORKERS": "1"}), **self.more_environment}
 
     def _responds(self) -> bool:
         assert self.process is not None

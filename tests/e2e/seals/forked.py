@@ -39,7 +39,7 @@ class ForkedNode(Node):
 
     def start(self, umask: int = 0o022) -> None:
         del umask
-        self._child = _FORKS.Process(target=_serve, args=(self.config, self.log, self.more_environment), daemon=True)
+        self._child = _FORKS.Process(target=_serve, args=(self.config, self.log, self._variables()), daemon=True)
         self._child.start()
         wait_until(self._responds, f"{self.name} responds")
 

@@ -4,8 +4,9 @@ Rules enforced here:
 
 * The clock includes the time that the machine is suspended (CLOCK_BOOTTIME), because a read lease must not outlive a
   suspension.
-* Two ticks are never closer than one interval; otherwise a follower would stop sticking to its leader too early.
-* Missed ticks (a busy loop, a stopped process) are not replayed: a single tick reports the delay.
+* Each tick stands for one interval that has passed, and ticks that were slept through are counted before the next message.
+  Otherwise, a follower would stop sticking to its leader too early.
+* Missed ticks (a busy loop, a stopped process) are not replayed: only the planned ones count, and report the delay.
 """
 
 import asyncio
@@ -21,6 +22,8 @@ READ_LEASE_TICKS: Final = 20
 """L, the leader stickiness: for this many ticks after a leader's message, a node helps no other node to be elected."""
 ELECTION_TICKS: Final = 50
 """T: without a leader, a node campaigns after T to 2T - 1 ticks."""
+SLEEP_TICKS_MAX: Final = 2 * HEARTBEAT_TICKS
+"""The longest sleep. Heartbeats end a follower's sleep before its timer does, and a stall counts as at most this many ticks."""
 READ_LEASE_FRACTION: Final = 0.9
 READ_LEASE_MARGIN_TICKS: Final = 1
 """The read lease is shorter than L: clocks may differ by a tenth, and ticks are counted, not measured."""
@@ -69,43 +72,65 @@ _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class Ticker:
-    """Calls `on_tick` once per interval.
+    """Counts ticks, and sleeps through those at which nothing is due.
 
     Args:
         interval_seconds: between two ticks.
-        on_tick: called with the delay of this tick in seconds.
+        on_ticks: called with the delay in seconds, and the number of ticks that have passed.
+        ticks_until_due: returns how many ticks may pass before `on_ticks` must be called; at least 1.
         clock: seconds, monotone.
     """
 
     def __init__(
-        self, interval_seconds: float, on_tick: Callable[[float], None], clock: Callable[[], float] = boot_seconds
+        self,
+        interval_seconds: float,
+        on_ticks: Callable[[float, int], None],
+        ticks_until_due: Callable[[], int],
+        clock: Callable[[], float] = boot_seconds,
     ) -> None:
         self._interval_seconds = interval_seconds
-        self._on_tick = on_tick
+        self._on_ticks = on_ticks
+        self._ticks_until_due = ticks_until_due
         self._clock = clock
-        self._last = clock()
+        self._last = clock()  # the time of the last counted tick
+        self._planned_ticks = 1
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         """Start; the first tick comes after one interval."""
         self._last = self._clock()
-        self._arm(self._interval_seconds)
+        self._plan(1)
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._timer = None
+        self._timer, self._planned_ticks = None, 1
 
-    def _arm(self, seconds: float) -> None:
-        self._timer = asyncio.get_running_loop().call_later(seconds, self._fire)
+    def catch_up(self) -> None:
+        """Count the ticks that have passed during a sleep. Call it before each message that may restart a timeout."""
+        if self._planned_ticks > 1 and self._clock() - self._last >= self._interval_seconds:
+            self._count()
 
-    def _fire(self) -> None:
+    def reconsider(self) -> None:
+        """Shorten the sleep if something has become due earlier."""
+        if self._planned_ticks > 1 and self._ticks_until_due() < self._planned_ticks:
+            self._count()
+
+    def _plan(self, ticks: int) -> None:
+        self.stop()
+        self._planned_ticks = ticks
+        seconds = self._last + ticks * self._interval_seconds - self._clock()
+        self._timer = asyncio.get_running_loop().call_later(max(0.0, seconds), self._count)
+
+    def _count(self) -> None:
         now = self._clock()
-        late_seconds = now - self._last - self._interval_seconds
-        if late_seconds < -EARLY_FRACTION * self._interval_seconds:
-            # Loops measure a timer from the start of their iteration, which may be a while ago.
-            self._arm(-late_seconds)
-            return
-        self._last = now
-        self._arm(self._interval_seconds)
-        self._on_tick(max(0.0, late_seconds))
+        # A timer may be early: loops measure it from the start of their iteration, which may be a while ago.
+        ticks = min(int((now - self._last) / self._interval_seconds + EARLY_FRACTION), self._planned_ticks)
+        late_seconds = max(0.0, now - self._last - self._planned_ticks * self._interval_seconds)
+        self._last = now if ticks == self._planned_ticks else self._last + ticks * self._interval_seconds
+        try:
+            if ticks:
+                self._on_ticks(late_seconds, ticks)
+        finally:
+            if self._timer is not None:  # otherwise, `on_ticks` has stopped it
+                self._plan(self._ticks_until_due())

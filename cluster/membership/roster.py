@@ -144,8 +144,18 @@ class Roster:
                 known.stable_since_ns = wall_clock_ns
         return [peer for raft_id in changed if (peer := self.peer(raft_id, 0, now)) is not None]
 
+    def is_settled(self, now: float, *, commit: int) -> bool:
+        """Tell whether every member is in contact, has all committed entries, and votes if it may; as of the last `assess`."""
+        return all(
+            each.match >= commit
+            and (each.is_voter or not each.may_vote)
+            and each.last_contact_seconds is not None
+            and each.last_contact_seconds <= RUNNING_CONTACT_SECONDS_MAX
+            for each in self.observations(now)
+        )
+
     def watch(self, now: float, *, leads: bool) -> None:
-        """Record a check of the members, several times a second; silence is only measured while this node leads."""
+        """Record a check of the members; silence is only measured while this node leads."""
         if not leads:
             self._watching_since = None
         elif self._watching_since is None or now - self._watched_at > WATCH_GAP_SECONDS_MAX:

@@ -2,7 +2,7 @@
 
     transport ─▶ links ─▶ driver ─▶ writer, state machine
                    │         ▲
-       roster, rpcs, snapshots, members, housekeeping, ticker
+       roster, rpcs, snapshots, members, housekeeping
 
 This module builds the components, passes events between them, and stops every task that it started.
 Each component has its own file; `node.py` is the interface for other packages.
@@ -34,7 +34,7 @@ from conclave.cluster.replication.persistence import SaveIdentity, Writer
 from conclave.cluster.replication.snapshot_install import install, written
 from conclave.cluster.replication.snapshot_transfer import RunInThread, SnapshotReceiver, SnapshotSender, TransferFailed
 from conclave.cluster.runtime import NodeRuntime
-from conclave.cluster.timing import Ticker, Timing
+from conclave.cluster.timing import Timing
 from conclave.cluster.transport.certificates import (
     is_authority_key,
     new_authority,
@@ -168,8 +168,7 @@ class Components(Observer):
         handlers[Service.MEMBERSHIP] = self.members.serve_removal
         handlers[Service.DEMOTION] = self.members.serve_demotion
         handlers[Service.CERTIFICATE] = self._renewal.respond
-        self._ticker = Ticker(timing.tick_seconds, self.driver.tick, self._clock)
-        self._housekeeping = Housekeeping(
+        self.housekeeping = Housekeeping(
             driver=self.driver,
             links=self.links,
             members=self.members,
@@ -192,14 +191,14 @@ class Components(Observer):
         self.roster.announced(self.identity.raft_id, self.announcement())
         await self.transport.start(self.links)
         self.membership_changed(self.driver.record)
-        self._ticker.start()
-        self._housekeeping.start()
+        self.driver.ticker.start()
+        self.housekeeping.start()
         self.driver.schedule()
 
     async def stop(self) -> None:
         """Stop taking part. This does not hand over leadership; call `Members.step_down` before."""
-        self._ticker.stop()
-        await self._housekeeping.stop()
+        self.driver.ticker.stop()
+        await self.housekeeping.stop()
         self.links.announce()  # so that the peers know this node's position when it returns
         self.driver.close()
         self.receiver.close()
@@ -227,21 +226,24 @@ class Components(Observer):
 
     @override
     def node_state_changed(self, node_state: NodeState) -> None:
+        self.housekeeping.wake()
         if node_state is NodeState.REMOVED:
             self.identity = structs.replace(self.identity, is_removed=True)
             self._writer.submit(SaveIdentity(encode_identity(self.identity)), lambda: None)
-            self._ticker.stop()
+            self.driver.ticker.stop()
             self.rpcs.give_up("this node has been removed")
             # Its peers ignore it, and would only reject further connections.
             self._closing = asyncio.get_running_loop().create_task(self.transport.close(), name="close transport")
 
     @override
     def leader_changed(self, leader: int) -> None:
+        self.housekeeping.wake()
         if leader:
             self.rpcs.superseded(leader)
 
     @override
     def membership_changed(self, record: MembershipRecord) -> None:
+        self.housekeeping.wake()
         self.links.set_members(self._effective(record))
 
     def _effective(self, record: MembershipRecord) -> MembershipRecord:

@@ -1,11 +1,14 @@
-"""The periodic work of a node, several times a second, outside of any request.
+"""The periodic work of a node, outside of any request.
 
 Every node announces itself, compacts its log, closes unused snapshots and renews its certificate. A leader also judges its
 members, promotes learners, removes dead members (if enabled), records new addresses and the end of an upgrade, and offers a
 snapshot again if its receiver went silent. While it is sealed or corrupt, it hands leadership to a better node.
+
+The members are checked several times a second, but only once a second while the cluster is at rest.
 """
 
 import asyncio
+import contextlib
 import datetime as dt
 import logging
 from collections.abc import Awaitable, Callable, Mapping
@@ -72,16 +75,18 @@ class Housekeeping:
         self._tasks: list[asyncio.Task[None]] = []
         self._in_snapshot_since: dict[int, float] = {}
         self._is_cutting = False
+        self._is_awake = asyncio.Event()
+        self._checked_index = 0  # the commit index at the last check
         self._led_since: float | None = None
         self._hand_over_at = 0.0  # no attempt before this time
 
     def start(self) -> None:
         loop = asyncio.get_running_loop()
         self._tasks = [
-            loop.create_task(self._repeat(ROUND_SECONDS, self._check_leadership), name="leadership housekeeping"),
-            loop.create_task(self._repeat(ROUND_SECONDS, self._check_members), name="membership housekeeping"),
-            loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._check_log), name="log housekeeping"),
-            loop.create_task(self._repeat(SLOW_ROUND_SECONDS, self._renewal.attempt), name="certificate renewal"),
+            loop.create_task(self._repeat(self._check_leadership, self._pause), name="leadership housekeeping"),
+            loop.create_task(self._repeat(self._check_members, self._pause), name="membership housekeeping"),
+            loop.create_task(self._repeat(self._check_log, _slow_pause), name="log housekeeping"),
+            loop.create_task(self._repeat(self._renewal.attempt, _slow_pause), name="certificate renewal"),
         ]
 
     async def stop(self) -> None:
@@ -89,7 +94,11 @@ class Housekeeping:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def _repeat(self, seconds: float, work: Callable[[], Awaitable[None]]) -> None:
+    def wake(self) -> None:
+        """End the rest: a role, the members or this node's announcement has changed."""
+        self._is_awake.set()
+
+    async def _repeat(self, work: Callable[[], Awaitable[None]], pause: Callable[[], Awaitable[None]]) -> None:
         while not self._driver.is_halted:
             try:
                 await work()
@@ -97,7 +106,24 @@ class Housekeeping:
                 log.debug("tried again soon", extra={"reason": str(error)})
             except Exception:  # the edge of this loop: one failing task must not stop the others
                 log.exception("periodic work failed")
-            await asyncio.sleep(seconds)
+            await pause()
+
+    async def _pause(self) -> None:
+        if self._is_awake.is_set():
+            await asyncio.sleep(ROUND_SECONDS)
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(SLOW_ROUND_SECONDS):
+                await self._is_awake.wait()
+
+    def _may_rest(self, now: float) -> bool:
+        """Tell whether nothing was committed since the last check, and a leader has no member to look after."""
+        driver, own = self._driver, self._announcement()
+        if driver.commit_index != self._checked_index:
+            return False
+        if not driver.is_leader:
+            return True
+        return not (own.is_sealed or own.is_corrupt) and self._roster.is_settled(now, commit=driver.commit_index)
 
     # -- leadership --
 
@@ -108,6 +134,11 @@ class Housekeeping:
         self._roster.watch(now, leads=self._driver.node_state is NodeState.LEADER)
         wall_clock_ns = int(self._utc_now().timestamp() * 1e9)
         changed = self._roster.assess(matches, self._driver.commit_index, now=now, wall_clock_ns=wall_clock_ns)
+        if self._may_rest(now):
+            self._is_awake.clear()
+        else:
+            self._is_awake.set()
+        self._checked_index = self._driver.commit_index
         if not self._driver.is_leader:
             self._led_since = None
             return
@@ -180,6 +211,10 @@ class Housekeeping:
                 self._is_cutting = False
 
         self._writer.submit(Compact(piece), done)
+
+
+async def _slow_pause() -> None:
+    await asyncio.sleep(SLOW_ROUND_SECONDS)
 
 
 def _log_health(peer: Peer) -> None:

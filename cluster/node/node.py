@@ -359,6 +359,7 @@ class Node(ClusterNode):
         )
         if self._part is not None:
             self._part.links.announce()
+            self._part.housekeeping.wake()
 
     @override
     def announce_snapshots(self, snapshots: SnapshotStatus) -> None:

@@ -280,6 +280,14 @@ class Raft:
             self.election_elapsed = 0
             candidate.hup(self)
 
+    @property
+    def ticks_until_due(self) -> int:
+        """The number of ticks after which this node sends something or changes its role, unless it gets other input."""
+        if self.role is Role.LEADER:
+            config = self.config
+            return min(config.heartbeat_ticks - self.heartbeat_elapsed, config.election_ticks - self.election_elapsed)
+        return max(1, self.randomized_election_ticks + self.handicap_ticks - self.election_elapsed)
+
     def propose(self, datas: Sequence[bytes]) -> tuple[int, int]:
         """Append normal entries, all or none; return the term and the first index.
 

@@ -60,7 +60,7 @@ from conclave.cluster.replication.persistence import DurableLog, Writer, newest_
 from conclave.cluster.replication.proposals import Proposals
 from conclave.cluster.replication.read_lease import ReadLease
 from conclave.cluster.replication.reads import ReadRounds
-from conclave.cluster.timing import ELECTION_TICKS, Timing
+from conclave.cluster.timing import ELECTION_TICKS, SLEEP_TICKS_MAX, Ticker, Timing
 from conclave.cluster.transport.frames import Channel, Frame
 from conclave.cluster.waiting import Watch
 from conclave.storage.wal.store import LogStore
@@ -115,6 +115,7 @@ class Driver:
     Attributes:
         node_state: this node's role, as the state machine sees it.
         fault: why it does not lead or take part; empty if nothing is wrong.
+        ticker: calls `tick` once its owner has started it.
         on_read_lease: for other processes that read this node's state. It gets the expiry of the read lease (0.0: none)
             and the revealed commit index before each frame is sent, before entries are applied, and at the end of each
             iteration.
@@ -138,6 +139,7 @@ class Driver:
         self.fault = ""
         self.is_halted = False
         self.watch = Watch()
+        self.ticker = Ticker(timing.tick_seconds, self.tick, self._ticks_until_due, clock)
         self.on_read_lease: Callable[[float, int], None] | None = None
         self._send = send
         self._raft_id = raft_id
@@ -390,8 +392,8 @@ class Driver:
 
     # -- time and messages --
 
-    def tick(self, late_seconds: float) -> None:
-        """Advance the core's clock by one tick, which came this much later than planned."""
+    def tick(self, late_seconds: float, count: int = 1) -> None:
+        """Advance the core's clock by some ticks, which came this much later than planned."""
         if self.is_halted:
             return
         raft = self._raft
@@ -402,7 +404,8 @@ class Driver:
             log.warning("the event loop was busy for too long", extra={"late_seconds": round(late_seconds, 3)})
         elif raft.election_elapsed == 0:
             raft.handicap_ticks = 0  # there was a message of the leader, or there is a new one
-        raft.tick()
+        for _ in range(count):
+            raft.tick()
         if self.is_only_voter and raft.leader == NO_NODE and raft.role is Role.FOLLOWER:
             raft.campaign()  # the only voter waits for no other node; only for its disk, to store its own vote
         self._rounds.retry(at_once=False)
@@ -412,8 +415,17 @@ class Driver:
             self.resign()  # its vote may have been the last successful write of its disk
         self.schedule()
 
+    def _ticks_until_due(self) -> int:
+        """Return how long the ticker may sleep. An election, a read or the disk is watched at each tick."""
+        if self.is_halted:
+            return SLEEP_TICKS_MAX
+        if self._raft.leader == NO_NODE or self._rounds.is_waiting or self._writer.oldest_pending_seconds(self._clock()):
+            return 1
+        return min(self._raft.ticks_until_due, SLEEP_TICKS_MAX)
+
     def receive(self, peer: int, messages: Iterable[Message]) -> None:
         """Handle a peer's messages; drop those that it may not send, or that have another sender."""
+        self.ticker.catch_up()
         if not self.is_halted:
             self._inbox += [m for m in messages if m.source == peer and m.kind in _FROM_NETWORK]
             self.schedule()
@@ -446,6 +458,7 @@ class Driver:
         else:
             if self._inbox or self._raft.has_ready():
                 self.schedule()
+        self.ticker.reconsider()
         self._report_read_lease()
         self.watch.notify()
 

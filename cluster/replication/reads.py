@@ -44,6 +44,11 @@ class ReadRounds:
         self._forming: list[asyncio.Future[int]] = []
         self._outstanding: _Round | None = None
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a round is in progress, which may need a `retry`."""
+        return self._outstanding is not None
+
     def join(self) -> asyncio.Future[int]:
         """Wait for the next round; the result is the index up to which the state must be applied."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()

@@ -136,6 +136,7 @@ class ReplicatedState(StateMachine):
         self._flush_fault: BaseException | None = None
         self._corruption: StorageError | None = None
         self._flush_again_seconds = 0.0  # by the monotonic clock: no flush before this time, after a full disk
+        self._has_work = asyncio.Event()  # a proposal is pending, or an applied entry is not flushed
         self._is_idle = asyncio.Event()
         self._is_idle.set()
         self._is_being_replaced = False
@@ -301,6 +302,7 @@ class ReplicatedState(StateMachine):
     def _pend(self, position: LogPosition) -> _Pending:
         pending = _Pending(position.term, self.monotonic_seconds())
         self._pending.setdefault(position.index, []).append(pending)
+        self._has_work.set()
         return pending
 
     def settled(self, done: Callable[[ProposalResult], None]) -> None:
@@ -429,6 +431,7 @@ class ReplicatedState(StateMachine):
 
     @override
     def apply(self, index: int, term: int, data: bytes) -> None:
+        self._has_work.set()
         self.overlay.apply(index, term, data)
         if self.overlay.swapped_at == index:
             self._freeze = self._corruption = None
@@ -440,6 +443,7 @@ class ReplicatedState(StateMachine):
 
     @override
     def apply_membership(self, index: int, term: int, membership: bytes) -> None:
+        self._has_work.set()
         self.overlay.apply_membership(index, term, membership)
         if self.on_applied is not None:
             self.on_applied(index, b"")
@@ -562,6 +566,9 @@ class ReplicatedState(StateMachine):
             self._expire_pending()
             if self._flush_due():
                 await self._flush_watched()
+            if not self._pending and self.overlay.durable_index == self.overlay.applied_index:
+                self._has_work.clear()
+                await self._has_work.wait()
 
     def _flush_due(self) -> bool:
         now = self.monotonic_seconds()

@@ -4,20 +4,23 @@
 the request. Each such request has its own uvicorn protocol; its transport is a restricted view of the connection, which
 can only pause, write and close.
 
+A node imports this module, and with it uvicorn and Starlette, at its first such request.
+
 `HttpToolsProtocol` is internal to uvicorn, so `pyproject.toml` has an upper bound for its version.
 """
 
 import asyncio
 import re
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Final
 
 from typing_extensions import override
 from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from conclave.api.listener_context import Address, Caller, ListenerContext
+from conclave.api.app import new_app
+from conclave.api.listener_context import Address, Caller, ClientStream, ListenerContext
 from conclave.api.protocol.body import Body
 from conclave.api.protocol.head import CHUNKED, Head
 
@@ -36,22 +39,6 @@ _DROPPED: Final = frozenset(
 )
 """Headers for the connection and the framing, which are replaced."""
 _ODD_IN_TARGET: Final = re.compile(rb"[^!$%&'()*+,./0-9:;=?@A-Z_a-z~-]")
-
-
-class ClientStream(Protocol):
-    """The part of a connection that uvicorn may use."""
-
-    def write(self, data: bytes) -> None:
-        """Send bytes at once."""
-
-    def end(self) -> None:
-        """Close the connection after the written data."""
-
-    def read(self, *, wants_more: bool) -> None:
-        """Resume or pause reading from the client."""
-
-    def is_closing(self) -> bool:
-        """Whether the connection no longer accepts data."""
 
 
 class _Transport(asyncio.Transport):
@@ -81,16 +68,17 @@ class AsgiBridge(HttpToolsProtocol):
     """One request in the application.
 
     Args:
-        application: uvicorn's settings with the application.
         caller: the application finds it in the request's `state`.
         done: called once its response has been sent.
     """
 
-    def __init__(self, context: ListenerContext, application: Config, caller: Caller, done: Callable[[], None]) -> None:
+    def __init__(self, context: ListenerContext, caller: Caller, done: Callable[[], None]) -> None:
+        if context.application is None:
+            context.application = _new_config(context)
         state = ServerState()
         state.tasks = context.tasks
         state.default_headers = [(b"date", context.date)]
-        super().__init__(application, state, {"caller": caller})
+        super().__init__(context.application, state, {"caller": caller})
         self._client = caller.address
         self._done = done
 
@@ -118,10 +106,10 @@ class AsgiBridge(HttpToolsProtocol):
         self._done()
 
 
-def new_config(app: Any) -> Config:
-    """Return uvicorn's settings for an application. Access logs are off, because request lines contain paths of secrets."""
+def _new_config(context: ListenerContext) -> Config:
+    """Return uvicorn's settings for the application. Access logs are off, because request lines contain paths of secrets."""
     config = Config(
-        app,
+        new_app(context),
         http=AsgiBridge,
         ws="none",
         lifespan="off",

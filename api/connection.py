@@ -24,15 +24,13 @@ import logging
 import time
 from contextlib import suppress
 from enum import Enum
-from typing import Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.api.app import new_app
-from conclave.api.asgi_bridge import AsgiBridge, ClientStream, new_config
 from conclave.api.handler import new_request_id, too_late
-from conclave.api.listener_context import Address, Caller, ListenerContext, OpenConnection
+from conclave.api.listener_context import Address, Caller, ClientStream, ListenerContext, OpenConnection
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.body import Body, Malformed
 from conclave.api.protocol.envelope import HeaderList, HttpResponse
@@ -57,6 +55,10 @@ from conclave.core.state.http_settings import InFlight
 from conclave.sdk.body_check import ValueCount
 from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.sdk.registry import Registry
+
+if TYPE_CHECKING:
+    from conclave.api.asgi_bridge import AsgiBridge
 
 log = logging.getLogger(__name__)
 
@@ -80,6 +82,8 @@ _CLOSE: Final = b"connection: close\r\n"
 _KEEP: Final = b"connection: keep-alive\r\n"
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 _PAGE_METHODS: Final = frozenset({b"GET", b"HEAD"})
+_ASGI: Final = "asgi"
+_BRIDGES: Final = Registry["AsgiBridge"]({_ASGI: "conclave.api.asgi_bridge:AsgiBridge"})
 
 
 class State(Enum):
@@ -303,8 +307,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._context.update_rules()
         parsed = self._translate(head)
         if parsed is None:
-            self._received = b""
-            self._begin_bridge(head, received[head.length :])
+            self._received = received[head.length :]
+            self._pass_to_bridge(head)
             return True
         end = head.length + head.headers.body_bytes
         if head.length <= end <= len(received):  # CHUNKED is below 0
@@ -583,13 +587,32 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     # -- the ASGI bridge --
 
-    def _begin_bridge(self, head: Head, data: bytes) -> None:
-        """Pass a request to the application; if the body is incomplete, the connection closes after the response."""
+    def _pass_to_bridge(self, head: Head) -> None:
+        """Begin at once, or after the bridge was imported in a thread; received bytes wait until then."""
         self._state = State.RESPONDING
         self._seconds = 0
+        if _BRIDGES.is_loading(_ASGI):
+            task = self._loop.create_task(self._await_bridge(head), name="import the ASGI bridge")
+            self._context.tasks.add(task)
+            task.add_done_callback(self._context.tasks.discard)
+        else:
+            self._begin_bridge(head)
+
+    async def _await_bridge(self, head: Head) -> None:
+        await _BRIDGES.load(_ASGI)
+        if self.is_closing():
+            return
+        self.read(wants_more=True)
+        try:
+            self._begin_bridge(head)
+        except Exception:  # the edge of this task: without a response, the client would wait for ever
+            log.exception("the ASGI bridge cannot start")
+            self._fail(500, "internal error")
+
+    def _begin_bridge(self, head: Head) -> None:
+        """Pass a request to the application; if the body is incomplete, the connection closes after the response."""
         context = self._context
-        if context.application is None:
-            context.application = new_config(new_app(context))
+        data, self._received = self._received, b""
         body = Body(head.headers.body_bytes)
         try:
             piece = body.take(data)
@@ -599,7 +622,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._is_last = self._is_last or not body.is_complete
         has_tls = self.transport.get_extra_info("sslcontext") is not None
         caller = Caller(self._client, self._certificates, head.headers, self._request_headers.rejection, has_tls)
-        self._bridge = AsgiBridge(context, context.application, caller, self._bridge_done)
+        self._bridge = _BRIDGES[_ASGI](context, caller, self._bridge_done)
         context.outgoing.flush()
         self._bridge.begin(head, self, is_last=self._is_last)
         self._feed_bridge(piece, body)

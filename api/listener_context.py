@@ -4,9 +4,7 @@ import asyncio
 import datetime as dt
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol
-
-from uvicorn.config import Config
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from conclave.api.handler import Handler
 from conclave.api.outgoing import Outgoing
@@ -17,6 +15,9 @@ from conclave.core.state.http_settings import HttpRules, InFlight
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.telemetry import prometheus
 from conclave.telemetry.metrics import Metrics
+
+if TYPE_CHECKING:
+    from uvicorn.config import Config
 
 REQUEST_SECONDS_MAX: Final = 90
 """The default time limit for a response, as in Vault."""
@@ -40,6 +41,22 @@ class Caller(NamedTuple):
     headers: Headers
     rejection: RequestError | None  # of an invalid header
     has_tls: bool
+
+
+class ClientStream(Protocol):
+    """The part of a connection that uvicorn may use."""
+
+    def write(self, data: bytes) -> None:
+        """Send bytes at once."""
+
+    def end(self) -> None:
+        """Close the connection after the written data."""
+
+    def read(self, *, wants_more: bool) -> None:
+        """Resume or pause reading from the client."""
+
+    def is_closing(self) -> bool:
+        """Whether the connection no longer accepts data."""
 
 
 class OpenConnection(Protocol):

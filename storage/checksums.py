@@ -3,9 +3,29 @@
 It finds accidents, not attacks; encrypted records carry an authentication tag besides. Source: RFC 3720, appendix B.4.
 """
 
-from crc32c import crc32c as _crc32c
+import importlib.util
+from importlib.machinery import PathFinder
+from types import ModuleType
+from typing import Final
 
 
 def checksum(data: bytes | bytearray, seed: int = 0) -> int:
     """Return the CRC-32C of `data`, continued from `seed` (the checksum of what stood before it)."""
-    return int(_crc32c(data, seed))
+    return int(_CRC32C(data, seed))
+
+
+def _library() -> ModuleType:
+    """Return the extension module of `crc32c`, or the whole package if a version has another layout.
+
+    The package also imports its command line, and reads its own metadata: 1.6 MB and 15 ms for each node.
+    """
+    package = importlib.util.find_spec("crc32c")
+    extension = package and PathFinder.find_spec("crc32c._crc32c", package.submodule_search_locations)
+    if extension is None or extension.loader is None:
+        return importlib.import_module("crc32c")
+    module = importlib.util.module_from_spec(extension)
+    extension.loader.exec_module(module)
+    return module
+
+
+_CRC32C: Final = _library().crc32c

@@ -419,7 +419,11 @@ class Driver:
         """Return how long the ticker may sleep. An election, a read or the disk is watched at each tick."""
         if self.is_halted:
             return SLEEP_TICKS_MAX
-        if self._raft.leader == NO_NODE or self._rounds.is_waiting or self._writer.oldest_pending_seconds(self._clock()):
+        if (
+            self._raft.leader == NO_NODE
+            or self._rounds.is_waiting
+            or self._writer.oldest_pending_seconds(self._clock())
+        ):
             return 1
         return min(self._raft.ticks_until_due, SLEEP_TICKS_MAX)
 

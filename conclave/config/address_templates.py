@@ -25,7 +25,6 @@ from conclave.config.interfaces import (
     InterfaceAddress,
     interface_addresses,
 )
-from conclave.formats import gotemplate
 
 Found: TypeAlias = list[InterfaceAddress]
 Source: TypeAlias = Callable[[], Found]
@@ -96,6 +95,8 @@ def _bracketed(found: str, fits: re.Match[str]) -> str:
 
 
 def _resolved(pipeline: str, source: Source) -> str:
+    from conclave.formats import gotemplate  # noqa: PLC0415  (most configurations have no template)
+
     shown = f"{{{{{pipeline.strip()}}}}}"
     try:
         every = source()

@@ -1,15 +1,36 @@
 """The parts of `conclave.formats` for engines: times, Base64, PEM, HCL, TLS, addresses, patterns, templates and text."""
 
-from conclave.formats import base64_text, client_tls, hcl, libpq, pem
+import pkgutil
+from typing import TYPE_CHECKING, Final
+
+from conclave.formats import base64_text, hcl, pem
 from conclave.formats.base64_text import DATA_KIND, Data
-from conclave.formats.client_tls import Tls
 from conclave.formats.duration_fields import SECONDS_KIND, Seconds, SignedSeconds
 from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns, parse_seconds
 from conclave.formats.globs import matches_glob
-from conclave.formats.gotemplate import Record, Template, TemplateError
 from conclave.formats.redaction import shown_address
 from conclave.formats.text import TextError, clean_value, decode_text, one_word, read_file, variable
 from conclave.formats.timestamps import parse_deadline, rfc3339
+
+_ON_DEMAND: Final = {
+    "client_tls": "conclave.formats.client_tls",
+    "libpq": "conclave.formats.libpq",
+    "Tls": "conclave.formats.client_tls:Tls",
+    **{name: f"conclave.formats.gotemplate:{name}" for name in ("Record", "Template", "TemplateError")},
+}
+"""Few engines need these, so each is imported with the first one that does."""
+
+if TYPE_CHECKING:
+    from conclave.formats import client_tls, libpq
+    from conclave.formats.client_tls import Tls
+    from conclave.formats.gotemplate import Record, Template, TemplateError
+else:
+
+    def __getattr__(name: str) -> object:
+        if name not in _ON_DEMAND:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return pkgutil.resolve_name(_ON_DEMAND[name])
+
 
 __all__ = [
     "DATA_KIND",

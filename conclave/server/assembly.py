@@ -1,4 +1,4 @@
-"""The composition root: imports every package and assembles a node from its parts.
+"""The composition root: assembles a node from its parts.
 
     configuration ─▶ log (file), state (LMDB) ─▶ overlay ─▶ store ─┬─▶ node (Raft, transport) ─▶ peers
                                                                    └─▶ core (pipeline, lifecycle) ─▶ listeners (HTTP)
@@ -8,6 +8,7 @@ the reverse order, each within a bound.
 
 A node that cannot start prints one line that names the cause (`StartFailed`), and exits with code 1.
 """
+# ruff: noqa: PLC0415  (an optional part is imported only if the configuration has it)
 
 import asyncio
 import contextlib
@@ -17,7 +18,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from conclave.api.listener import Listeners
 from conclave.cluster.errors import ClusterError
@@ -42,8 +43,7 @@ from conclave.server.gauges import Gauges
 from conclave.server.options import StartFailed
 from conclave.server.recover import recover_stores
 from conclave.server.reloading import in_use
-from conclave.server.self_init import procedure as self_init
-from conclave.server.service_registration import PodLabels
+from conclave.server.self_init.marker import require_complete
 from conclave.server.settings import declared_devices, diagnostics, lockouts, node_info, snapshot_schedule
 from conclave.server.sockets import join_targets, listener_settings, require_free_addresses, unsafe_options
 from conclave.server.storages import open_node_storage, open_storage
@@ -58,8 +58,11 @@ from conclave.system.routes import System
 from conclave.system.seals import load_seals
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
-from conclave.workers.pool.fork_server import ForkServer
-from conclave.workers.pool.supervisor import Pool
+
+if TYPE_CHECKING:
+    from conclave.server.service_registration import PodLabels
+    from conclave.workers.pool.fork_server import ForkServer
+    from conclave.workers.pool.supervisor import Pool
 
 log = logging.getLogger(__name__)
 
@@ -96,7 +99,7 @@ class Server:
         StartFailed: its data cannot be opened, or a seal is misconfigured.
     """
 
-    def __init__(self, config: ServerConfig, where: Addresses, fork_server: ForkServer | None = None) -> None:
+    def __init__(self, config: ServerConfig, where: Addresses, fork_server: "ForkServer | None" = None) -> None:
         self.config = config
         self.where = where
         try:
@@ -132,15 +135,19 @@ class Server:
         self._storage.report_to(self.metrics)
         self._collector = CollectorWatch(self.metrics)
         self.vault.subscribe(Event.ACTIVE, Gauges(self.vault, self.metrics, has_votes=config.storage.takes_joins).start)
-        self._pod_labels = PodLabels(config.service_registration, os.environ, lambda: self.lifecycle.condition)
+        self._pod_labels = _pod_labels(config, self.lifecycle)
         self.system.watch_log = logs.watch
         self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
         self._stop_traces: Callable[[], Awaitable[None]] | None = None
         self._pool: Pool | None = None
         if fork_server is not None:
+            from conclave.workers.pool import supervisor
+
             assert isinstance(self._storage.state, LmdbState), "only LMDB can be shared"
             count, state = worker_count(config), self._storage.state
-            self._pool = Pool(count, fork_server, self.vault, self.listeners, state, adapts=not config.workers)
+            self._pool = supervisor.Pool(
+                count, fork_server, self.vault, self.listeners, state, adapts=not config.workers
+            )
             self._pool.traces = None if config.traces is None else (config.traces, node_id)
             self.node.on_read_lease = self._pool.feed.show_read_lease
 
@@ -161,13 +168,14 @@ class Server:
                 await self._pool.start()
             self.store.start()
             await self.node.start()
-            self_init.require_complete(self.config, self.lifecycle)
+            require_complete(self.config, self.lifecycle)
             self.lifecycle.announce()
             self.lifecycle.start()
             if self.scheduled_snapshots is not None:
                 self.scheduled_snapshots.start()
             await self.listeners.start()
-            self._pod_labels.start()
+            if self._pod_labels is not None:
+                self._pod_labels.start()
             if targets:
                 assert isinstance(self.config.storage, RaftStorage), "no other storage has peers"
                 self.lifecycle.retry_join(targets, is_voter=not self.config.storage.retry_join_as_non_voter)
@@ -191,7 +199,9 @@ class Server:
             StartFailed: they have failed.
         """
         if self.config.initialize:
-            await self_init.initialize(self.config, self.lifecycle, self._join_targets(), os.environ, stopped)
+            from conclave.server.self_init.procedure import initialize
+
+            await initialize(self.config, self.lifecycle, self._join_targets(), os.environ, stopped)
 
     async def stop(self) -> None:
         """Transfer leadership, finish pending requests, and stop every part, each within its time limit."""
@@ -205,10 +215,13 @@ class Server:
         if self.vault.is_active:  # If no other node takes over, this is the last chance to write.
             await _bounded("storing read times", self.system.reporting.flush(), STEP_DOWN_SECONDS_MAX)
         if self.vault.is_active:
-            self._pod_labels.freeze()
+            if self._pod_labels is not None:
+                self._pod_labels.freeze()
             await _bounded("handing leadership over", self.node.step_down(), STEP_DOWN_SECONDS_MAX)
-            await self._pod_labels.linger()
-        await self._pod_labels.stop()
+            if self._pod_labels is not None:
+                await self._pod_labels.linger()
+        if self._pod_labels is not None:
+            await self._pod_labels.stop()
         draining = [part.stop() for part in (self.listeners, self._pool) if part is not None]
         await _bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
         await _bounded("storing read times", self.system.reporting.flush(), STEP_DOWN_SECONDS_MAX)
@@ -250,6 +263,14 @@ class Server:
 
 
 # -- parts --
+
+
+def _pod_labels(config: ServerConfig, lifecycle: Lifecycle) -> "PodLabels | None":
+    if config.service_registration is None:
+        return None
+    from conclave.server.service_registration import PodLabels
+
+    return PodLabels(config.service_registration, os.environ, lambda: lifecycle.condition)
 
 
 async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> None:

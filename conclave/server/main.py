@@ -15,7 +15,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import uvloop
 
@@ -39,7 +39,9 @@ from conclave.telemetry.metrics import Metrics
 from conclave.telemetry.runtime import settle_memory, share_interpreter
 from conclave.telemetry.stack_dumps import log_stacks
 from conclave.telemetry.systemd import Notifier
-from conclave.workers.pool.fork_server import ForkServer
+
+if TYPE_CHECKING:
+    from conclave.workers.pool.fork_server import ForkServer
 
 log = logging.getLogger(__name__)
 
@@ -67,10 +69,12 @@ def serve(options: Options, signals: Signals) -> int:
     return 0
 
 
-def _fork_server(config: ServerConfig, options: Options, stack: contextlib.ExitStack) -> ForkServer | None:
+def _fork_server(config: ServerConfig, options: Options, stack: contextlib.ExitStack) -> "ForkServer | None":
     """Return None for a single process. That is also the default in development mode, and where workers cannot run."""
     if worker_count(config) == 1 or (options.dev is not None and not config.workers):
         return None
+    from conclave.workers.pool.fork_server import ForkServer  # noqa: PLC0415  (a single process does not need it)
+
     try:
         return stack.enter_context(contextlib.closing(ForkServer()))
     except OSError as error:
@@ -91,7 +95,7 @@ def _configuration(options: Options) -> Loaded:
     return load([Path(path) for path in options.config_paths], environment, base)
 
 
-async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: ForkServer | None = None) -> None:
+async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: "ForkServer | None" = None) -> None:
     """Start a node, serve until SIGTERM or SIGINT, and stop it.
 
     Raises:

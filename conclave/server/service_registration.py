@@ -54,14 +54,14 @@ class PodLabels:
     """Keeps the labels of this node's pod up to date.
 
     Args:
-        config: the block of the configuration; without one, every method does nothing.
+        config: the block of the configuration.
         environment: of the process.
         condition: returns the node's condition.
     """
 
     def __init__(
         self,
-        config: KubernetesRegistration | ConsulRegistration | None,
+        config: KubernetesRegistration | ConsulRegistration,
         environment: Mapping[str, str],
         condition: Callable[[], str],
     ) -> None:
@@ -78,8 +78,6 @@ class PodLabels:
 
     def start(self) -> None:
         """Start to follow the node's state, or log why that is impossible."""
-        if self._config is None:
-            return
         if obstacle := self._obstacle():
             log.warning("service_registration has no effect", extra={"reason": obstacle})
         else:

@@ -4,6 +4,7 @@ These imports can take more than a second on a busy machine. By then, this modul
 signals that would otherwise kill it.
 """
 
+import gc
 import os
 
 import conclave
@@ -17,6 +18,9 @@ def main(options: Options) -> int:
     open_streams()
     raise_open_files_limit()
     show(f"==> Conclave v{conclave.__version__} is starting as process {os.getpid()}")
+    gc.disable()  # Imports create many objects and little garbage.
     from conclave.server.main import serve  # noqa: PLC0415  (it imports every package; see above)
 
+    gc.freeze()
+    gc.enable()
     return serve(options, signals)

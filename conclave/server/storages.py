@@ -3,25 +3,19 @@
 import logging
 import uuid
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
-from msgspec import structs
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError
-from conclave.cluster.external.compaction import RecordCheck
-from conclave.cluster.external.node import ExternalNode, StoreSettings
-from conclave.cluster.external.stores.store import Store, StoreMisconfigured
-from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.membership.records import MembershipRecord, decode_identity, decode_record
 from conclave.cluster.node.node import Node, TransportFactory, tls_transport_factory
 from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
-from conclave.config.schema import EtcdStorage, ExternalStorage, PostgreSqlStorage, RaftStorage, ServerConfig, Storage
+from conclave.config.schema import ExternalStorage, RaftStorage, ServerConfig, Storage
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
-from conclave.server.directories import CacheDirectory, require_no_data_of_vault
-from conclave.server.measured_store import MeasuredStore
+from conclave.server.directories import require_no_data_of_vault
 from conclave.server.options import StartFailed
 from conclave.server.recover import use_peers_file
 from conclave.server.settings import node_settings
@@ -33,6 +27,9 @@ from conclave.storage.wal.file_log import FileLog
 from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
 from conclave.telemetry.metrics import Metrics
+
+if TYPE_CHECKING:
+    from conclave.cluster.external.compaction import RecordCheck
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +47,7 @@ class NodeStorage(Protocol):
     directory: Path | None
     advice_on_corruption: str
 
-    def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
+    def new_node(self, machine: StateMachine, check: "RecordCheck") -> ClusterNode:
         """Return the node's part in the cluster; `check` authenticates records before they replace the only copy."""
 
     def report_to(self, metrics: Metrics) -> None:
@@ -67,7 +64,9 @@ def open_node_storage(config: ServerConfig, where: Addresses) -> NodeStorage:
         StartFailed: it cannot be opened.
     """
     if isinstance(config.storage, ExternalStorage):
-        return _External(config.storage, where)
+        from conclave.server.external_storage import StoreAndCache  # noqa: PLC0415  (a node on Raft does not need it)
+
+        return StoreAndCache(config.storage, where, advice_on_corruption(config.storage))
     return _Raft(config, where)
 
 
@@ -88,7 +87,7 @@ class _Raft(NodeStorage):
             raise StartFailed(problem)
 
     @override
-    def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
+    def new_node(self, machine: StateMachine, check: "RecordCheck") -> ClusterNode:
         return Node(
             node_id=self.node_id,
             cluster_address=self._where.cluster,
@@ -108,110 +107,6 @@ class _Raft(NodeStorage):
     def close(self) -> None:
         self.state.close()
         self._log.close()
-
-
-class _External(NodeStorage):
-    """A connection to a store, and a state that starts empty."""
-
-    def __init__(self, settings: ExternalStorage, where: Addresses) -> None:
-        self._settings = settings
-        self._where = where
-        self._store = MeasuredStore(open_store(settings))
-        self.node_id = settings.node_id or where.cluster
-        self.advice_on_corruption = advice_on_corruption(settings)
-        self._cache = CacheDirectory(settings.cache_path)
-        self.directory = self._cache.path
-        try:
-            self.state = LmdbState(self.directory / "state")
-        except (OSError, StorageError) as error:
-            self._cache.close()
-            raise StartFailed(f"the cache in {self.directory} cannot be opened: {error}") from error
-        log.info("created the cache", extra={"directory": str(self.directory)})
-
-    @override
-    def new_node(self, machine: StateMachine, check: RecordCheck) -> ClusterNode:
-        settings = self._settings
-        node = ExternalNode(
-            node_id=self.node_id,
-            cluster_address=self._where.cluster,
-            store=self._store,
-            state=self.state,
-            machine=machine,
-            connect=tls_transport_factory(self._where.cluster_listen) if settings.has_peers else None,
-            settings=StoreSettings(_timing(settings), settings.accept_data_loss),
-        )
-        node.set_record_check(check)
-        return node
-
-    @override
-    def report_to(self, metrics: Metrics) -> None:
-        self._store.metrics = metrics
-
-    @override
-    def close(self) -> None:
-        self.state.close()
-        self._cache.close()
-
-
-def open_store(settings: ExternalStorage) -> Store:
-    """Return the driver of a store, which connects at its first call.
-
-    Raises:
-        StartFailed: its extra is not installed, or its settings are invalid.
-    """
-    try:
-        return _driver(settings)
-    except StoreMisconfigured as error:
-        raise StartFailed(f'storage "{settings.name}": {error}') from error
-    except ImportError as error:
-        name = settings.name
-        raise StartFailed(
-            f'storage "{name}" needs the module {error.name}; '
-            f"install Conclave with the extra '{name}', from its source: pip install '.[{name}]'"
-        ) from error
-
-
-def _timing(settings: ExternalStorage) -> StoreTiming:
-    timing = StoreTiming().scaled(settings.performance_multiplier or 1)
-    if isinstance(settings, EtcdStorage) and settings.request_timeout_seconds:
-        return structs.replace(timing, call_seconds=settings.request_timeout_seconds)
-    return timing
-
-
-def _etcd_driver(settings: EtcdStorage) -> Store:
-    from conclave.cluster.external.stores.etcd import EtcdSettings, EtcdStore  # noqa: PLC0415  (an extra)
-
-    return EtcdStore(
-        EtcdSettings(
-            endpoints=settings.endpoints,
-            discovery_srv=settings.discovery_srv,
-            discovery_srv_name=settings.discovery_srv_name,
-            sync=settings.sync,
-            path=settings.key_prefix,
-            username=settings.username,
-            password=settings.password,
-            tls_ca_file=settings.tls_ca_file,
-            tls_cert_file=settings.tls_cert_file,
-            tls_key_file=settings.tls_key_file,
-            compaction_seconds=settings.compaction_interval_seconds,
-            compaction_bytes=settings.compaction_size_bytes,
-        )
-    )
-
-
-def _driver(settings: ExternalStorage) -> Store:
-    if isinstance(settings, EtcdStorage):
-        return _etcd_driver(settings)
-    assert isinstance(settings, PostgreSqlStorage), "there is no other store"
-    from conclave.cluster.external.stores.postgresql import PostgreSqlStore  # noqa: PLC0415  (an extra)
-
-    return PostgreSqlStore(
-        settings.connection_url,
-        table=settings.table,
-        may_create_table=not settings.skip_create_table,
-        connections_max=settings.max_parallel,
-        idle_connections_max=settings.max_idle_connections,
-    )
 
 
 def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:

@@ -97,7 +97,9 @@ def test_outside_a_pod_the_block_only_causes_a_warning(
 ) -> None:
     file = tmp_path / "node.hcl"
     file.write_text(f'storage "inmem" {{}}\nlistener "tcp" {{ tls_disable = true }}\nservice_registration {block}')
+    registration = load([file], {}).config.service_registration
+    assert registration is not None
 
-    PodLabels(load([file], {}).config.service_registration, {}, lambda: "active").start()
+    PodLabels(registration, {}, lambda: "active").start()
 
     assert caplog.messages == ["service_registration has no effect"]

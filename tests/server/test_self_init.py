@@ -15,7 +15,8 @@ from conclave.config.schema import ServerConfig
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import PermissionDenied
 from conclave.server.options import StartFailed
-from conclave.server.self_init.procedure import initialize, require_complete
+from conclave.server.self_init.marker import require_complete
+from conclave.server.self_init.procedure import initialize
 from conclave.system.join.requests import JoinTarget
 from conclave.system.seals import load_seals
 from tests.support.fakes import FakeVault, data_of, on_loop

@@ -8,9 +8,10 @@ from conclave.config.display import sanitized
 from conclave.config.reader import load
 from conclave.config.schema import EtcdStorage, FileStorage, RaftStorage, ServerConfig
 from conclave.server.directories import CACHE_MARKER, CACHE_PREFIX, CacheDirectory
+from conclave.server.external_storage import open_store
 from conclave.server.options import StartFailed
 from conclave.server.sockets import node_addresses
-from conclave.server.storages import lone_node_problem, open_storage, open_store
+from conclave.server.storages import lone_node_problem, open_storage
 
 RAFT_VARIABLES = {"VAULT_RAFT_PATH": "/raft", "VAULT_RAFT_NODE_ID": "n", "VAULT_RAFT_RETRY_JOIN_AS_NON_VOTER": "maybe"}
 

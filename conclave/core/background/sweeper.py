@@ -7,6 +7,8 @@ round grows with the duration of the round, so sweeping uses a small part of a n
 
 from typing import Final, NamedTuple
 
+from conclave.core.login import tickets
+from conclave.core.routing.engines import ON_DEMAND
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.mount_index import AREA_MOUNT_INDEX, SWEPT, view_of_mount
 from conclave.core.state.view import AREA_MOUNTS, StateView
@@ -85,7 +87,9 @@ class Sweeper:
         return 1 + len(uuids)
 
     def _add(self, view: StateView, mount: Mount | None) -> None:
-        if mount is not None and not view.is_loading(mount):  # otherwise, the next round finds it
+        if mount is None or _has_no_tickets(view, mount):
+            return
+        if not view.is_loading(mount):  # otherwise, the next round finds it
             engine = view.engine_of(mount)
             if engine is not None and engine.swept:
                 self._places.append(_Place(engine, mount.uuid, engine.swept))
@@ -105,3 +109,8 @@ class Sweeper:
             else:
                 place.engine.sweep(storage, place.path + name, view.now_ns)
         return 1 + len(names)
+
+
+def _has_no_tickets(view: StateView, mount: Mount) -> bool:
+    """Tell whether a mount is `identity/` with nothing to sweep, so that its engine need not be imported."""
+    return mount.engine_key == ON_DEMAND and not view.mount_storage(mount.uuid).exists(tickets.DIRECTORY)

@@ -265,7 +265,7 @@ class Vault(LocalNode):
             router, below = view.router, view.namespaces
             self.http_rules.passed_headers = self.own_headers | router.passed_headers() | below.passed_headers()
             self.http_rules.wants_certificates = _wants_certificates(view)
-            unloaded = [mount for mount in router.mounts if mount.engine_key not in view.engines_of(mount).loaded]
+            unloaded = [mount for mount in router.mounts if view.engines_of(mount).is_wanted(mount.engine_key)]
         except StorageError as error:  # see above; the old ones remain
             self.failure(error)
             return

@@ -5,12 +5,16 @@ A mount whose engine is missing or broken on this node keeps its data, leases an
 """
 
 from collections.abc import Iterator, Mapping, MutableMapping
+from typing import Final
 
 from typing_extensions import override
 
 from conclave.core.routing.mounts import BUILT_IN_TYPES, RUNNING_VERSION
 from conclave.sdk.engine import Engine
 from conclave.sdk.registry import EntryPoint, NotLoaded, Registry
+
+ON_DEMAND: Final = "identity"
+"""Always mounted, but only its own paths need this engine: logins and policies use `core.identity`."""
 
 
 class Engines(MutableMapping[str, Engine]):
@@ -26,8 +30,12 @@ class Engines(MutableMapping[str, Engine]):
     def __init__(self, source: Registry[Engine] | Mapping[str, Engine]) -> None:
         self._registry = source if isinstance(source, Registry) else Registry[Engine]({})
         self.loaded: dict[str, Engine] = {} if isinstance(source, Registry) else dict(source)
-        for name in BUILT_IN_TYPES:  # always mounted
+        for name in BUILT_IN_TYPES - {ON_DEMAND}:  # always mounted
             self.find(name)
+
+    def is_wanted(self, name: str) -> bool:
+        """Tell whether a mounted engine should be imported now, before its first request."""
+        return name not in self.loaded and name != ON_DEMAND
 
     def is_loading(self, name: str) -> bool:
         """Start the import of an engine if it needs one, and tell whether `load` would wait for it."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import ClassVar
 
@@ -54,7 +53,8 @@ class Engine:
     """Whether the matching pattern with the most literal characters applies, instead of the first in the source."""
     unlisted: ClassVar[tuple[str, ...]] = ()
     """The starts of patterns that the web interface does not offer: those for machines, or with pages elsewhere."""
-    _routes: ClassVar[list[tuple[re.Pattern[str], dict[Operation, Declaration]]]]
+    _routes: ClassVar[list[tuple[str, str, dict[Operation, Declaration]]]]
+    """The literal start of each pattern, the pattern, and its operations. It is compiled when a path first has that start."""
 
     def __init_subclass__(cls) -> None:
         """Collect the declared operations, in the order of the source; the first matching pattern applies."""
@@ -67,20 +67,20 @@ class Engine:
                 for declared in declared_on(member):
                     routes.setdefault(declared.pattern, {})[declared.operation] = declared
         patterns = sorted(routes, key=generality) if cls.prefers_specific_patterns else routes
-        cls._routes = [(compile_pattern(pattern), routes[pattern]) for pattern in patterns]
+        cls._routes = [(pattern.partition("{")[0], pattern, routes[pattern]) for pattern in patterns]
 
     @classmethod
     def declarations(cls) -> Iterator[Declaration]:
         """Yield every declared operation."""
-        for _, by_operation in cls._routes:
+        for _, _, by_operation in cls._routes:
             yield from by_operation.values()
 
     @classmethod
     def declarations_of(cls, path: str) -> list[Declaration]:
         """Return the declarations for a path relative to the mount, one per operation; the first matching pattern applies."""
         found: dict[Operation, Declaration] = {}
-        for pattern, by_operation in cls._routes:
-            if pattern.fullmatch(path) is not None:
+        for start, pattern, by_operation in cls._routes:
+            if path.startswith(start) and compile_pattern(pattern).fullmatch(path):
                 found = {**by_operation, **found}
         return list(found.values())
 
@@ -94,8 +94,8 @@ class Engine:
             UnsupportedOperation: the path does not support it.
         """
         found = False
-        for pattern, by_operation in cls._routes:
-            fits = pattern.fullmatch(path)
+        for start, pattern, by_operation in cls._routes:
+            fits = compile_pattern(pattern).fullmatch(path) if path.startswith(start) else None
             if fits is None:
                 continue
             declared = by_operation.get(kind)

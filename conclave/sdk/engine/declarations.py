@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import re
 from collections.abc import Callable, Iterable
@@ -182,6 +183,7 @@ def generality(pattern: str) -> tuple[int, int, str]:
     return -len(PLACEHOLDER.sub("", pattern)), pattern.count("...}"), pattern
 
 
+@functools.cache
 def compile_pattern(pattern: str) -> re.Pattern[str]:
     """Return the regular expression of a pattern, with a named group for each placeholder."""
     parts = PLACEHOLDER.split(pattern)

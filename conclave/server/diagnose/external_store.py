@@ -13,8 +13,8 @@ from conclave.config.schema import ExternalStorage
 from conclave.server.diagnose.machine import write_problem
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.directories import CACHE_PREFIX, cache_parent
+from conclave.server.external_storage import open_store
 from conclave.server.options import StartFailed
-from conclave.server.storages import open_store
 from conclave.storage.errors import StorageError
 
 READ_SECONDS_MAX: Final = 5.0

@@ -9,7 +9,8 @@ from conclave.sdk.seals import SealFailed
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.diagnose.storage import known_state
 from conclave.server.options import StartFailed
-from conclave.server.self_init.procedure import checked, incomplete_marker
+from conclave.server.self_init.marker import incomplete_marker
+from conclave.server.self_init.procedure import checked
 from conclave.server.self_init.values import Sources
 from conclave.storage.barrier.keyring import KEY_BYTES
 from conclave.storage.barrier.seal import SHAMIR, SealConfig

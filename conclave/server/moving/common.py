@@ -11,8 +11,8 @@ from conclave.cluster.external.timing import StoreTiming
 from conclave.config.schema import ExternalStorage
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.sdk.errors import RequestError
+from conclave.server.external_storage import open_store
 from conclave.server.options import StartFailed
-from conclave.server.storages import open_store
 from conclave.storage.errors import StorageError
 from conclave.storage.state.overlay import Overlay
 

@@ -30,14 +30,13 @@ from conclave.sdk.engine import Request
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.sdk.seals import SealFailed
 from conclave.server.options import StartFailed
+from conclave.server.self_init.marker import incomplete_marker, mark
 from conclave.server.self_init.values import BadValue, Sources, converted
-from conclave.storage.environment import sync_directory
 from conclave.system.join.requests import JoinTarget, has_cluster
 from conclave.system.lifecycle import ALREADY_INITIALIZED, Lifecycle
 
 log = logging.getLogger(__name__)
 
-MARKER_FILE: Final = "initialize-incomplete"
 ACTIVE_SECONDS_MAX: Final = 60.0
 """How long a new cluster of one node may take to serve."""
 _POLL_SECONDS: Final = 0.02
@@ -60,23 +59,6 @@ _METHODS: Final = {
     "patch": b"PATCH",
     "delete": b"DELETE",
 }
-
-
-def require_complete(config: ServerConfig, lifecycle: Lifecycle) -> None:
-    """Check that no earlier initialisation has stopped halfway.
-
-    Raises:
-        StartFailed: one has.
-    """
-    marker = incomplete_marker(config)
-    if marker is None or not marker.exists():
-        return
-    if lifecycle.is_initialized:
-        raise StartFailed(
-            f"the initialize blocks have not run to their end; wipe {marker.parent} to start again, "
-            f"or remove {marker} to use the data as it is"
-        )
-    _mark(marker, is_incomplete=False)  # it stopped before it changed anything
 
 
 async def initialize(
@@ -115,7 +97,7 @@ async def initialize(
         raise
     finally:
         await _send(lifecycle.vault, {"operation": "update", "path": "auth/token/revoke-self"}, token)
-    _mark(marker, is_incomplete=False)
+    mark(marker, is_incomplete=False)
     log.info("ran the initialize blocks, and revoked the root token")
 
 
@@ -161,14 +143,14 @@ def _checked_request(fields: Mapping[str, Any], sources: Sources) -> dict[str, A
 
 async def _bootstrap(lifecycle: Lifecycle, marker: Path | None, stopped: asyncio.Event) -> str:
     """Bootstrap the cluster, and return the root token once this node serves; empty if this node has not founded it."""
-    _mark(marker, is_incomplete=True)
+    mark(marker, is_incomplete=True)
     try:
         token = await _found(lifecycle, stopped)
     except RequestError:
-        _mark(marker, is_incomplete=False)
+        mark(marker, is_incomplete=False)
         raise
     if not token:
-        _mark(marker, is_incomplete=False)
+        mark(marker, is_incomplete=False)
         return ""
     vault = lifecycle.vault
     async with asyncio.timeout(ACTIVE_SECONDS_MAX):
@@ -260,22 +242,6 @@ def _method(fields: Mapping[str, Any]) -> bytes:
     if operation not in _METHODS:
         raise BadValue(f"operation must be one of {', '.join(_METHODS)}")
     return _METHODS[operation]
-
-
-def incomplete_marker(config: ServerConfig) -> Path | None:
-    """Return the file that exists while the requests run; None without a data directory."""
-    directory = config.storage.data_directory
-    return None if directory is None else directory / MARKER_FILE
-
-
-def _mark(marker: Path | None, *, is_incomplete: bool) -> None:
-    if marker is None:
-        return
-    if is_incomplete:
-        marker.touch(0o600)
-    else:
-        marker.unlink()
-    sync_directory(marker.parent)
 
 
 def _place(block: Initialize, name: str) -> str:

@@ -18,7 +18,6 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Struct
 
-from conclave.client.connection import HttpRequest, Transport
 from conclave.client.errors import Unreachable
 from conclave.client.settings import Settings
 from conclave.client.tls import trusting
@@ -190,6 +189,8 @@ def _unreachable(address: str, cause: BaseException) -> str:
 
 def _send(target: JoinTarget, method: str, path: str, body: bytes | None, seconds_max: float) -> tuple[int, bytes]:
     """Send one request, and return status and body. This blocks, so it runs in a thread."""
+    from conclave.client.connection import HttpRequest, Transport  # noqa: PLC0415  (most starts join nothing)
+
     address = urlsplit(target.leader_api_address)
     if address.scheme not in ("http", "https") or not address.hostname:
         raise ValueError(f"{target.leader_api_address!r} is not an address in the form https://host:port")

@@ -22,7 +22,7 @@ from conclave.api.listener import Listeners
 from conclave.api.listener_context import Passage
 from conclave.cluster.timing import boot_ns
 from conclave.core.request.pipeline import Pipeline
-from conclave.core.routing.engines import Engines
+from conclave.core.routing.engines import ON_DEMAND, Engines
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.storage.state.store import LmdbState
@@ -52,7 +52,7 @@ class Descriptors(NamedTuple):
 def preload() -> None:
     """Import the engines that every worker needs. Before a fork, that lets the workers share their memory."""
     for registry in (ENGINES, METHODS):
-        Engines(registry)
+        Engines(registry).find(ON_DEMAND)
 
 
 async def run(descriptors: Descriptors) -> None:

@@ -14,7 +14,7 @@ from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.stores.store import StoreError
 from conclave.config.reader import load
 from conclave.config.schema import ExternalStorage
-from conclave.server.storages import open_store
+from conclave.server.external_storage import open_store
 from tests.e2e.processes.nodes import Cluster, Node, wait_until
 from tests.e2e.processes.stores.members import Members
 

@@ -1,0 +1,45 @@
+"""The file that marks a data directory while the requests of `initialize` blocks run. Every start checks for it."""
+
+from pathlib import Path
+from typing import Final
+
+from conclave.config.schema import ServerConfig
+from conclave.server.options import StartFailed
+from conclave.storage.environment import sync_directory
+from conclave.system.lifecycle import Lifecycle
+
+MARKER_FILE: Final = "initialize-incomplete"
+
+
+def require_complete(config: ServerConfig, lifecycle: Lifecycle) -> None:
+    """Check that no earlier initialisation has stopped halfway.
+
+    Raises:
+        StartFailed: one has.
+    """
+    marker = incomplete_marker(config)
+    if marker is None or not marker.exists():
+        return
+    if lifecycle.is_initialized:
+        raise StartFailed(
+            f"the initialize blocks have not run to their end; wipe {marker.parent} to start again, "
+            f"or remove {marker} to use the data as it is"
+        )
+    mark(marker, is_incomplete=False)  # it stopped before it changed anything
+
+
+def incomplete_marker(config: ServerConfig) -> Path | None:
+    """Return the file that exists while the requests run; None without a data directory."""
+    directory = config.storage.data_directory
+    return None if directory is None else directory / MARKER_FILE
+
+
+def mark(marker: Path | None, *, is_incomplete: bool) -> None:
+    """Create or remove the file, durably."""
+    if marker is None:
+        return
+    if is_incomplete:
+        marker.touch(0o600)
+    else:
+        marker.unlink()
+    sync_directory(marker.parent)

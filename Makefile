@@ -155,7 +155,7 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-standby bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-barrier bench-namespaces bench-search bench-lists bench-import bench-agent bench-signer bench-stores bench-events stress
+.PHONY: bench bench-check bench-standby bench-idle bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-barrier bench-namespaces bench-search bench-lists bench-import bench-agent bench-signer bench-stores bench-events stress
 
 SOME_OR_RECORD = $(if $(FIGURES),--operations $(FIGURES),--record)
 # A missed goal fails the target, but its figures are on the page.
@@ -171,6 +171,9 @@ bench-check: tools ## fail if a layer has become slower
 bench-standby: tools ## compare the leader's CPU for writes through a standby with the last release's; fail if a goal is missed (FIGURES)
 	scripts/bench --help >/dev/null
 	$(call THEN_PAGES,$(BIN)/python -m bench.comparisons.standby $(SOME_OR_RECORD))
+
+bench-idle: tools ## compare a node's start, idle memory and idle CPU with the last release's; fail if a goal is missed
+	$(call THEN_PAGES,$(BIN)/python -m bench.idle --record)
 
 bench-peer: tools ## compare requests and restarts with OpenBao
 	scripts/bench --record --peer

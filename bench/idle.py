@@ -1,91 +1,151 @@
-"""Compares the start and the idle memory of a node with those of another build, in alternating rounds.
+"""The start, the idle memory and the idle CPU of a node with one worker, beside the last release. Fails beyond a limit.
 
-    git worktree add ../earlier COMMIT && make -C ../earlier install
-    .venv/bin/python -m bench.idle ../earlier/.venv/bin/conclave
-
-Both have the same data at each start: none but the built-in mounts, or also the usual ones.
+Starts alternate. Idle nodes of both builds run at the same time, so other programs disturb both alike.
 """
 
 import argparse
 import statistics
-import tempfile
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
-from bench.harness.nodes import CONCLAVE, PORTS_OF_A_NODE, Cluster, Program
+from bench.comparisons import release, running
+from bench.harness.nodes import START_SECONDS_MAX, Cluster, NodeProcess, NotReady, temporary_clusters, with_workers
+from bench.reporting import results
+from bench.reporting.tables import Row, Table
 
-BASE_PORT: Final = 23_850
-IDLE_SECONDS: Final = 1.0
-"""Time for the imports that follow the unsealing."""
-MOUNTS: Final[Mapping[str, Mapping[str, str]]] = {
-    "no mounts": {},
-    "kv, transit, pki, approle": {
-        "mounts/secret": "kv-v2",
-        "mounts/transit": "transit",
-        "mounts/pki": "pki",
-        "auth/approle": "approle",
-    },
-}
-
-
-def _restart(cluster: Cluster) -> dict[str, float]:
-    node = cluster.nodes[0]
-    began = time.monotonic()
-    cluster.restart(node, unseal=False)
-    listening = time.monotonic()
-    cluster.unseal(node)
-    cluster.wait("a read", lambda: node.request("GET", "sys/mounts", token=cluster.root_token).status == 200)
-    serving = time.monotonic()
-    time.sleep(IDLE_SECONDS)
-    usage = node.usage()
-    node.stop()
-    return {
-        "until it listens, ms": (listening - began) * 1e3,
-        "until it serves, ms": (serving - began) * 1e3,
-        "processor time, ms": usage.cpu_seconds * 1e3,
-        "resident memory, MiB": usage.resident_bytes / 2**20,
-    }
+BASE_PORT: Final = 23_700
+WORKERS: Final = "1"
+START_RATIO_MAX: Final = 0.6
+CPU_RATIO_MAX: Final = 0.5
+MEMORY_MEGABYTES_MAX: Final = 55
+SETTLE_SECONDS: Final = 3.0
+"""Time for the work that follows the unsealing."""
+POLL_SECONDS: Final = 0.004
+"""The resolution of a start's time."""
 
 
-def _measure(programs: Sequence[Program], mounts: Mapping[str, str], rounds: int) -> list[list[dict[str, float]]]:
-    """Return the figures of each program in each round."""
-    with ExitStack() as stack:
-        clusters = []
-        for number, program in enumerate(programs):
-            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="conclave-idle-")))
-            cluster = Cluster(program, directory, base_port=BASE_PORT + number * PORTS_OF_A_NODE, size=1)
-            clusters.append(stack.enter_context(cluster))
-            for path, kind in mounts.items():
-                cluster.request("POST", f"sys/{path}", {"type": kind})
-            cluster.stop()
-        figures: list[list[dict[str, float]]] = [[] for _ in clusters]
-        order = list(zip(clusters, figures, strict=True))
-        for _ in range(rounds):
-            for cluster, found in order:
-                found.append(_restart(cluster))
-            order.reverse()
-        return figures
+class Figure(NamedTuple):
+    """A figure of both builds. Its limit is for the ratio or for this build's value, if it has one."""
+
+    name: str
+    ours: float
+    theirs: float
+    ratio: float
+    ratio_max: float | None = None
+    value_max: float | None = None
+
+    @property
+    def is_missed(self) -> bool:
+        """Whether it exceeds its limit."""
+        return self.ratio > (self.ratio_max or self.ratio) or self.ours > (self.value_max or self.ours)
+
+    def row(self) -> Row:
+        """Return its cells."""
+        limit = f"ratio {self.ratio_max}" if self.ratio_max else self.value_max
+        return self.name, self.ours, self.theirs, f"{self.ratio:.2f}", limit
+
+
+class _Idle(NamedTuple):
+    megabytes: float
+    cpu_percent: float
+    wake_ups: float  # per second
 
 
 def main() -> None:
-    """Print medians, and the median and range of the rounds' ratios."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("earlier", type=Path, help="the other build's program `conclave`")
-    parser.add_argument("--rounds", type=int, default=10, help="starts of each build (10)")
+    """Run the benchmark."""
+    parser = results.new_parser("bench.idle", __doc__)
+    parser.add_argument("--rounds", type=running.positive, default=15, help="starts of each build (15)")
+    parser.add_argument("--seconds", type=running.positive, default=15, help="for which idle nodes are watched (15)")
+    release.add_argument(parser)
     arguments = parser.parse_args()
-    programs = (Program("earlier", (str(arguments.earlier.resolve()), "server")), CONCLAVE)
-    print("| mounts | figure | earlier | this build | ratio | range of ratios |\n|---|---|---|---|---|---|")
-    for title, mounts in MOUNTS.items():
-        earlier, current = _measure(programs, mounts, arguments.rounds)
-        for name in current[0]:
-            before, now = ([each[name] for each in rounds] for rounds in (earlier, current))
-            ratios = [new / old for old, new in zip(before, now, strict=True)]
-            medians = " | ".join(f"{statistics.median(each):.1f}" for each in (before, now))
-            spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
-            print(f"| {title} | {name} | {medians} | {statistics.median(ratios):.2f} | {spread} |")
+    release.check_argument(parser, arguments)
+    if missed := results.run("idle", arguments, _measure, WORKERS).figures["missed"]:
+        raise SystemExit(f"beyond the limit: {'; '.join(missed)}")
+
+
+def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
+    with release.earlier(arguments.earlier, WORKERS) as earlier:
+        programs = (with_workers(WORKERS), earlier)
+        with temporary_clusters(programs, BASE_PORT, size=1) as clusters:
+            figures = list(_starts(clusters, arguments.rounds))
+            figures += _idling("alone", *_watch(clusters, arguments.seconds))
+        with temporary_clusters(programs, BASE_PORT) as clusters:
+            ours, theirs = _watch(clusters, arguments.seconds)
+    figures += _idling("leader of three", ours[:1], theirs[:1])
+    figures += _idling("standby", ours[1:], theirs[1:])
+    table = Table(("figure", "Conclave", earlier.name, "ratio", "limit"), [each.row() for each in figures])
+    return {"tables": [table], "missed": [each.name for each in figures if each.is_missed]}
+
+
+# -- the start --
+
+
+def _starts(clusters: Sequence[Cluster], rounds: int) -> Iterator[Figure]:
+    times: dict[Cluster, list[tuple[float, float]]] = {cluster: [] for cluster in clusters}
+    for number in range(rounds):
+        for cluster in reversed(clusters) if number % 2 else clusters:
+            times[cluster].append(_restart(cluster))
+    for place, name in enumerate(("start until it listens, ms", "start until it serves a read, ms")):
+        ours, theirs = ([each[place] * 1e3 for each in times[cluster]] for cluster in clusters)
+        ratio = statistics.median(new / old for new, old in zip(ours, theirs, strict=True))
+        yield Figure(name, statistics.median(ours), statistics.median(theirs), ratio, START_RATIO_MAX)
+
+
+def _restart(cluster: Cluster) -> tuple[float, float]:
+    """Return the seconds until a single node listens, and until it serves."""
+    node = cluster.nodes[0]
+    node.stop()
+    began = time.monotonic()
+    node.start()
+    listening = _when(lambda: cluster.health(node) != 0)
+    cluster.unseal(node)
+    serving = _when(lambda: node.request("GET", "sys/mounts", token=cluster.root_token).status == 200)
+    return listening - began, serving - began
+
+
+def _when(holds: Callable[[], bool]) -> float:
+    deadline = time.monotonic() + START_SECONDS_MAX
+    while not holds():
+        if time.monotonic() > deadline:
+            raise NotReady("a node has not started in time")
+        time.sleep(POLL_SECONDS)
+    return time.monotonic()
+
+
+# -- idle nodes --
+
+
+def _watch(clusters: Sequence[Cluster], seconds: int) -> list[list[_Idle]]:
+    """Return the figures of each cluster's nodes, the leader first."""
+    nodes = [[cluster.leader, *cluster.standbys] for cluster in clusters]
+    time.sleep(SETTLE_SECONDS)
+    before = {node: _scheduled(node) for several in nodes for node in several}
+    time.sleep(seconds)
+
+    def idle(node: NodeProcess) -> _Idle:
+        cpu_ns, runs = (new - old for new, old in zip(_scheduled(node), before[node], strict=True))
+        return _Idle(node.usage().resident_bytes / 1e6, cpu_ns / 1e7 / seconds, runs / seconds)
+
+    return [list(map(idle, several)) for several in nodes]
+
+
+def _scheduled(node: NodeProcess) -> tuple[int, int]:
+    """Return the CPU time of a node's threads in nanoseconds, and how often they ran. `usage` counts only in steps of 10 ms."""
+    assert node.process is not None, "it runs"
+    threads = [file.read_text().split() for file in Path(f"/proc/{node.process.pid}/task").glob("*/schedstat")]
+    return sum(int(each[0]) for each in threads), sum(int(each[2]) for each in threads)
+
+
+def _idling(role: str, ours: Sequence[_Idle], theirs: Sequence[_Idle]) -> list[Figure]:
+    new, old = (_Idle(*map(statistics.mean, zip(*nodes, strict=True))) for nodes in (ours, theirs))
+    memory, cpu, wake_ups = ((mine, earlier, mine / earlier) for mine, earlier in zip(new, old, strict=True))
+    return [
+        Figure(f"{role}: memory, MB", *memory, value_max=MEMORY_MEGABYTES_MAX),
+        Figure(f"{role}: CPU, % of a core", *cpu, ratio_max=CPU_RATIO_MAX),
+        Figure(f"{role}: wake-ups per second", *wake_ups),
+    ]
 
 
 if __name__ == "__main__":

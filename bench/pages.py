@@ -241,6 +241,12 @@ SECTIONS: Final = (
     Section("Restarts", "One client repeats its request until it succeeds.", {"peer": (_events,)}),
     Section("Idle nodes", "The mean of a new cluster's nodes, without requests.", {"peer": (_idle,)}),
     Section(
+        "Start and idle cost",
+        "Unsealed nodes with one worker and the built-in mounts, beside the last release. Starts alternate; idle nodes of "
+        "both run at the same time. Memory is resident memory. A start's ratio is the median of the rounds' ratios.",
+        {"idle": (_tables,)},
+    ),
+    Section(
         "PostgreSQL and etcd",
         "Three Conclave nodes and three Vault nodes share one server of the store, which syncs each commit. They have the "
         "same configuration, with `max_idle_connections = 64` on PostgreSQL. Readers and writers use kv-v2, 1,000 random "

@@ -1,26 +1,15 @@
-"""Each node's CPU time for writes that are sent to a standby, beside the last release. Fails if a goal is missed.
-
-The release is the `git archive` of its commit that the upgrade tests run.
-"""
+"""Each node's CPU time for writes that are sent to a standby, beside the last release. Fails if a goal is missed."""
 
 import argparse
-import contextlib
-import shutil
-import tempfile
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Final
 
 from msgspec import structs
 
-from bench.comparisons import running
-from bench.harness.nodes import CONCLAVE, DEFAULT_WORKERS, Program, with_workers
+from bench.comparisons import release, running
+from bench.harness.nodes import DEFAULT_WORKERS, with_workers
 from bench.reporting import results, standby_page
 from bench.suite.operations import BY_NAME
-from tests.e2e.upgrade.released import HERE, program_of, unpacked
 
-RELEASE: Final = "c90a1c8"
-RELEASE_PACK: Final = HERE / "format-6.tar.xz"
 CONNECTIONS: Final = (16, 64)
 OPERATIONS: Final = {
     "approle": BY_NAME["approle login"],
@@ -39,12 +28,9 @@ def main() -> None:
     parser = running.new_parser("standby", __doc__, OPERATIONS)
     parser.add_argument("--connections", nargs="+", type=running.positive, default=CONNECTIONS, help="(16 64)")
     parser.add_argument("--workers", default=DEFAULT_WORKERS, help="of each node of both builds (their defaults)")
-    parser.add_argument("--earlier", metavar="PROGRAM", help=f"another build's `conclave`, instead of {RELEASE}")
+    release.add_argument(parser)
     arguments = running.parse(parser)
-    if arguments.earlier and not shutil.which(arguments.earlier):
-        parser.error(f"--earlier: {arguments.earlier} is not a program")
-    if arguments.earlier and arguments.record:
-        parser.error(f"--record compares with {RELEASE}, so it cannot be combined with --earlier")
+    release.check_argument(parser, arguments)
     if missed := results.run("standby", arguments, _measure, arguments.workers).figures["missed"]:
         raise SystemExit(f"the leader needs more than a third of its earlier CPU time: {'; '.join(missed)}")
 
@@ -55,7 +41,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         structs.replace(OPERATIONS[key], name=f"{OPERATIONS[key].name}, {count}", connections=count, on_standby=True)
         for key, count in cases
     ]
-    with _earlier(arguments.earlier, arguments.workers) as earlier:
+    with release.earlier(arguments.earlier, arguments.workers) as earlier:
         measured = running.measure_all([with_workers(arguments.workers), earlier], operations, arguments)
     pairs = [
         standby_page.Pair(OPERATIONS[key].name, count, ours, theirs)
@@ -64,17 +50,6 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     judged = [pair for (key, _), pair in zip(cases, pairs, strict=True) if key in WITH_GOAL]
     print(standby_page.costs(pairs).as_text(), standby_page.capacities(pairs).as_text(), sep="\n\n", end="\n\n")
     return {"pairs": pairs, "missed": [pair.ours.name for pair in judged if pair.leader_share > LEADER_SHARE_MAX]}
-
-
-@contextlib.contextmanager
-def _earlier(program: str | None, workers: str) -> Iterator[Program]:
-    if program:
-        yield Program("earlier", (program, "server"), workers)
-        return
-    with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
-        unpacked(RELEASE_PACK, Path(directory))
-        variables = (f"{name}={value}" for name, value in program_of(Path(directory)).items())
-        yield Program(RELEASE, ("env", *variables, *CONCLAVE.command), workers)
 
 
 if __name__ == "__main__":

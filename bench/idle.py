@@ -132,7 +132,7 @@ def _watch(clusters: Sequence[Cluster], seconds: int) -> list[list[_Idle]]:
 
 
 def _scheduled(node: NodeProcess) -> tuple[int, int]:
-    """Return the CPU time of a node's threads in nanoseconds, and how often they ran. `usage` counts only in steps of 10 ms."""
+    """Return the CPU time of a node's threads in nanoseconds, and how often they ran. `usage` has steps of 10 ms."""
     assert node.process is not None, "it runs"
     threads = [file.read_text().split() for file in Path(f"/proc/{node.process.pid}/task").glob("*/schedstat")]
     return sum(int(each[0]) for each in threads), sum(int(each[2]) for each in threads)

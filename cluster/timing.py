@@ -23,7 +23,7 @@ READ_LEASE_TICKS: Final = 20
 ELECTION_TICKS: Final = 50
 """T: without a leader, a node campaigns after T to 2T - 1 ticks."""
 SLEEP_TICKS_MAX: Final = 2 * HEARTBEAT_TICKS
-"""The longest sleep. Heartbeats end a follower's sleep before its timer does, and a stall counts as at most this many ticks."""
+"""The longest sleep. Heartbeats wake a follower before its timer does, and a stall counts as at most this many ticks."""
 READ_LEASE_FRACTION: Final = 0.9
 READ_LEASE_MARGIN_TICKS: Final = 1
 """The read lease is shorter than L: clocks may differ by a tenth, and ticks are counted, not measured."""

@@ -71,7 +71,8 @@ def test_one_timer_covers_the_ticks_until_something_is_due(setting: Setting) -> 
 
     setting.loop.fire()
 
-    assert (setting.ticks, setting.late) == (5, [pytest.approx(0.0)])
+    assert setting.ticks == 5
+    assert setting.late == [pytest.approx(0.0)]
 
 
 def test_catching_up_counts_whole_intervals_and_keeps_the_rest(setting: Setting) -> None:
@@ -92,7 +93,8 @@ def test_a_stall_counts_only_the_planned_ticks(setting: Setting) -> None:
 
     setting.ticker.catch_up()
 
-    assert (setting.ticks, setting.late) == (10, [pytest.approx(5.0)])
+    assert setting.ticks == 10
+    assert setting.late == [pytest.approx(5.0)]
 
 
 def test_a_shortened_sleep_loses_no_tick(setting: Setting) -> None:

@@ -13,7 +13,8 @@ Rules enforced here, beside those for a driver in the docstring of `cluster.raft
   next frame, because a follower may show its entries from then on, or by applying it. Until then, its writes count as
   still in progress.
 * With the read lease, this node serves a follower's request for a read index at once, because a later leader had to
-  wait for it to expire. Without it, a round of heartbeats confirms the index.
+  wait for it to expire. Such a request and its response change nothing in the core, so they take no iteration on either
+  node. Without the read lease, a round of heartbeats confirms the index.
 * A disk that is full, or does not respond for too long, ends leadership. A failed disk, or a log that contradicts this
   node's acknowledgements, ends this node's part in the cluster (`halt`); `fault` has the reason.
 * If an offered snapshot cannot be fetched, the core starts again from the disk, as after a crash.
@@ -346,21 +347,34 @@ class Driver:
             return self._applied.index
         if self.is_halted:
             raise NoQuorum("this node takes no part in the cluster")
-        try:
-            async with asyncio.timeout(READ_SECONDS_MAX):
-                index = self._raft.log.committed
-                if not self._is_sole_leader():
-                    response = self._rounds.join()
-                    self.schedule()
-                    index = await response
-                if not await self.watch.until(lambda: self._applied.index >= index, timeout_seconds=READ_SECONDS_MAX):
-                    raise NoQuorum("this node has not applied the committed entries in time")
-        except TimeoutError:
-            raise NoQuorum("no leader has confirmed in time") from None
+        index, deadline = self._raft.log.committed, self._clock() + READ_SECONDS_MAX
+        if not self._is_sole_leader():
+            response = self._rounds.join(deadline)
+            self._rounds.advance()
+            index = await response
+        if not await self.watch.until(lambda: self._applied.index >= index, timeout_seconds=deadline - self._clock()):
+            raise NoQuorum("this node has not applied the committed entries in time")
         return self._applied.index
 
     def _request_read_index(self, context: int) -> None:
-        self._raft.read_index(context)
+        raft = self._raft
+        if raft.role is Role.FOLLOWER and raft.leader != NO_NODE:
+            self._outbox.send_all([Message(MessageKind.READ_INDEX, raft.leader, raft.id, sequence=context)])
+        else:
+            raft.read_index(context)
+            self.schedule()
+
+    def _settle_read(self, message: Message) -> bool:
+        """Handle a request for a read index, or its response, if that needs no step of the core; tell whether it did."""
+        raft, context = self._raft, message.sequence
+        if message.kind is MessageKind.READ_INDEX and self._is_sole_leader():
+            kind, index = MessageKind.READ_INDEX_RESPONSE, raft.log.committed
+            self._outbox.send_all([Message(kind, message.source, raft.id, raft.term, index=index, sequence=context)])
+            return True
+        if message.kind is MessageKind.READ_INDEX_RESPONSE and message.term == raft.term:
+            self._rounds.response_received(context, message.index)
+            return True
+        return False
 
     # -- leadership --
 
@@ -430,9 +444,12 @@ class Driver:
     def receive(self, peer: int, messages: Iterable[Message]) -> None:
         """Handle a peer's messages; drop those that it may not send, or that have another sender."""
         self.ticker.catch_up()
-        if not self.is_halted:
-            self._inbox += [m for m in messages if m.source == peer and m.kind in _FROM_NETWORK]
-            self.schedule()
+        if self.is_halted:
+            return
+        for message in messages:
+            if message.source == peer and message.kind in _FROM_NETWORK and not self._settle_read(message):
+                self._inbox.append(message)
+                self.schedule()
 
     def schedule(self) -> None:
         """Run an iteration after everything that is already scheduled on the event loop."""
@@ -450,7 +467,6 @@ class Driver:
             if not (self._is_batch_open and self._is_stable()):
                 self._proposals.flush()
             self._step_received()
-            self._rounds.advance()
             self._perform(self._raft.ready())
             self._settle_node_state()
         except CorruptLog as error:
@@ -484,9 +500,6 @@ class Driver:
                 has_heard_back = True
             elif message.kind is MessageKind.SNAPSHOT:
                 self._snapshot_source = message.source
-            elif message.kind is MessageKind.READ_INDEX and self._is_sole_leader():
-                raft.respond_to_read(message, raft.log.committed)
-                continue
             try:
                 raft.step(message)
             except StepError as error:

@@ -4,17 +4,24 @@ In a round, this node requests a read index from the core, the core forwards tha
 it with a quorum. At most one round is in progress, and one is forming, so any number of reads takes at most two round
 trips. If a round gets no response (lost message, new leader), its request is repeated with a new number. A response to
 any of these numbers completes the round, because its reads had arrived before each of them.
+Deadlines are checked together with these repetitions, so a read needs no timer of its own.
 
 Numbers start at a random value, so that a response to an earlier process of this node matches nothing.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
-from typing import Final
+import math
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
-from conclave.cluster.errors import ClusterError
+from conclave.cluster.errors import ClusterError, NoQuorum
 
 RETRY_SECONDS: Final = 0.1
+
+
+class _Read(NamedTuple):
+    response: asyncio.Future[int]
+    deadline: float
 
 
 class _Round:
@@ -22,7 +29,7 @@ class _Round:
 
     __slots__ = ("contexts", "requested_at", "waiting")
 
-    def __init__(self, waiting: list[asyncio.Future[int]]) -> None:
+    def __init__(self, waiting: list[_Read]) -> None:
         self.waiting = waiting
         self.contexts: set[int] = set()
         self.requested_at = 0.0
@@ -41,7 +48,7 @@ class ReadRounds:
         self._request_index = request_index
         self._clock = clock
         self._context = first_context
-        self._forming: list[asyncio.Future[int]] = []
+        self._forming: list[_Read] = []
         self._outstanding: _Round | None = None
 
     @property
@@ -49,11 +56,14 @@ class ReadRounds:
         """Whether a round is in progress, which may need a `retry`."""
         return self._outstanding is not None
 
-    def join(self) -> asyncio.Future[int]:
-        """Wait for the next round; the result is the index up to which the state must be applied."""
-        future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._forming.append(future)
-        return future
+    def join(self, deadline: float = math.inf) -> asyncio.Future[int]:
+        """Wait for the next round; the result is the index up to which the state must be applied.
+
+        The first call of `retry` after the deadline ends the wait with `NoQuorum`.
+        """
+        response: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._forming.append(_Read(response, deadline))
+        return response
 
     def advance(self) -> None:
         """Start the forming round, if none is in progress."""
@@ -68,7 +78,9 @@ class ReadRounds:
         if outstanding is None or context not in outstanding.contexts:
             return
         self._outstanding = None
-        _resolve(outstanding.waiting, index)
+        for response, _ in outstanding.waiting:
+            if not response.done():
+                response.set_result(index)
         self.advance()
 
     def retry(self, *, at_once: bool) -> None:
@@ -76,7 +88,7 @@ class ReadRounds:
         outstanding = self._outstanding
         if outstanding is None:
             return
-        outstanding.waiting = [future for future in outstanding.waiting if not future.done()]
+        outstanding.waiting, self._forming = self._in_time(outstanding.waiting), self._in_time(self._forming)
         if not outstanding.waiting:
             self._outstanding = None  # all of its reads have given up
             self.advance()
@@ -86,19 +98,21 @@ class ReadRounds:
     def close(self, error: ClusterError) -> None:
         """Fail every wait with an error."""
         outstanding = [] if self._outstanding is None else self._outstanding.waiting
-        for future in (*outstanding, *self._forming):
-            if not future.done():
-                future.set_exception(error)
+        for response, _ in (*outstanding, *self._forming):
+            if not response.done():
+                response.set_exception(error)
         self._outstanding, self._forming = None, []
+
+    def _in_time(self, reads: list[_Read]) -> list[_Read]:
+        """Fail the reads that are past their deadline, and return those that still wait."""
+        now = self._clock()
+        for response, deadline in reads:
+            if now >= deadline and not response.done():
+                response.set_exception(NoQuorum("no leader has confirmed in time"))
+        return [read for read in reads if not read.response.done()]
 
     def _send(self, request: _Round) -> None:
         self._context += 1
         request.contexts.add(self._context)
         request.requested_at = self._clock()
         self._request_index(self._context)
-
-
-def _resolve(waiting: Iterable[asyncio.Future[int]], index: int) -> None:
-    for future in waiting:
-        if not future.done():
-            future.set_result(index)

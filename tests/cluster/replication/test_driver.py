@@ -153,41 +153,72 @@ def test_a_leader_whose_transfer_failed_leads_on_when_all_it_proposed_is_applied
     asyncio.run(play())
 
 
-def test_a_leader_with_a_lease_answers_a_follower_s_read_without_asking_anybody() -> None:
+def sent_by(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> list[Message]:
+    """Return a list that from now on gets the messages of a driver, instead of its peers."""
+    sent: list[Message] = []
+
+    def send(_peer: int, _channel: Channel, frame: Frame) -> bool:
+        assert isinstance(frame, Messages)
+        sent.extend(frame.messages)
+        return True
+
+    monkeypatch.setattr(driver, "_send", send)
+    return sent
+
+
+def test_a_leader_with_a_lease_answers_a_follower_s_read_without_an_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
-        leader, follower = cluster.leader, cluster.followers[0]
-        await until(leader.node.has_read_lease)
-        raft = driver_of(leader)._raft
-        sequence = raft.heartbeat_sequence
-        ask = Message(MessageKind.READ_INDEX, leader.raft_id, follower.raft_id, sequence=7)
+        leader, follower, driver = cluster.leader, cluster.followers[0].raft_id, driver_of(cluster.leader)
+        await until(lambda: leader.node.has_read_lease() and not driver._is_scheduled)
+        sent = sent_by(driver, monkeypatch)
 
-        driver_of(leader)._inbox.append(ask)
-        driver_of(leader)._step_received()
+        driver.receive(follower, [Message(MessageKind.READ_INDEX, leader.raft_id, follower, sequence=7)])
 
-        responses = [m for m in raft.ready().messages if m.kind is MessageKind.READ_INDEX_RESPONSE]
-        assert [(m.to, m.index, m.sequence) for m in responses] == [(follower.raft_id, raft.log.committed, 7)]
-        assert raft.heartbeat_sequence == sequence
+        kind, index = MessageKind.READ_INDEX_RESPONSE, driver.commit_index
+        assert sent[-1] == Message(kind, follower, leader.raft_id, driver.term, index=index, sequence=7)
+        assert not driver._is_scheduled
         await cluster.stop()
 
     asyncio.run(play())
 
 
-def test_a_leader_without_a_lease_asks_a_quorum_before_it_answers_a_read() -> None:
+def test_a_leader_without_a_lease_asks_a_quorum_before_it_answers_a_read(monkeypatch: pytest.MonkeyPatch) -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
-        leader, follower = cluster.leader, cluster.followers[0]
+        leader, follower, driver = cluster.leader, cluster.followers[0].raft_id, driver_of(cluster.leader)
         await until(leader.node.has_read_lease)
-        driver = driver_of(leader)
         driver._read_lease.until = 0.0
-        ask = Message(MessageKind.READ_INDEX, leader.raft_id, follower.raft_id, sequence=7)
+        sent = sent_by(driver, monkeypatch)
 
-        driver._inbox.append(ask)
-        driver._step_received()
+        driver.receive(follower, [Message(MessageKind.READ_INDEX, leader.raft_id, follower, sequence=7)])
+        driver._iterate()
 
-        kinds = {message.kind for message in driver._raft.ready().messages}
+        kinds = {message.kind for message in sent}
         assert MessageKind.HEARTBEAT in kinds
         assert MessageKind.READ_INDEX_RESPONSE not in kinds
+        await cluster.stop()
+
+    asyncio.run(play())
+
+
+def test_a_follower_takes_no_read_index_of_an_earlier_term(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play() -> None:
+        cluster = await Cluster().found("a", "b", "c")
+        leader, follower = cluster.leader.raft_id, cluster.followers[0]
+        driver = driver_of(follower)
+        sent = sent_by(driver, monkeypatch)
+        read = driver._rounds.join()
+        driver._rounds.advance()
+        (request,) = sent
+
+        for term in (driver.term - 1, driver.term):
+            kind = MessageKind.READ_INDEX_RESPONSE
+            driver.receive(
+                leader, [Message(kind, follower.raft_id, leader, term, index=term, sequence=request.sequence)]
+            )
+
+        assert read.result() == driver.term
         await cluster.stop()
 
     asyncio.run(play())

@@ -105,6 +105,22 @@ def test_a_round_that_all_have_given_up_makes_room_for_the_next() -> None:
     play(scenario)
 
 
+def test_a_read_fails_at_its_own_deadline_in_either_round() -> None:
+    async def scenario(core: Core) -> None:
+        early, patient = core.rounds.join(deadline=1), core.rounds.join(deadline=3)
+        core.rounds.advance()
+        forming = core.rounds.join(deadline=2)
+
+        core.now = 2
+        core.rounds.retry(at_once=False)
+        core.rounds.response_received(core.asked[0], 42)
+
+        assert [type(read.exception()) for read in (early, forming)] == [NoQuorum, NoQuorum]
+        assert await patient == 42
+
+    play(scenario)
+
+
 def test_closing_ends_every_wait() -> None:
     async def scenario(core: Core) -> None:
         outstanding = core.rounds.join()

@@ -73,7 +73,7 @@ def read_before_it_is_applied() -> AbstractContextManager[None]:
 
     async def impatient(self: Any) -> int:
         response = self._rounds.join()
-        self.schedule()
+        self._rounds.advance()
         await response
         return int(self._applied.index)
 

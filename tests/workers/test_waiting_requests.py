@@ -75,6 +75,57 @@ def test_a_revocation_is_published_before_a_barrier_is_answered(worker):
     assert isinstance(worker.read(PATH, token=token), PermissionDenied)
 
 
+@pytest.fixture(params=["main", "worker"])
+def read_across(request, worker, monkeypatch):
+    """A function that starts a read without the read lease, and changes the vault during its barrier."""
+    handler = worker.serving if request.param == "worker" else worker.fake.vault
+    replica = worker.fake.replica
+
+    async def run(change, path=PATH):
+        async def read_barrier():
+            change()
+            return replica.index
+
+        replica.is_leased = False
+        worker.feed.show_read_lease(0, replica.index)
+        monkeypatch.setattr(replica, "read_barrier", read_barrier)
+        response = asyncio.get_running_loop().create_future()
+        handler.handle(request_for(Operation.READ, path, token=worker.fake.root), response.set_result)
+        return await asyncio.wait_for(response, 10)
+
+    return run
+
+
+def test_a_read_sees_a_write_during_its_barrier(worker, read_across):
+    outcome = worker.run(read_across(partial(commit_now, worker.fake, PATH, {"data": {"v": 2}})))
+
+    assert data_of(outcome)["data"] == {"v": 2}
+
+
+def test_a_read_is_routed_again_after_a_new_mount_during_its_barrier(worker, read_across):
+    mount = partial(commit_now, worker.fake, "sys/mounts/new", {"type": "kv-v2"})
+
+    assert "max_versions" in data_of(worker.run(read_across(mount, "new/config")))
+
+
+def test_a_read_is_rejected_after_a_seal_during_its_barrier(worker, read_across):
+    assert isinstance(worker.run(read_across(worker.fake.vault.seal)), Sealed)
+
+
+def test_reads_of_the_main_process_and_of_a_worker_share_a_barrier(worker):
+    async def play():
+        passed, response = asyncio.Queue(), asyncio.get_running_loop().create_future()
+        worker.fake.vault.dispatcher.reads.after_barrier(passed.put_nowait)
+        worker.fake.vault.handle(request_for(Operation.READ, PATH, token=worker.fake.root), response.set_result)
+        return await passed.get(), data_of(await response)["data"]
+
+    worker.fake.replica.is_leased = False
+    before = worker.fake.replica.barriers
+
+    assert worker.run(play()) == (None, VALUE["data"])
+    assert worker.fake.replica.barriers == before + 1
+
+
 # -- writes --
 
 

@@ -31,7 +31,7 @@ class Dispatcher:
         self._runner = runner
         self._rate_limiter = rate_limiter
         self._writes = writes
-        self._reads = Reads(node, runner, writes)
+        self.reads = Reads(node, runner, writes)
         self._local = LocalOperations(node, runner, writes)
 
     def handle(self, request: Request, done: Done) -> None:
@@ -57,7 +57,7 @@ class Dispatcher:
         elif plan.writes:
             self._writes.pace(plan, request, done)
         else:
-            self._reads.serve(plan, routed, view, request, done)
+            self.reads.serve(plan, routed, view, request, done)
 
     def _plan_before_init(self, request: Request) -> Match | None:
         match = self._node.pipeline.planner.plan_before_init(request)

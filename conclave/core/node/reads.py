@@ -1,11 +1,14 @@
 """Linearizable reads, on any node, from the committed state.
 
 A response may leave once it is certain that no newer write was acknowledged. The leader knows that from its read lease. Any
-other node, and a leader without it, waits for a read barrier: one round of Raft's ReadIndex for all waiting reads.
+other node, and a leader without it, waits for a read barrier: one round of Raft's ReadIndex for all waiting reads, also
+those of the workers. The next round begins before the reads of the last one are served, so its messages travel meanwhile.
 """
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple, TypeAlias
 
 from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.core.context.plans import Plan
@@ -18,8 +21,20 @@ from conclave.core.request.outcomes import Done, Outcome
 from conclave.core.request.request_audit import RequestAudit
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Request
-from conclave.sdk.errors import Unavailable
+from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import is_corruption
+
+Passed: TypeAlias = Callable[[RequestError | None], None]
+"""Called once after a read barrier, with the client's error if it has failed."""
+
+
+class _Read(NamedTuple):
+    """A read that waits for a barrier."""
+
+    request: Request
+    done: Done
+    route: tuple[Plan, Request, StateView] | None = None
+    applied_index: int = 0  # of the state in which the route was found
 
 
 class Reads:
@@ -29,21 +44,22 @@ class Reads:
         self._node = node
         self._runner = runner
         self._writes = writes
-        self._waiting: list[tuple[Request, Done]] = []
+        self._waiting: list[_Read] = []
+        self._workers: list[Passed] = []
         self._barrier_task: asyncio.Task[None] | None = None
 
     def serve(self, plan: Plan, routed: Request, view: StateView, request: Request, done: Done) -> None:
         """Serve a read. `routed` is the request with its path within the namespace of `view`."""
         node, term = self._node, self._node.leading_term
         if not node.replica.has_read_lease():
-            self._wait(request, done)
+            self._wait(_Read(request, done, (plan, routed, view), node.store.overlay.applied_index))
             return
 
         def release(outcome: Outcome) -> None:
             if node.leading_term == term and node.replica.has_read_lease():  # This node has led without interruption.
                 done(outcome)
             else:
-                self._wait(request, done)
+                self._wait(_Read(request, done))
 
         node.pacer.read_count += 1
         if not self._read(plan, routed, view, request, release):
@@ -66,39 +82,70 @@ class Reads:
 
     # -- read barriers --
 
-    def _wait(self, request: Request, done: Done) -> None:
-        self._waiting.append((request, done))
+    def after_barrier(self, passed: Passed) -> None:
+        """Let the reads of a worker share the next barrier."""
+        self._workers.append(passed)
+        self._start_barriers()
+
+    def _wait(self, read: _Read) -> None:
+        self._waiting.append(read)
+        self._start_barriers()
+
+    def _start_barriers(self) -> None:
         if self._barrier_task is None:
             self._barrier_task = self._node.spawn(self._pass_barriers())
+
+    def _take_waiting(self) -> tuple[list[_Read], list[Passed]]:
+        taken = self._waiting, self._workers
+        self._waiting, self._workers = [], []
+        return taken
 
     async def _pass_barriers(self) -> None:
         """Run one round for all waiting reads; those that arrive meanwhile share the next."""
         try:
-            while self._waiting:
-                waiting, self._waiting = self._waiting, []
+            while self._waiting or self._workers:
+                reads, workers = self._take_waiting()
                 try:
                     await self._node.replica.read_barrier()
                 except (NoQuorum, NotLeader):
+                    no_leader = partial(self._node.unavailable, NO_LEADER)
                     if self._node.membership.store_fault:  # Another round would only double their wait.
-                        waiting, self._waiting = waiting + self._waiting, []
-                    for _, done in waiting:
-                        done(self._node.unavailable(NO_LEADER))
+                        _reject(*self._take_waiting(), no_leader)
+                    _reject(reads, workers, no_leader)
                     continue
                 except BaseException:
-                    waiting, self._waiting = waiting + self._waiting, []
-                    for _, done in waiting:
-                        done(Unavailable(STOPPING))
+                    stopping = partial(Unavailable, STOPPING)
+                    _reject(reads, workers, stopping)
+                    _reject(*self._take_waiting(), stopping)
                     raise
-                for request, done in waiting:
-                    self._runner.run(self._after_barrier, request, done)
+                for passed in workers:
+                    passed(None)
+                asyncio.get_running_loop().call_soon(self._serve_all, reads)
         finally:
             self._barrier_task = None
 
-    def _after_barrier(self, request: Request, done: Done) -> None:
-        """Plan a read again, because mounts and tokens may have changed, and serve it."""
+    def _serve_all(self, reads: list[_Read]) -> None:
+        for read in reads:
+            self._runner.run(partial(self._serve_confirmed, read), read.request, read.done)
+
+    def _serve_confirmed(self, read: _Read, request: Request, done: Done) -> None:
         node = self._node
-        plan, routed, view = node.pipeline.planner.route(request, node.view(node.serving_keys(), node.store.reading()))
+        if node.is_stopping:
+            raise Unavailable(STOPPING)
+        keys, route = node.serving_keys(), read.route
+        is_same_state = read.applied_index == node.store.overlay.applied_index
+        # Mounts and tokens change only with an entry, but the keys of a namespace can come and go without one.
+        if route is None or not is_same_state or route[2].barrier is not keys.barrier or route[2].namespace.id:
+            route = node.pipeline.planner.route(request, node.view(keys, node.store.reading()))
+        plan, routed, view = route
         if plan.is_loading:
-            self._runner.run_when_loaded(plan, self._after_barrier, request, done)
+            self._runner.run_when_loaded(plan, partial(self._serve_confirmed, read), request, done)
         elif plan.writes or not self._read(plan, routed, view, request, done):
             self._writes.start(plan, request, done)
+
+
+def _reject(reads: list[_Read], workers: list[Passed], error: Callable[[], RequestError]) -> None:
+    for read in reads:
+        read.done(error())
+    for passed in workers:
+        passed(error())

@@ -74,12 +74,13 @@ class Channel(asyncio.Protocol):
 
     def _send(self, number: int, message: Message) -> None:
         if not self._outgoing:
-            self._loop.call_soon(self._flush)
+            self._loop.call_soon(self.flush)
         self._outgoing.append((number, message))
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Write the waiting messages now, instead of at the end of this iteration."""
         messages, self._outgoing = self._outgoing, []
-        if not self._transport.is_closing():
+        if messages and not self._transport.is_closing():
             frame = _encode(messages)
             self._transport.write(len(frame).to_bytes(LENGTH_BYTES) + frame)
 

@@ -1,10 +1,9 @@
 """The main process's responses to the messages of one worker."""
 
 import logging
+from functools import partial
 
 from conclave.api.listener_context import MetricsPage
-from conclave.cluster.errors import ClusterError
-from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
 from conclave.core.request import outcomes
 from conclave.core.request.outcomes import Outcome
@@ -82,16 +81,12 @@ class Host:
         if self._vault.replica.has_read_lease():
             reply(DONE)
         else:
-            self._vault.spawn(self._pass_barrier(reply))
+            self._vault.dispatcher.reads.after_barrier(partial(self._passed_barrier, reply))
 
-    async def _pass_barrier(self, reply: Replied) -> None:
-        try:
-            await self._vault.replica.read_barrier()
-        except ClusterError:
-            reply(rejection(self._vault.unavailable(NO_LEADER)))
-        else:
+    def _passed_barrier(self, reply: Replied, error: RequestError | None) -> None:
+        if error is None:
             self._feed.publish()  # a follower's page lacks the newest entries, and its clock may be old
-            reply(DONE)
+        reply(DONE if error is None else rejection(error))
 
     def _record(self, record: messages.Record, reply: Replied) -> None:
         if record.generation != self._feed.generation:

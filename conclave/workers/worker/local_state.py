@@ -89,13 +89,13 @@ class LocalState:
         view = self.view()
         return Basis(self.mirror.overlay, view.barrier, view.now_ns, self._rules_id, self.recorder)
 
-    def catch_up(self) -> bool:
-        """Apply new entries; return whether the state is the cluster's newest."""
+    def follow(self) -> bool:
+        """Apply new entries; return whether the state is that of the main process."""
         try:
             self.view()
         except NeedsLeader:
             return False
-        return self.has_read_lease
+        return True
 
     def now_ns(self) -> int:
         """Return the core's time."""

@@ -54,6 +54,15 @@ class _Read(NamedTuple):
     version: tuple[int, int]
 
 
+class _Unconfirmed(NamedTuple):
+    """A read that waits for a barrier. Its route holds while `position` is that of the local state."""
+
+    request: Request
+    done: Done
+    route: tuple[Plan, Request, StateView]
+    position: tuple[int, int, int]
+
+
 class Serving:
     """The `api.handler.Handler` of a worker.
 
@@ -69,7 +78,7 @@ class Serving:
         self.preparer = Preparer(local.pipeline, self._borrow)
         self._pacer = Pacer(local.http_rules.send_responses)
         self._slow_log = SlowLog(time.monotonic, self._place_of)
-        self._reads: list[tuple[Request, Done]] = []  # these wait for the next barrier
+        self._reads: list[_Unconfirmed] = []  # these wait for the next barrier
         self._tasks: set[asyncio.Task[None]] = set()
 
     def handle(self, request: Request, done: Done) -> None:
@@ -125,7 +134,7 @@ class Serving:
         elif local.has_read_lease or is_confirmed:
             return self._read(plan, routed, view, request, done)
         else:
-            self._read_later(request, done)
+            self._read_later(_Unconfirmed(request, done, (plan, routed, view), self._position))
         return None
 
     # -- rate limits --
@@ -145,25 +154,36 @@ class Serving:
 
     # -- reads --
 
-    def _read_later(self, request: Request, done: Done) -> None:
+    def _read_later(self, read: _Unconfirmed) -> None:
         if not self._reads:
             asyncio.get_running_loop().call_later(APPLY_SECONDS if self._local.is_leading else 0, self._confirm_reads)
-        self._reads.append((request, done))
+        self._reads.append(read)
 
     def _confirm_reads(self) -> None:
         waiting, self._reads = self._reads, []
-        if self._local.is_leading and self._local.catch_up():
+        if self._local.is_leading and self._local.follow() and self._local.has_read_lease:
             self._passed_barrier(waiting, DONE)
         else:
             self._channel.request(Barrier(), partial(self._passed_barrier, waiting))
+            self._channel.flush()
 
-    def _passed_barrier(self, waiting: list[tuple[Request, Done]], reply: Reply) -> None:
-        dispatch = partial(self._dispatch, is_confirmed=True)
-        for request, done in waiting:
-            if reply.verdict is Verdict.DONE:
-                self.attempt(dispatch, request, done)
+    def _passed_barrier(self, waiting: list[_Unconfirmed], reply: Reply) -> None:
+        if reply.verdict is not Verdict.DONE:
+            for read in waiting:
+                read.done(outcomes.decode(reply.data))
+            return
+        is_current = self._local.follow()
+        for request, done, route, position in waiting:
+            if is_current and position == self._position:
+                self.attempt(partial(self._read, *route), request, done)
             else:
-                done(outcomes.decode(reply.data))
+                self.attempt(partial(self._dispatch, is_confirmed=True), request, done)
+
+    @property
+    def _position(self) -> tuple[int, int, int]:
+        """Changes with everything that a route depends on."""
+        local = self._local
+        return local.generation, local.mirror.resets, local.mirror.overlay.applied_index
 
     def _read(self, plan: Plan, routed: Request, view: StateView, request: Request, done: Done) -> Outcome | None:
         audit = DeferredAudit(has_devices=self._local.recorder is not None)

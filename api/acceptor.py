@@ -18,7 +18,6 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec import Struct
-from typing_extensions import override
 
 from conclave.api.connection import Connection
 from conclave.api.listener_context import Address, ListenerContext, Passage
@@ -64,18 +63,6 @@ class ProxyRules(Struct, frozen=True):
     def rejects(self, address: str) -> bool:
         """Tell whether to close connections from this address."""
         return self.behavior == "deny_unauthorized" and not self.authorized.holds(address)
-
-
-class OfferedConnection(Connection):
-    """A plain connection that a worker may take before its first byte is read."""
-
-    @override
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        hand_over = self._context.hand_over
-        if hand_over is not None and hand_over(transport.get_extra_info("socket").fileno()):
-            transport.close()
-        else:
-            super().connection_made(transport)
 
 
 class Acceptor:
@@ -132,7 +119,7 @@ class Acceptor:
             if self.expected:
                 self.expected -= 1
                 self.adopt(accepted, address, self._context.passage)
-            elif self._context.hand_over is not None and self._context.hand_over(accepted.fileno()):
+            elif self._context.hand_over is not None and self._context.hand_over(accepted.fileno(), None):
                 accepted.close()
             else:
                 self.adopt(accepted, address, None)

@@ -21,7 +21,8 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct, field, structs
 
-from conclave.api.acceptor import Acceptor, OfferedConnection, ProxyRules
+from conclave.api.acceptor import Acceptor, ProxyRules
+from conclave.api.connection import Connection
 from conclave.api.handler import Handler
 from conclave.api.listener_context import (
     HEAD_SECONDS_MAX,
@@ -30,10 +31,12 @@ from conclave.api.listener_context import (
     WRITE_SECONDS_MAX,
     ListenerContext,
     MetricsPage,
+    OpenConnection,
     Passage,
     Unfinished,
     Workers,
 )
+from conclave.api.moving import NewConnection
 from conclave.api.protocol.custom_headers import HeaderTable, headers_by_status
 from conclave.api.protocol.proxy_headers import ForwardedFor
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
@@ -275,13 +278,15 @@ class _Listener:
         self._acceptor = Acceptor(self._context, (), lambda: None, None)  # for connections that workers return
         create_server = loop.create_unix_server if self.settings.unix else loop.create_server
         for each in self._sockets:
-            self._servers.append(
-                await create_server(lambda: OfferedConnection(self._context), sock=each, backlog=BACKLOG)
-            )
+            self._servers.append(await create_server(self._new_connection, sock=each, backlog=BACKLOG))
+
+    def _new_connection(self) -> Connection:
+        context = self._context
+        return Connection(context) if context.passage is None else NewConnection(context, context.passage)
 
     def share(self, number: int, workers: Workers) -> None:
-        def hand_over(descriptor: int) -> bool:
-            is_idle = not self._context.connections and (self._acceptor is None or self._acceptor.is_idle)
+        def hand_over(descriptor: int, connection: OpenConnection | None) -> bool:
+            is_idle = self._context.connections <= {connection} and (self._acceptor is None or self._acceptor.is_idle)
             return workers.hand_over(number, descriptor, is_idle=is_idle)
 
         self._context.hand_over, self._context.metrics_page = hand_over, workers.metrics_page

@@ -188,7 +188,8 @@ class ListenerContext:
         self.has_ui = has_ui
         self.can_request_certificates = False  # set with the TLS context
         self.metrics_page: MetricsPage = partial(render_metrics, metrics)
-        self.hand_over: Callable[[int], bool] | None = None  # offers the descriptor of a new connection to the workers
+        # Offers the descriptor of a new connection to the workers; with the connection, if it is open already.
+        self.hand_over: Callable[[int, OpenConnection | None], bool] | None = None
         self.passage: Passage | None = None
         self.update_rules: Callable[[], object] | None = None  # a worker calls it before each request
         self.connections: set[OpenConnection] = set()

@@ -5,11 +5,14 @@ cost more processor time than the main process would need for all of it. So a wo
 mostly wait, unless the node has cores to spare. The main process passes it on again when that changes, or when its
 requests have stopped waiting.
 
+For the same reason, a new plain connection starts in the main process. Writers and clients with a single request stay there.
+
 A connection moves between two requests, when this process holds none of its bytes; later bytes stay in the socket. The state
 of TLS or of a PROXY header cannot move. Such a connection is closed with a response, and the other process gets the next
 new one.
 """
 
+import asyncio
 from typing import Final, NamedTuple
 
 from typing_extensions import override
@@ -75,5 +78,37 @@ class MovableConnection(Connection):
         transport = self.transport
         if self._is_advancing or transport.is_closing() or transport.get_write_buffer_size():
             return
-        if self._passage.send(transport.get_extra_info("socket").fileno()):
+        if self._offer(transport.get_extra_info("socket").fileno()):
             transport.close()
+
+    def _offer(self, descriptor: int) -> bool:
+        return self._passage.send(descriptor)
+
+
+class NewConnection(MovableConnection):
+    """A plain connection in the main process, which is offered to the workers once.
+
+    That is before its first byte if there are spare cores, and otherwise as soon as its requests do not wait.
+    """
+
+    def __init__(self, context: ListenerContext, passage: Passage) -> None:
+        super().__init__(context, passage, is_plain=True)
+        self._score = self._score_max - 1
+        self._is_offered = False
+
+    @override
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        if self._is_due() and self._offer(transport.get_extra_info("socket").fileno()):
+            transport.close()
+        else:
+            super().connection_made(transport)
+
+    @override
+    def _is_due(self) -> bool:
+        return not self._is_offered and super()._is_due()
+
+    @override
+    def _offer(self, descriptor: int) -> bool:
+        assert self._context.hand_over is not None, "it comes with the passage"
+        self._is_offered = True
+        return self._context.hand_over(descriptor, self)

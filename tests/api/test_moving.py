@@ -43,7 +43,7 @@ class Node:
 
     def __init__(self, settings):
         self.main, self.worker = Process("main", settings), Process("worker", settings)
-        self.is_spare, self.can_send = False, True
+        self.is_spare, self.can_send, self.offers = False, True, []
         self.connect = Served(self.main.listeners, self.main).connect
         self.main.listeners.share(self)
         passage = Passage(True, functools.partial(self._send, self.main), self.has_spare_cores)
@@ -52,7 +52,8 @@ class Node:
     def has_spare_cores(self):
         return self.is_spare
 
-    def hand_over(self, _listener, descriptor, **_):
+    def hand_over(self, _listener, descriptor, *, is_idle):
+        self.offers.append(is_idle)
         return self._send(self.worker, descriptor)
 
     def pass_on(self, _listener, descriptor):
@@ -93,17 +94,50 @@ async def servers_of(client, paths):
     return found
 
 
+@contextlib.asynccontextmanager
+async def at_worker(node):
+    async with node.connect() as client:
+        await servers_of(client, ["read"])
+        yield client
+
+
+@pytest.mark.parametrize(
+    ("is_spare", "path", "expected"),
+    [(False, "read", ["main", "worker"]), (False, "write", ["main", "main"]), (True, "write", ["worker", "worker"])],
+)
+@on_uvloop
+async def test_a_new_connection_goes_to_a_worker_only_if_that_pays(is_spare, path, expected):
+    async with running() as node:
+        node.is_spare = is_spare
+        async with node.connect() as client:
+            assert await servers_of(client, [path] * 2) == expected
+
+
+@on_uvloop
+async def test_a_new_connection_is_offered_once_and_not_after_its_last_request():
+    async with running() as node:
+        node.can_send = False
+        async with node.connect() as client:
+            client.send(request("read").replace(b"Host", b"Connection: close\r\nHost"))
+            await client.rest()
+        async with node.connect() as first, node.connect() as second:
+            await servers_of(second, ["write"])
+            assert await servers_of(first, ["read"] * 3) == ["main"] * 3
+
+    assert node.offers == [False]
+
+
 @on_uvloop
 async def test_a_writer_moves_to_the_main_process_and_back_when_it_reads():
     reads = moving.TO_WORKER.score_to_move
-    async with running() as node, node.connect() as client:
+    async with running() as node, at_worker(node) as client:
         assert await servers_of(client, ["write"] * (MOVE + 2)) == ["worker"] * MOVE + ["main"] * 2
         assert await servers_of(client, ["read"] * (reads + 2)) == ["main"] * reads + ["worker"] * 2
 
 
 @on_uvloop
 async def test_workers_take_writes_while_there_are_spare_cores():
-    async with running() as node, node.connect() as client:
+    async with running() as node, at_worker(node) as client:
         node.is_spare = True
         assert set(await servers_of(client, ["write"] * 2 * MOVE)) == {"worker"}
         node.is_spare = False
@@ -116,7 +150,7 @@ async def test_workers_take_writes_while_there_are_spare_cores():
 async def test_a_mixed_connection_stays_where_it_is(monkeypatch):
     monkeypatch.setattr(moving, "TO_WORKER", moving.TO_WORKER._replace(score_to_move=8))
     mixed = ["write", "read", "read"] * 50
-    async with running() as node, node.connect() as client:
+    async with running() as node, at_worker(node) as client:
         assert set(await servers_of(client, mixed)) == {"worker"}
         await servers_of(client, ["write"] * MOVE)
         assert set(await servers_of(client, mixed)) == {"main"}
@@ -124,8 +158,7 @@ async def test_a_mixed_connection_stays_where_it_is(monkeypatch):
 
 @on_uvloop
 async def test_a_connection_stays_while_the_other_process_cannot_take_it():
-    async with running() as node, node.connect() as client:
-        await servers_of(client, ["read"])
+    async with running() as node, at_worker(node) as client:
         node.can_send = False
         assert set(await servers_of(client, ["write"] * 2 * MOVE)) == {"worker"}
         node.can_send = True
@@ -136,7 +169,7 @@ async def test_a_connection_stays_while_the_other_process_cannot_take_it():
 async def test_no_pipelined_byte_is_lost_wherever_the_input_is_cut():
     async with running() as node:
         for cut in range(len(request("write/b")) + 1):
-            async with node.connect() as client:
+            async with at_worker(node) as client:
                 await servers_of(client, ["write"] * (MOVE - 1))
                 client.send(request("write/a") + request("write/b")[:cut])
                 assert b"write/a" in await client.receive()
@@ -147,7 +180,7 @@ async def test_no_pipelined_byte_is_lost_wherever_the_input_is_cut():
 
 @on_uvloop
 async def test_a_response_that_is_not_sent_yet_is_not_overtaken():
-    async with running() as node, node.connect() as client:
+    async with running() as node, at_worker(node) as client:
         await servers_of(client, ["write"] * (MOVE - 1))
         node.worker.pad_bytes = 16 << 20
         client.send(request("write/large"))

@@ -7,7 +7,7 @@ import pytest
 
 from conclave.api.moving import TO_MAIN, TO_WORKER
 from tests.e2e.processes.nodes import Cluster, Node, wait_until
-from tests.workers.processes import children, lines_to
+from tests.workers.processes import Line, children
 
 TWO_CORES = (
     "from conclave.config import cpu_count as c; os.sched_getaffinity = lambda _: {0, 1}; c._groups = lambda _: ()"
@@ -31,16 +31,21 @@ def test_a_connection_follows_its_requests_between_the_processes(tmp_path):
     with contextlib.ExitStack() as stack:
         stack.callback(cluster.stop)
         cluster.start()
-        _, line = stack.enter_context(lines_to(node, cluster.token, 2))
+        write, read = ("POST", "secret/data/a", {"data": {}}), ("GET", "auth/token/lookup-self")
 
-        def holder_after(count, *request):
+        def is_in_main_after(line, count, request):
             for _ in range(count):
                 line.ok(*request)
-            return line.holder()
+            return line.holder() == node.process.pid
 
-        write, read = ("POST", "secret/data/a", {"data": {}}), ("GET", "secret/data/a")
-        wait_until(lambda: holder_after(TO_MAIN.score_to_move, *write) == node.process.pid, "the writer has moved")
-        wait_until(lambda: holder_after(TO_WORKER.score_to_move, *read) == line.pid, "the reader has moved")
+        def new_line_at_worker():
+            line = Line(node, cluster.token)
+            stack.callback(line.connection.close)
+            return not is_in_main_after(line, 8, read) and line
+
+        line = wait_until(new_line_at_worker, "a new reader has gone to the worker")
+        wait_until(lambda: is_in_main_after(line, TO_MAIN.score_to_move, write), "the writer has returned")
+        wait_until(lambda: not is_in_main_after(line, TO_WORKER.score_to_move, read), "the reader has moved again")
     assert "Traceback" not in node.log.read_text()
 
 

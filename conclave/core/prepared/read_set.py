@@ -108,9 +108,11 @@ class ReadSetCheck:
         overlay, changed = self._overlay, batch.changed_prefixes
         if read_set.index < overlay.swapped_at:
             return False
-        for area in read_set.areas:
-            if area in changed or overlay.proposes_under(area) or self._last_change(area) > read_set.index:
-                return False
+        # An area is followed from its first check on. With all at once, a new leader refuses one write, not one for each.
+        if max(map(self._last_change, read_set.areas), default=0) > read_set.index:
+            return False
+        if any(area in changed or overlay.proposes_under(area) for area in read_set.areas):
+            return False
         for key, tag in read_set.tags.items():
             value = batch.get(key)
             if (value and value[-TAG_BYTES:]) != tag:

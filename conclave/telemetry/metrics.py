@@ -291,6 +291,12 @@ class Metrics:
             "namespace",
             "token_type",
         )
+        self.prepared_writes = LabelledCounter(
+            "core.prepared_writes",
+            "Writes prepared on a standby, or by the leader's workers. The leader counts them, and executes refused ones.",
+            "origin",
+            "verdict",
+        )
         self.provider_healthy = LabelledGauge(
             "auth.provider.healthy",
             "0 if the last call of an auth method to its provider failed or was slow; only on the leader.",

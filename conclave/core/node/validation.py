@@ -70,11 +70,11 @@ class Validation(Validator):
         rules = self.rules_id() if is_able else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
         response = _response_with(verdicts)
+        settled = partial(self._settled, writes, verdicts, done, "standby" if request_id else "worker")
         if Verdict.COMMITTED in verdicts.verdicts:
-            settled = partial(self._settled, writes, verdicts, done)
             self._execution.conclude(batch, Attempt(request_id, node.leading_term), response, settled, may_share=True)
         else:
-            done(response)
+            settled(response)
 
     def _verdict_on(self, write: PreparedWrite, batch: Transaction, rules: bytes, now_ns: int) -> Verdict:
         """Add a valid write to the batch, after the audit record of its request."""
@@ -108,15 +108,18 @@ class Validation(Validator):
         return write.login is None or not pipeline.lockouts.has_failures(*write.login)
 
     def _settled(
-        self, writes: Sequence[PreparedWrite], verdicts: Verdicts, done: Settled, outcome: Outcome | Reply
+        self, writes: Sequence[PreparedWrite], verdicts: Verdicts, done: Settled, origin: str, outcome: Outcome | Reply
     ) -> None:
+        if isinstance(outcome, Reply):
+            done(outcome)
+            return
         if isinstance(outcome, RequestError):  # Nothing was proposed; the usual path has the right response.
-            outcome = _response_with(Verdicts(verdicts.time_ns, [Verdict.REDO] * len(writes)))
-        elif isinstance(outcome, Response):
+            final = [Verdict.REDO] * len(writes)
+        else:
             final = [each and self._record(write) for write, each in zip(writes, verdicts.verdicts, strict=True)]
-            if Verdict.UNRECORDED in final:
-                outcome = _response_with(Verdicts(verdicts.time_ns, final))
-        done(outcome)
+        for each in final:
+            self._node.pipeline.metrics.prepared_writes.add(origin, "refused" if each is Verdict.REDO else "committed")
+        done(outcome if final == verdicts.verdicts else _response_with(Verdicts(verdicts.time_ns, final)))
 
     def _record(self, write: PreparedWrite) -> Verdict:
         """Count a committed write, and record its response."""

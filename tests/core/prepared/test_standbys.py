@@ -125,6 +125,8 @@ async def test_writes_of_one_batch_to_one_secret_all_happen():
         written = await asyncio.gather(*(nodes.start() for _ in range(5)))
 
         assert sorted(data_of(each)["version"] for each in written) == [1, 2, 3, 4, 5]
+        counted = nodes.leader.pipeline.metrics.prepared_writes.values
+        assert counted == {("standby", "committed"): 2, ("standby", "refused"): 4}  # with the first write of the pair
 
 
 @on_loop

@@ -8,6 +8,7 @@ says which a run without a plan draws from. Beside what `history.judge` says, a 
 * a node's memory or files have grown beyond their bounds,
 * a token ended early, late or not for good because a clock jumped,
 * a worker process was not replaced or ended without a fault, or workers carried too little of the load,
+* no leader has committed a write that a standby had prepared,
 * a subscriber did not get exactly the writes, in order (`tests.e2e.events.deliveries`).
 """
 
@@ -32,8 +33,9 @@ from conclave.storage.state.store import TABLES
 from tests.e2e.events.subscribers import Subscribers
 from tests.e2e.processes.faults import SickDisk, SmallDisk, WallClock, rot, rot_records, wipe
 from tests.e2e.processes.history import judge, judge_unfinished
-from tests.e2e.processes.load import MOUNT, Load, places_of, read_everything
+from tests.e2e.processes.load import MOUNT, ROLE, Load, places_of, read_everything
 from tests.e2e.processes.nodes import Cluster, Node, wait_until
+from tests.e2e.processes.prepared_watch import PreparedWatch
 from tests.e2e.processes.wires import Wires, both_ways
 from tests.e2e.processes.worker_watch import WorkerWatch, workers_of
 from tests.simulator.linearizability import Kind
@@ -141,6 +143,7 @@ class Run:
         self.wires = wires
         self.runtime = runtime
         self.workers = WorkerWatch(runtime.workers, load)
+        self.prepared = PreparedWatch(cluster)
         self.subscribers: Subscribers | None = None
         self.places = load.places
         self.chooser = chooser
@@ -157,6 +160,7 @@ class Run:
     def fault(self, name: str, node: Node, *more: Node) -> Iterator[None]:
         """Measure what clients of the other nodes feel of a fault, and wait until writes are accepted again."""
         self.workers.trace(self.cluster.nodes)
+        self.prepared.collect()
         has_led = node.health() == 200
         at = time.monotonic()
         self.observed_at = 0.0
@@ -490,6 +494,8 @@ class Run:
         self.cluster.wait_whole()
         self._judge_workers()
         self.load.end()
+        is_covered, line = self.prepared.report()
+        (self.notes if is_covered else self.complaints).append(line)
         seconds = time.monotonic() - self.began_at
         history = self.load.history
         reads, versions = asyncio.run(read_everything(self.places, self.cluster.token, self._written_keys()))
@@ -655,10 +661,15 @@ def under_load(cluster: Cluster, seed: int, *, has_subscribers: bool) -> Iterato
     """Start a cluster, subscribers and a load on it, and end them."""
     try:
         cluster.start()
-        body = {"max_versions": VERSIONS_MAX}
-        status, response = cluster.leader().request("POST", f"{MOUNT}/config", body, cluster.token)
-        assert status in (200, 204), response
+        for path, body in {
+            f"{MOUNT}/config": {"max_versions": VERSIONS_MAX},
+            "sys/auth/approle": {"type": "approle"},
+            "auth/approle/role/load": ROLE,
+        }.items():
+            status, response = cluster.leader().request("POST", path, body, cluster.token)
+            assert status in (200, 204), response
         load = Load(places_of(cluster.nodes), cluster.token, canary=f"canary{secrets.token_hex(8)}", seed=seed)
+        load.has_role = True
         subscribers = Subscribers(load, cluster.leader(), seed) if has_subscribers else None
         with subscribers.running() if subscribers else contextlib.nullcontext(), load:
             yield load, subscribers

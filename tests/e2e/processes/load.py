@@ -1,4 +1,4 @@
-"""A steady load on a cluster: clients that write, read, compare and set, list, and hold tokens, each on one connection.
+"""A steady load: clients that write, read, compare and set, list, log in and hold tokens, each on one connection.
 
 They run in a thread of their own, so that faults can be written as plain code beside them. Half of the clients share the
 keys of one group, and the other half those of another: eight clients and `OPERATIONS_OF_A_KEY_MAX` operations a key are what
@@ -38,6 +38,7 @@ PAUSE_SECONDS: Final = 0.02
 OPERATIONS_AWAY: Final = 100
 """After so many operations elsewhere a client goes back to its own node."""
 MOUNT: Final = "secret"
+ROLE: Final = {"role_id": "load", "bind_secret_id": False, "token_bound_cidrs": "127.0.0.0/8", "token_ttl": "1h"}
 UNREACHED: Final = "unreached"
 """What a request is counted as whose node took no connection."""
 
@@ -221,6 +222,9 @@ class Load:
         token: may do everything.
         canary: stands in every key and value, to be searched in files.
         seed: for what the clients choose.
+
+    Attributes:
+        has_role: whether the cluster has the AppRole `ROLE`; then half of the tokens come from logins.
     """
 
     def __init__(self, places: list[Place], token: str, *, canary: str, seed: int, clients: int = CLIENTS) -> None:
@@ -232,6 +236,7 @@ class Load:
         self.canary = canary
         self._seed = seed
         self.clients = clients
+        self.has_role = False
         self._numbers = 0
         self._ends = threading.Event()
         self._error: BaseException | None = None
@@ -391,8 +396,11 @@ class Client:
         self.history.operations.append(Operation(key, Kind.LIST, begin, time.monotonic(), succeeded=is_there))
 
     async def use_a_token(self, _: str) -> None:
-        """Make a token, see that any node knows it, revoke it, see that none does."""
-        status, response = await self._ask("POST", "auth/token/create", {"ttl": "1h", "policies": ["default"]})
+        """Make a token or log in, see that any node knows the token, revoke it, see that none does."""
+        if self.load.has_role and self.chooser.random() < 0.5:
+            status, response = await self._ask("POST", "auth/approle/login", {"role_id": ROLE["role_id"]})
+        else:
+            status, response = await self._ask("POST", "auth/token/create", {"ttl": "1h", "policies": ["default"]})
         if status != 200:
             self._surprised(f"the making of a token was answered {status}: {response}")
             return

@@ -77,6 +77,7 @@ simulate: tools ## run more seeds of the simulator (SEEDS or HOURS)
 	$(BIN)/python -m tests.simulator --nodes $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 	$(BIN)/python -m tests.simulator --workers $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 	$(BIN)/python -m tests.simulator --stores $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
+	$(BIN)/python -m tests.simulator --standbys $(if $(HOURS),--hours $$(awk 'BEGIN { print $(HOURS) / 20 }'),--seeds $$(( ($(SEEDS) + 19) / 20 )))
 
 chaos: tools ## inject random faults into real nodes (MINUTES, WORKERS, SEED, STORE, PLANT)
 	$(if $(STORE),scripts/servers)

@@ -19,6 +19,8 @@ from tests.simulator.nodes.with_workers import play as play_workers
 from tests.simulator.nodes.worker_mutations import judge_all as judge_workers
 from tests.simulator.nodes.world import faults_of as faults_of_nodes
 from tests.simulator.play import Outcome, play, summary
+from tests.simulator.standby_mutations import judge_all as judge_standbys
+from tests.simulator.standbys import play as play_standbys
 from tests.simulator.stores.mutations import judge_all as judge_stores
 from tests.simulator.stores.play import play as play_stores
 from tests.simulator.vaults import play as play_vaults
@@ -52,6 +54,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--stores", action="store_true", help="play whole nodes on an external store")
     parser.add_argument("--vaults", action="store_true", help="play whole vaults whose key shares are changed")
     parser.add_argument("--accounts", action="store_true", help="play whole vaults that manage accounts elsewhere")
+    parser.add_argument("--standbys", action="store_true", help="play whole vaults whose standbys prepare writes")
     parser.add_argument(
         "--jobs",
         type=int,
@@ -64,6 +67,7 @@ def main(arguments: list[str] | None = None) -> int:
     if chosen.mutations:
         judges: dict[str, Callable[[], int]] = {
             "accounts": judge_accounts,
+            "standbys": judge_standbys,
             "workers": judge_workers,
             "nodes": judge_nodes,
             "stores": judge_stores,
@@ -71,6 +75,7 @@ def main(arguments: list[str] | None = None) -> int:
         return next((judge for name, judge in judges.items() if getattr(chosen, name)), judge_all)()
     kinds = {
         "accounts": play_accounts,
+        "standbys": play_standbys,
         "vaults": play_vaults,
         "workers": play_workers,
         "nodes": play_nodes,

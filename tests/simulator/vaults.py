@@ -13,7 +13,9 @@ One node dies at a time, and the next one when all are unsealed again: a leader 
 """
 
 import asyncio
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Coroutine
+from random import Random
 from typing import Any, Final
 
 from conclave.cluster.replica import NodeState, StateMachine
@@ -25,7 +27,7 @@ from conclave.core.state.view import StateView
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Operation, Response
-from conclave.sdk.errors import InvalidRequest, Sealed, Unavailable
+from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailable
 from conclave.storage.barrier.seal import ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.errors import WrongKey
 from conclave.storage.state.memory import MemoryState
@@ -33,6 +35,7 @@ from conclave.storage.state.overlay import Overlay
 from conclave.system.lifecycle import Lifecycle, NodeInfo
 from conclave.system.routes import System
 from tests.simulator.events import EventChecker
+from tests.simulator.mutations import replaced
 from tests.simulator.nodes import disturbances
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Stuck
@@ -76,6 +79,7 @@ class VaultServer(Server):
         self.store.connect(self.node)
         methods = {name: kind() for name, kind in METHODS.items()}
         self.vault = Vault(self.store, self.node, self.node, self.node, self.engines(), methods)
+        self.vault.forwarder._now = self.process.monotonic
         self.lifecycle = Lifecycle(self.vault, NodeInfo(self.name, f"http://{self.address}"))
         self.vault.pipeline.install_system(System(self.lifecycle))
 
@@ -86,11 +90,12 @@ class VaultServer(Server):
     def _new_machine(self) -> StateMachine:
         self.machine = Register(self.name, MemoryState(), self._checkers)  # stands idle
         self.store = InlineStore(
-            Overlay(self.disk.state),
-            wall_clock_ns=lambda: int(self._utc_now().timestamp()) * 10**9,
-            monotonic_seconds=self.process.monotonic,
+            Overlay(self.disk.state), wall_clock_ns=self._new_clock(), monotonic_seconds=self.process.monotonic
         )
         return self.store
+
+    def _new_clock(self) -> Callable[[], int]:
+        return lambda: int(self._utc_now().timestamp()) * 10**9
 
     async def _begin(self) -> None:
         self.store.start()
@@ -124,6 +129,7 @@ class VaultWorld(World):
     """
 
     machines = VaultServer
+    rejections: tuple[type[RequestError], ...] = (InvalidRequest,)  # that a client may get
     loggers = ("conclave.cluster", "conclave.core")
     servers: list[VaultServer]  # type: ignore[assignment]  # made by `machines`
 
@@ -138,9 +144,18 @@ class VaultWorld(World):
         self.acknowledged = [0] * WRITERS
         self.events = EventChecker(self.checkers.fail)
         self.versions: dict[str, int] = {}
+        self.network.hashes_content = False  # Entries contain keys from OpenSSL, which no seed decides.
+        self._secrets = Random(f"secrets {seed}")
 
-    async def ask(self, server: VaultServer, operation: Operation, path: str, fields: Any = None) -> Outcome | None:
-        """Return a node's response; None if there is none."""
+    def run(self, story: Coroutine[Any, Any, None]) -> None:
+        """Run a story in which the seed also decides tokens, ids and the order of storage keys."""
+        with replaced(os, "urandom", self._secrets.randbytes):
+            super().run(story)
+
+    async def ask(
+        self, server: VaultServer, operation: Operation, path: str, fields: Any = None, token: str = ""
+    ) -> Outcome | None:
+        """Return a node's response, by default for the root token; None if there is none."""
         if not server.is_up:
             return None
         response: asyncio.Future[Outcome] = self.loop.create_future()
@@ -149,7 +164,7 @@ class VaultWorld(World):
             if not response.done():
                 response.set_result(outcome)
 
-        request = request_for(operation, path, fields, token=self.token)
+        request = request_for(operation, path, fields, token=token or self.token)
         server.process.post(
             server.vault.handle, request, lambda outcome: self.loop.in_world(0.001, lambda: arrived(outcome))
         )
@@ -158,7 +173,7 @@ class VaultWorld(World):
                 outcome = await response
         except TimeoutError:
             return None
-        if not isinstance(outcome, (Response, Unavailable, Sealed, InvalidRequest)):
+        if not isinstance(outcome, (Response, Unavailable, Sealed, *self.rejections)):
             self.checkers.fail(f"{server.name} answers {path}: {outcome!r}")
         return outcome
 

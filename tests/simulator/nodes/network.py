@@ -55,6 +55,7 @@ class Network:
         self.random = random
         self.faults = faults
         self.note = note
+        self.hashes_content = True  # whether a note has the checksum of its frame
         self.listening: dict[str, SimulatedTransport] = {}
         self.slow: dict[tuple[str, str], float] = {}
         self.names: dict[str, str] = {}  # of machines, by the addresses of their nodes
@@ -233,7 +234,8 @@ class _Connection:
         frame = decoder.next()
         assert frame is not None, "a frame arrives whole"
         # Certificates are the one thing that no seed decides; they travel in these.
-        content = 0 if isinstance(frame, Forward | ForwardReply) else zlib.crc32(data)
+        is_hashed = to.network.hashes_content and not isinstance(frame, Forward | ForwardReply)
+        content = zlib.crc32(data) if is_hashed else 0
         to.network.note(type(frame).__name__, f"{source.name} to {to.name} {content:08x}")
         to.receiver.frame_received(
             source.local.raft_id, frame, self.send_back if to is self.acceptor else self.send_forth

@@ -1,0 +1,166 @@
+"""Whole vaults under virtual time whose standbys prepare writes, while they lag, clocks differ and leaders die.
+
+Each client plays one contest again and again (`contests.py`), and judges its responses. Beside the faults of `vaults.py`:
+
+* entries reach a standby late, while its own batches reach the leader at once;
+* the clocks of nodes differ by milliseconds or by a minute, and are set while they run;
+* the leader commits a batch, and then loses the connection or dies before it replies.
+"""
+
+import asyncio
+import datetime as dt
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from conclave.core.node.execution import Settled
+from conclave.core.node.forwarding import Reply
+from conclave.core.prepared.messages import Verdict, Verdicts
+from conclave.core.request.outcomes import Outcome
+from conclave.core.state.clock import SlewedClock
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import InvalidRequest, PermissionDenied, TooManyRequests
+from tests.simulator.contests import CONTESTS, SETUP, Client, Contest, Unsettled
+from tests.simulator.nodes.faults import Faults
+from tests.simulator.nodes.loop import Stuck
+from tests.simulator.nodes.server import Server
+from tests.simulator.nodes.world import Broken
+from tests.simulator.play import Outcome as Played
+from tests.simulator.vaults import VaultServer, VaultWorld
+
+PLAY_SECONDS: Final = 2.5
+SKEWS_SECONDS: Final = (0.02, 0.5, 60.0)
+"""A clock is wrong by up to one of these."""
+LOST_REPLY_SHARE: Final = 0.2
+
+
+class StandbyServer(VaultServer):
+    """One machine with a server's real clock. Its world hears what becomes of batches."""
+
+    world: "StandbyWorld"
+
+    def _build(self) -> None:
+        super()._build()
+        commit, find = self.vault.validation.commit_encoded, self.vault.execution.outcome
+
+        def commit_encoded(batch: bytes, request_id: bytes, done: Settled) -> None:
+            self.world.checked_in[request_id] = self.vault.leading_term
+            commit(batch, request_id, partial(self.world.reply, self, done))
+
+        def outcome(request_id: bytes, after_index: int) -> bytes | Reply:
+            found, term = find(request_id, after_index), self.world.checked_in.get(request_id)
+            if isinstance(found, bytes) and term is not None:
+                self.world.note("same leader" if term == self.vault.leading_term else "next leader", "knows a batch")
+            return found
+
+        vars(self.vault.validation)["commit_encoded"] = commit_encoded
+        vars(self.vault.execution)["outcome"] = outcome
+
+    def _new_clock(self) -> Callable[[], int]:
+        return SlewedClock(
+            lambda: int(self._utc_now().timestamp() * 1e9),
+            lambda: int(self.process.boot_seconds() * 1e9),
+            lambda: self.store.overlay.now_ns,
+        ).now_ns
+
+
+class StandbyWorld(VaultWorld):
+    """Three vaults, and a client for each contest.
+
+    Attributes:
+        checked_in: the term in which a leader got a batch, by its request id.
+    """
+
+    machines = StandbyServer
+    rejections = (InvalidRequest, PermissionDenied, TooManyRequests)
+
+    def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
+        super().__init__(seed, trace)
+        self.faults = Faults(disturb_seconds=self.random.choice([1.0, 3.0]), drift=self.random.choice([0.0, 0.02]))
+        self.checked_in: dict[bytes, int] = {}
+
+    def server(self, faults: Faults) -> Server:
+        """Return a new machine that runs nothing yet."""
+        made = super().server(faults)
+        assert isinstance(made, StandbyServer), "it is of `machines`"
+        made.world = self
+        self._set_clock(made)
+        return made
+
+    def _set_clock(self, server: Server) -> None:
+        server.date_offset = dt.timedelta(seconds=self.random.uniform(-1, 1) * self.random.choice(SKEWS_SECONDS))
+
+    async def lag(self) -> None:
+        """Delay what the leader sends to one standby after the other, and set clocks."""
+        while not self.is_healing:
+            leader, standby = self.leader, self.any_server()
+            way = (leader.name if leader else "", standby.name)
+            self.network.slow[way] = self.random.uniform(0.02, 0.15)
+            if self.random.random() < 0.4:
+                self._set_clock(self.any_server())
+            await asyncio.sleep(self.random.uniform(0.2, 1.0))
+            self.network.slow.pop(way, None)
+
+    def reply(self, leader: VaultServer, done: Settled, outcome: Outcome | Reply) -> None:
+        """Note the verdicts on a batch, and now and then lose them."""
+        verdicts = (
+            msgspec.msgpack.decode(outcome.raw or b"", type=Verdicts).verdicts if isinstance(outcome, Response) else []
+        )
+        for verdict in verdicts:
+            self.note(verdict.name.lower(), f"at {leader.name}")
+        if len(set(verdicts)) > 1:
+            self.note("mixed batch", f"at {leader.name}")
+        if Verdict.COMMITTED in verdicts and not self.is_healing and self.random.random() < LOST_REPLY_SHARE:
+            self.loop.in_world(0, partial(self._lose_replies, leader))
+        done(outcome)
+
+    def _lose_replies(self, leader: VaultServer) -> None:
+        if self.all_serve() and self.random.random() < 0.25:
+            leader.crash(loses_power=False)
+            self.loop.in_world(0.3, lambda: leader.is_up or leader.restart())
+        else:
+            for other in self.servers:
+                self.network.break_between(leader.name, other.name)
+
+    async def compete(self, contest: Contest) -> None:
+        """Play one contest until the world has healed, and once more."""
+        client, is_last = Client(self, contest.__name__), False
+        while not is_last:
+            await asyncio.sleep(self.random.uniform(0.0, 0.2))
+            client.begin_round()
+            is_last = self.is_healing
+            try:
+                await contest(client)
+            except Unsettled:
+                is_last = False
+            else:
+                self.note("contest", contest.__name__)
+
+
+def play(seed: int, *, play_seconds: float = PLAY_SECONDS, trace: Callable[[str], None] | None = None) -> Played:
+    """Play one seed: faults first, then healing, after which every contest must come to its end."""
+    world = StandbyWorld(seed, trace=trace)
+    failure = ""
+    try:
+        world.run(_story(world, play_seconds))
+    except (Broken, Stuck) as error:
+        failure = str(error)
+    writes, simulated_ms = world.happened["committed"], 1000 * world.loop.world_time()
+    return Played(seed, failure, world.hash, simulated_ms, writes, 0, 0, dict(world.happened), option="--standbys ")
+
+
+async def _story(world: StandbyWorld, play_seconds: float) -> None:
+    await world.begin()
+    for path, fields in SETUP.items():
+        outcome = await world.ask(world.servers[0], Operation.UPDATE, path, fields)
+        assert isinstance(outcome, Response), outcome
+    clients = [world.loop.create_task(world.compete(contest)) for contest in CONTESTS]
+    world.keep(world.disturb(), "disturb")
+    world.keep(world.lag(), "lag")
+    await world.wait(play_seconds)
+    await world.heal()
+    await world.wait_until(lambda: all(each.done() for each in clients), 60, "not every contest ends")
+    await asyncio.gather(*clients)
+    world.check()

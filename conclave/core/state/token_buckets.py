@@ -4,6 +4,8 @@ Tokens that are created in the same second have the same *bucket*, one of 62 cha
 the token and of its accessor, so both lead to the record. The tree keeps the records of a bucket together, so a flush writes
 a few full pages instead of a page for each record. A mark in the name tells these records from earlier ones.
 
+A lease's id has more room, so leases have 65,536 buckets.
+
 Layout: docs/internals/storage.md; why: docs/internals/adr/0034-bucketed-tokens.md.
 """
 
@@ -16,10 +18,10 @@ from conclave.formats.durations import NANOSECONDS
 _BUCKETS: Final = string.digits + string.ascii_letters
 _MARK: Final = "~"
 _LEASE_MARK: Final = "0" * 16  # One other lease id in 2**64 would end like this.
-_LEASE_HASH_DIGITS: Final = 46
+_LEASE_HASH_DIGITS: Final = 44
 
 BUCKETED_NAME: Final = re.compile(f".{{23}}(.){_MARK}")
-BUCKETED_LEASE: Final = re.compile(f"h.{{{_LEASE_HASH_DIGITS}}}(..){_LEASE_MARK}")
+BUCKETED_LEASE: Final = re.compile(f"h.{{{_LEASE_HASH_DIGITS}}}(....){_LEASE_MARK}")
 """Match the name of a token's record, and the last part of a lease's id; they capture the bucket."""
 
 
@@ -39,7 +41,6 @@ def without_mark(name: str) -> str:
     return name.replace(_MARK, "")
 
 
-def lease_digits(name: str, digits: str) -> str:
-    """Return the 64 hex digits of a token's lease id, given those of a hash. A bucketed token's include its bucket."""
-    bucketed = BUCKETED_NAME.match(name)
-    return digits if bucketed is None else digits[:_LEASE_HASH_DIGITS] + bucketed[1].encode().hex() + _LEASE_MARK
+def bucketed_digits(hashed: str, created_ns: int) -> str:
+    """Return the 64 hex digits in the id of a bucketed token's lease: a part of a hash, the bucket and the mark."""
+    return f"{hashed[:_LEASE_HASH_DIGITS]}{created_ns // NANOSECONDS % 16**4:04x}{_LEASE_MARK}"

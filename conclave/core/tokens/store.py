@@ -34,7 +34,7 @@ from msgspec import Struct
 
 from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.namespace_view import NamespaceRecords, namespace_id_of
-from conclave.core.state.token_buckets import bucket_at, bucketed_name, lease_digits, without_mark
+from conclave.core.state.token_buckets import bucket_at, bucketed_digits, bucketed_name, without_mark
 from conclave.core.tokens.imported import (
     BATCH_KEYS,
     BATCH_PREFIXES,
@@ -137,7 +137,8 @@ class TokenRecord(Struct, array_like=True, frozen=True):
         if self.is_indexed:
             return self.imported_lease_id or f"{self.path}/h{self.name}"
         # The right to list leases must not reveal accessors.
-        digits = lease_digits(self.name, hash_text(self.name, "conclave-lease"))
+        hashed = hash_text(self.name, "conclave-lease")
+        digits = hashed if self.name == self.accessor else bucketed_digits(hashed, self.created_ns)
         return qualified(f"{self.path}/h{digits}", self.namespace_id)
 
     @property

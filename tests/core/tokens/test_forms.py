@@ -195,3 +195,13 @@ def test_the_records_of_one_second_are_adjacent(vault):
 
     assert list(first.values()) == [3] * 4  # tokens, children, leases and expiry
     assert neighbourhoods().keys() != first.keys()
+
+
+def test_the_storage_keys_of_bucketed_records_never_change(vault):
+    view = vault.fake.view()
+    names = {AREA_TOKENS: ("x" * 23 + "7~.abcde", "7"), AREA_LEASES: ("h" + "e" * 44 + "12ab" + "0" * 16, "12ab")}
+
+    for area, (name, bucket) in names.items():
+        directory = view.area(area).directory
+        of_bucket, of_name = (view.barrier.child_key(directory.id, each.encode()) for each in (bucket, name))
+        assert directory.key_of(name) == of_bucket[:18] + of_name[18:]

@@ -181,6 +181,12 @@ def test_stored_tokens_are_read_for_ever() -> None:
     assert (record.name, record.accessor, record.policies, record.path) == ("n", "a", ["default"], "a")
 
 
+def test_the_lease_id_of_a_bucketed_token_never_changes() -> None:
+    record = TokenRecord("a" * 24 + "~", "a" * 24, [], "p", created_ns=0x12345 * SECOND, has_lease=True)
+
+    assert record.lease_id == "p/hbd91ea7415dec19adc8ae722c2f330f9eb8371d7514923450000000000000000"
+
+
 def test_the_names_of_all_kinds_of_tokens_never_change() -> None:
     assert name_of("hvs." + "a" * 24) == "3ba713254814ba2cfcea91cdc972f07e0d0548fe88bf84c02bea8f890644babf"
     assert direct_name_of("hvs." + "a" * 28) == "glzyYYcZWjZmu0SPIZJHCvJj"

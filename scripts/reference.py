@@ -27,7 +27,7 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.formats.durations import format_duration
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Declaration, Engine, Operation
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
 from conclave.telemetry.prometheus import kind_of
 

@@ -11,7 +11,7 @@ from conclave.core.routing.mounts import SYSTEM_PATH, engine_key_of
 from conclave.sdk.engine import Engine
 from conclave.sdk.names import AUTH_PREFIX
 from conclave.sdk.registry import NotLoaded, Registry
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 
 
 class Mount(NamedTuple):

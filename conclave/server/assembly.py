@@ -8,7 +8,7 @@ the reverse order, each within a bound.
 
 A node that cannot start prints one line that names the cause (`StartFailed`), and exits with code 1.
 """
-# ruff: noqa: PLC0415  (an optional part is imported only if the configuration has it)
+# ruff: noqa: PLC0415  (an optional part is imported only where it is used)
 
 import asyncio
 import contextlib
@@ -38,7 +38,6 @@ from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
 from conclave.server import traces
 from conclave.server.declared_audit import DeclaredAudit, check
-from conclave.server.directories import CACHE_MARKER
 from conclave.server.gauges import Gauges
 from conclave.server.options import StartFailed
 from conclave.server.recover import recover_stores
@@ -54,7 +53,7 @@ from conclave.storage.state.store import LmdbState
 from conclave.system.backup.schedule import ScheduledSnapshots, remove_unfinished
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
-from conclave.system.routes import System
+from conclave.system.routes import WHOLE_SYSTEM, BasicSystem
 from conclave.system.seals import load_seals
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
@@ -75,6 +74,8 @@ NO_RECOVERY: Final = "nodes on an external store need no recovery, because any o
 
 def recover_directory(directory: Path, *, is_dry: bool) -> int:
     """Describe a stopped node's data, or make that node the only member; return the process's exit code."""
+    from conclave.server.directories import CACHE_MARKER
+
     if not (directory / "state").is_dir() or (directory / CACHE_MARKER).exists():
         print(f"Error recovering: {directory} holds no node's data; {NO_RECOVERY}", file=sys.stderr)  # noqa: T201  (there is no log)
         return 1
@@ -127,9 +128,9 @@ class Server:
         self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
         self.vault.subscribe(Event.ACTIVE, self.declared_audit.reconcile)
         self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.reconcile)
-        self.system = System(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
+        self.system = BasicSystem(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
         self.system.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
-        pipeline.install_system(self.system)
+        pipeline.install_system(self.system, WHOLE_SYSTEM)
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
         self._storage.report_to(self.metrics)

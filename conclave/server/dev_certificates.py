@@ -8,7 +8,6 @@ import datetime as dt
 import ipaddress
 import os
 import socket
-import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
@@ -38,6 +37,8 @@ def certificates(directory: str, names: Sequence[str]) -> Iterator[Path]:
         OSError: they cannot be written.
         ValueError: a name is invalid in a certificate.
     """
+    import tempfile  # noqa: PLC0415  (only for -dev-tls; it brings shutil and its compression libraries)
+
     with contextlib.ExitStack() as stack:
         place = Path(directory or stack.enter_context(tempfile.TemporaryDirectory(prefix="conclave-dev-")))
         place.mkdir(mode=0o700, parents=True, exist_ok=True)

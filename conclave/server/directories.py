@@ -1,4 +1,4 @@
-"""The directories of a node: a disposable one for its cache, and the check that a data directory is not Vault's."""
+"""The disposable directory for the cache of a node on an external store."""
 
 import contextlib
 import logging
@@ -20,9 +20,6 @@ CACHE_PREFIX: Final = "conclave-cache-"
 CACHE_MARKER: Final = "CACHEDIR.TAG"
 """Written after the lock is taken, so an unlocked directory with this file is a leftover. Backup programs also know it."""
 _MARKER_TEXT: Final = "Signature: 8a477f597d28d172789f06886806bc55\n# A Conclave node's copy of its store.\n"
-
-_FILES_OF_VAULT: Final = ("vault.db", "raft/raft.db", "core/_keyring", "core/_seal-config", "core/_master")
-"""Of its Raft storage, and of its file storage; OpenBao has the same."""
 
 
 class CacheDirectory:
@@ -70,17 +67,3 @@ def _remove_leftovers(parent: Path) -> None:
                 os.close(lock_directory(path))
                 shutil.rmtree(path)
                 log.info("removed the cache of a node that was killed", extra={"directory": str(path)})
-
-
-def require_no_data_of_vault(directory: Path) -> None:
-    """Check that a node would not start empty beside Vault's data. This changes nothing.
-
-    Raises:
-        StartFailed: it would.
-    """
-    found = next((name for name in _FILES_OF_VAULT if os.access(directory / name, os.F_OK)), None)
-    if found is not None and not os.access(directory / "state", os.F_OK):
-        raise StartFailed(
-            f"{directory} holds the data of Vault or OpenBao ({found}), which Conclave cannot run on; nothing was changed. "
-            "Set path to an empty directory, and move the data with `conclave operator import`"
-        )

@@ -14,7 +14,7 @@ from conclave.core.login.lockout import Lockouts
 from conclave.core.routing.mounts import LockoutSettings
 from conclave.system.backup.schedule import Schedule
 from conclave.system.lifecycle import NodeInfo
-from conclave.system.routes.inspection import Diagnostics
+from conclave.system.routes.provided import Diagnostics
 
 
 def node_settings(config: ServerConfig) -> NodeSettings:

@@ -1,9 +1,10 @@
 """Opens a node's storage, and builds its part in the cluster. Nothing else in a server depends on the kind of storage."""
 
 import logging
+import os
 import uuid
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from typing_extensions import override
 
@@ -15,7 +16,6 @@ from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
 from conclave.config.schema import ExternalStorage, RaftStorage, ServerConfig, Storage
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
-from conclave.server.directories import require_no_data_of_vault
 from conclave.server.options import StartFailed
 from conclave.server.recover import use_peers_file
 from conclave.server.settings import node_settings
@@ -32,6 +32,9 @@ if TYPE_CHECKING:
     from conclave.cluster.external.compaction import RecordCheck
 
 log = logging.getLogger(__name__)
+
+_FILES_OF_VAULT: Final = ("vault.db", "raft/raft.db", "core/_keyring", "core/_seal-config", "core/_master")
+"""Of its Raft storage, and of its file storage; OpenBao has the same."""
 
 
 class NodeStorage(Protocol):
@@ -133,6 +136,20 @@ def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
         raise StartFailed(
             f"the state in {directory} cannot be opened: {error}{_advice(config.storage, error)}"
         ) from error
+
+
+def require_no_data_of_vault(directory: Path) -> None:
+    """Check that a node would not start empty beside Vault's data. This changes nothing.
+
+    Raises:
+        StartFailed: it would.
+    """
+    found = next((name for name in _FILES_OF_VAULT if os.access(directory / name, os.F_OK)), None)
+    if found is not None and not os.access(directory / "state", os.F_OK):
+        raise StartFailed(
+            f"{directory} holds the data of Vault or OpenBao ({found}), which Conclave cannot run on; nothing was changed. "
+            "Set path to an empty directory, and move the data with `conclave operator import`"
+        )
 
 
 def _advice(storage: Storage, error: Exception) -> str:

@@ -18,7 +18,7 @@ from conclave.sdk.engine import Engine, Operation, Request, Response
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.system.lifecycle import Initialized, Lifecycle, NodeInfo, UnsafeOptions
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 from conclave.system.seals.choice import Seals
 from conclave.testing.replica import FakeReplica
 

@@ -20,14 +20,13 @@ Encrypted records don't compress, so they are stored as they are.
 
 Source: POSIX.1-1988 ustar, by way of `tarfile`'s headers.
 """
+# ruff: noqa: PLC0415  (tarfile and tempfile take 1 MB, and many nodes never handle a snapshot file)
 
 import hashlib
 import json
-import tarfile
-import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
@@ -37,13 +36,18 @@ from conclave.storage.snapshot.stored_gzip import Packer, Unpacker
 from conclave.storage.snapshot.stream import CHUNK_BYTES_MAX, Manifest, Pairs, Progress, Stream, advance
 from conclave.storage.state.store import StateReader
 
+if TYPE_CHECKING:
+    from tarfile import TarInfo
+
 META, STATE, SUMS, ENCRYPTED_SUMS = "meta.json", "state.bin", "SHA256SUMS", "SHA256SUMS.sealed"
 META_BYTES_MAX: Final = 1024 * 1024
 """Enough for several hundred servers."""
 SUMS_BYTES_MAX: Final = 4096
 TRAILER_BYTES_MAX: Final = 64 * 1024
 """Zeros at the end of a tar: two blocks here, up to a record of 10 KiB by other writers."""
-BLOCK_BYTES: Final = tarfile.BLOCKSIZE
+BLOCK_BYTES: Final = 512
+REGULAR_FILE: Final = b"0"
+"""The type flag in a member's header."""
 LENGTH_BYTES: Final = 4
 META_VERSION: Final = 1
 """The `Version` in `meta.json` of a state that every release can read; later states have their cluster version there."""
@@ -185,6 +189,8 @@ def _member(name: str, content: bytes) -> bytes:
 
 
 def _header(name: str, size: int) -> bytes:
+    import tarfile
+
     info = tarfile.TarInfo(name)
     info.size, info.mode = size, 0o600
     return info.tobuf(tarfile.GNU_FORMAT)  # ustar's, but for a size of 8 GiB and more
@@ -199,6 +205,8 @@ def _padding(size: int) -> bytes:
 
 def new_spool(directory: Path) -> IO[bytes]:
     """Return an unnamed temporary file with mode 0600, for an upload that is read twice."""
+    import tempfile
+
     return tempfile.TemporaryFile(dir=directory)
 
 
@@ -294,7 +302,7 @@ class _Archive:
 
     def __init__(self, source: IO[bytes]) -> None:
         self._unpacked = Unpacker(source)
-        self._next: tarfile.TarInfo | None = None  # a header that was read, and not consumed yet
+        self._next: TarInfo | None = None  # a header that was read, and not consumed yet
 
     def content(self, name: str, bytes_max: int) -> bytes:
         """Return a small member, which must be the next."""
@@ -334,12 +342,14 @@ class _Archive:
     def _enter(self, name: str) -> int:
         """Return the size of the next member, which must be this one."""
         found, self._next = self._next or self._header(), None
-        if found is None or found.name != name or found.type != tarfile.REGTYPE or found.size < 0:
+        if found is None or found.name != name or found.type != REGULAR_FILE or found.size < 0:
             raise Corrupt(f"snapshot: {name} is missing, or not where it should be")
         return found.size
 
-    def _header(self) -> tarfile.TarInfo | None:
+    def _header(self) -> "TarInfo | None":
         """Return the next member's header; None at the end."""
+        import tarfile
+
         block = self._exactly(BLOCK_BYTES)
         if not block.strip(b"\0"):
             return None

@@ -16,7 +16,7 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Declaration, Engine, Operation, Response
 from conclave.sdk.errors import PermissionDenied
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 from tests.clients import Client, client
 from tests.support.fakes import request_for
 

@@ -11,7 +11,7 @@ import conclave
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 
 EVERY_ENGINE: dict[str, type[Engine]] = {
     "sys": System,

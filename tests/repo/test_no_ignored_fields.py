@@ -13,7 +13,7 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine
 from conclave.sdk.fields.marks import IGNORED, check_marks, ignored, marked_fields
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 from tests.clients import client
 from tests.support.source import source_files
 

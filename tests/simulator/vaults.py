@@ -33,7 +33,7 @@ from conclave.storage.errors import WrongKey
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.overlay import Overlay
 from conclave.system.lifecycle import Lifecycle, NodeInfo
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 from tests.simulator.events import EventChecker
 from tests.simulator.mutations import replaced
 from tests.simulator.nodes import disturbances

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from conclave.core.login import tickets
 from conclave.core.routing.engines import ON_DEMAND
-from conclave.core.routing.mounts import Mount
+from conclave.core.routing.mounts import SYSTEM_PATH, Mount
 from conclave.core.state.mount_index import AREA_MOUNT_INDEX, SWEPT, view_of_mount
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.formats.durations import NANOSECONDS
@@ -87,7 +87,7 @@ class Sweeper:
         return 1 + len(uuids)
 
     def _add(self, view: StateView, mount: Mount | None) -> None:
-        if mount is None or _has_no_tickets(view, mount):
+        if mount is None or mount.path == SYSTEM_PATH or _has_no_tickets(view, mount):
             return
         if not view.is_loading(mount):  # otherwise, the next round finds it
             engine = view.engine_of(mount)

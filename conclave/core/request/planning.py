@@ -87,15 +87,16 @@ class Planner:
         if mount is None:
             return Plan(None, None, {}, location, rejection=partial(no_handler, location.path), may_leave=True)
         info = router.info(mount, view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
-        if view.is_loading(mount):
+        declared_path = relative_path.rstrip("/") if request.operation.is_listing else relative_path
+        part = view.engines_of(mount).part_for(mount.engine_key, declared_path)
+        if part is None and view.is_loading(mount):
             return _without_engine(location, info, NotLoaded(STILL_LOADING), is_loading=True)
         try:
-            engine = view.engines_of(mount).require(mount.engine_key)
+            engine = part or view.engines_of(mount).require(mount.engine_key)
         except NotLoaded as error:
             return _without_engine(location, info, error, is_missing=mount.engine_key not in view.engines_of(mount))
-        is_listing = request.operation.is_listing
         try:
-            match = engine.match(relative_path.rstrip("/") if is_listing else relative_path, request.operation)
+            match = engine.match(declared_path, request.operation)
         except UnsupportedOperation as error:
             unsupported = partial(UnsupportedOperation, *error.messages)
             return Plan(engine, None, {}, location, info, unsupported)

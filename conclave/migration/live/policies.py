@@ -12,7 +12,7 @@ from conclave.migration.live.objects import Copier
 from conclave.migration.live.values import ACCESSOR
 from conclave.migration.outcome import Outcome
 from conclave.system.importing.policies import enforceable
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 
 _POLICY: Final = declared_kinds(System)["policies/acl"]
 _VAULTS_OWN: Final = RESERVED | {"control-group"}

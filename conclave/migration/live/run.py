@@ -27,7 +27,7 @@ from conclave.migration.live.special import LEFTOVERS, OR_SNAPSHOT, RESTRICTED_B
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Refused, Remote
 from conclave.sdk.names import DEFAULT
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 
 _SYSTEM: Final = declared_kinds(System)
 _NAMESPACE: Final = structs.replace(

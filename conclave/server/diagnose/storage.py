@@ -18,10 +18,9 @@ from conclave.config.schema import ExternalStorage, RaftStorage, ServerConfig
 from conclave.server.diagnose import external_store
 from conclave.server.diagnose.machine import write_problem
 from conclave.server.diagnose.results import Result, Status
-from conclave.server.directories import require_no_data_of_vault
 from conclave.server.options import StartFailed
 from conclave.server.sockets import join_targets, node_addresses
-from conclave.server.storages import advice_on_corruption, lone_node_problem
+from conclave.server.storages import advice_on_corruption, lone_node_problem, require_no_data_of_vault
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.errors import StorageError, is_corruption

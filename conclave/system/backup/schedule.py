@@ -20,7 +20,6 @@ import contextlib
 import datetime as dt
 import logging
 import os
-import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
@@ -206,6 +205,8 @@ def require_space(directory: Path, wanted_bytes: int = 0) -> None:
     Raises:
         NoSpace: it does not.
     """
+    import shutil  # noqa: PLC0415  (only with a schedule; it brings compression libraries)
+
     disk = shutil.disk_usage(directory)
     reserved_bytes = min(DISK_RESERVE_BYTES, int(disk.total * RESERVED_PART))
     if disk.free < wanted_bytes + reserved_bytes:

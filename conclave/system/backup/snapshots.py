@@ -31,8 +31,6 @@ import asyncio
 import contextlib
 import logging
 import os
-import shutil
-import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from hashlib import blake2b
 from pathlib import Path
@@ -127,7 +125,7 @@ class Snapshots:
 
     def __init__(self, vault: "Vault", spool_directory: Path | None = None) -> None:
         self._vault = vault
-        self.spool_directory = spool_directory or Path(tempfile.gettempdir())
+        self.spool_directory = spool_directory or _temporary_directory()
         self._is_receiving = False
         self._open_files: set[SavedFile] = set()
         self._status = SnapshotStatus()
@@ -349,7 +347,14 @@ class Snapshots:
 
 def has_space(directory: Path, needed_bytes: int) -> bool:
     """Whether a disk can take this much, and still has its reserve."""
-    return shutil.disk_usage(directory).free >= DISK_RESERVE_BYTES + needed_bytes
+    disk = os.statvfs(directory)
+    return disk.f_bavail * disk.f_frsize >= DISK_RESERVE_BYTES + needed_bytes
+
+
+def _temporary_directory() -> Path:
+    import tempfile  # noqa: PLC0415  (only for a node in memory)
+
+    return Path(tempfile.gettempdir())
 
 
 def _barrier_of(reader: StateReader, keys: Keys) -> Barrier:

@@ -5,91 +5,32 @@ Most files are named after their paths. The others: `ceremonies.py` has generate
 `keyring.py` key-status and rotate; `tools.py` also wrapping and loggers; `inspection.py` raw; `usage.py` version-history and
 locked-users; `absent.py` Vault's features that this server lacks. `openapi.py` and `redaction.py` only build responses.
 
-For a new topic, add a file with a class of operations, and a line in the bases of `System`.
+For a new topic, add a file with a class of operations, and a line in the bases of `System` (`whole.py`).
 """
 
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from conclave.system.backup.snapshots import Snapshots
-from conclave.system.events.operations import EventOperations
 from conclave.system.lifecycle import Lifecycle
-from conclave.system.reports.operations import ReportOperations
 from conclave.system.reports.service import Reporting
-from conclave.system.routes.absent import AbsentOperations
-from conclave.system.routes.activity import ActivityOperations
-from conclave.system.routes.audit import AuditOperations
-from conclave.system.routes.billing import BillingOperations
-from conclave.system.routes.ceremonies import CeremonyOperations
-from conclave.system.routes.configuration import ConfigurationOperations, no_configuration
-from conclave.system.routes.explanations import ExplainOperations
 from conclave.system.routes.health import HealthOperations
-from conclave.system.routes.imports import ImportOperations
-from conclave.system.routes.inspection import Diagnostics, InspectionOperations
-from conclave.system.routes.keyring import KeyringOperations
-from conclave.system.routes.leases import LeaseOperations
-from conclave.system.routes.mfa import MfaOperations
-from conclave.system.routes.monitor import MonitorOperations, Watch, no_log
 from conclave.system.routes.mounts import MountOperations
-from conclave.system.routes.namespace_seals import NamespaceSealOperations
-from conclave.system.routes.namespaces import NamespaceLockOperations, NamespaceOperations
-from conclave.system.routes.passwords import PasswordOperations
-from conclave.system.routes.plugins import PluginOperations
 from conclave.system.routes.policies import PolicyOperations
-from conclave.system.routes.policy_checks import PolicyCheckOperations
-from conclave.system.routes.quotas import QuotaOperations
+from conclave.system.routes.provided import Diagnostics, Watch, no_configuration, no_log
 from conclave.system.routes.raft import RaftOperations
-from conclave.system.routes.rekeying import RekeyOperations
 from conclave.system.routes.seal import SealOperations
-from conclave.system.routes.search import SearchOperations
 from conclave.system.routes.snapshots import SnapshotOperations
-from conclave.system.routes.specs import SpecOperations
-from conclave.system.routes.telemetry import TelemetryOperations
-from conclave.system.routes.tools import ToolOperations
-from conclave.system.routes.usage import UsageOperations
-from conclave.system.webhooks.operations import WebhookOperations
 from conclave.system.webhooks.service import Webhooks
 
+WHOLE_SYSTEM: Final = "conclave.system.routes.whole:System"
 
-class System(
-    SealOperations,
-    RaftOperations,
-    HealthOperations,
-    KeyringOperations,
-    MountOperations,
-    ExplainOperations,
-    PolicyOperations,
-    PolicyCheckOperations,
-    LeaseOperations,
-    ToolOperations,
-    SpecOperations,
-    AuditOperations,
-    CeremonyOperations,
-    RekeyOperations,
-    UsageOperations,
-    WebhookOperations,
-    TelemetryOperations,
-    SnapshotOperations,
-    PasswordOperations,
-    QuotaOperations,
-    ConfigurationOperations,
-    InspectionOperations,
-    MonitorOperations,
-    MfaOperations,
-    PluginOperations,
-    AbsentOperations,
-    ActivityOperations,
-    BillingOperations,
-    NamespaceOperations,
-    NamespaceSealOperations,
-    NamespaceLockOperations,
-    SearchOperations,
-    EventOperations,
-    ReportOperations,
-    ImportOperations,
+
+class BasicSystem(
+    SealOperations, RaftOperations, HealthOperations, MountOperations, PolicyOperations, SnapshotOperations
 ):
-    """The engine of `sys/`.
+    """The state of `sys/`, and the operations that every node needs, including all that work while it is sealed.
 
     Args:
         lifecycle: of this node.
@@ -99,48 +40,6 @@ class System(
     """
 
     type = "system"
-    unlisted = (
-        "activation-flags",
-        "auth",
-        "billing/",
-        "capabilities",
-        "events/subscribe",
-        "experiments",
-        "generate-root",
-        "ha-status",
-        "import",
-        "internal/",
-        "leases",
-        "metrics",
-        "monitor",
-        "mounts",
-        "namespaces",
-        "plugins/",
-        "policies/acl",
-        "policies/detailed/",
-        "policies/explain",
-        "policy",
-        "raw",
-        "rekey",
-        "remount/",
-        "renew",
-        "reports/findings",
-        "revoke",
-        "rotate/recovery",
-        "rotate/root",
-        "seal",
-        "search",
-        "step-down",
-        "storage/raft/autopilot/state",
-        "storage/raft/configuration",
-        "storage/raft/demote",
-        "storage/raft/promote",
-        "storage/raft/remove-peer",
-        "storage/raft/snapshot",
-        "tools/",
-        "well-known",
-        "wrapping/",
-    )
     prefers_specific_patterns = True  # So the order of the bases does not matter.
 
     def __init__(

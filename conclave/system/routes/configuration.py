@@ -26,11 +26,6 @@ from conclave.sdk.fields.marks import HIDDEN, REQUESTED, read_with
 from conclave.sdk.hints import hints
 
 
-async def no_configuration(_subsystem: str) -> None:
-    """Reject a reload: a core without a server has no configuration."""
-    raise InvalidRequest("this server has no configuration to reload")
-
-
 class CorsFields(Struct):
     """The web pages that may send requests."""
 

@@ -34,6 +34,7 @@ from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
 from conclave.sdk.records import Records
+from conclave.system.routes.provided import Diagnostics
 
 AREAS: Final = frozenset(
     {
@@ -55,13 +56,6 @@ PROTECTED: Final = frozenset({f"{AREA_CLUSTER}/join-key", f"{AREA_CLUSTER}/autho
 """Keys by which nodes become members and sign certificates."""
 _TAGS: Final = frozenset({"root", "accessor", "uuid", "storage"})
 _ENCODINGS: Final = frozenset({"", "base64"})
-
-
-class Diagnostics(Struct, frozen=True):
-    """Which of these paths this server has."""
-
-    introspection: bool = False
-    raw_storage: bool = False
 
 
 class RawRead(Struct):

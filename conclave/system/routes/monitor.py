@@ -20,6 +20,7 @@ from conclave.sdk.engine import Context, Engine, Request, Response, operation
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
+from conclave.system.routes.provided import Watch
 
 LINES_MAX: Final = 4096
 """Lines that may wait for one client; further ones are dropped."""
@@ -33,9 +34,6 @@ _LEVELS: Final = {"trace": "trace", "debug": "debug", "info": "info", "notice": 
     "error": "error",
 }
 _FORMATS: Final = frozenset({"standard", "json"})
-
-Watch = Callable[[str, str, Callable[[str], object]], Callable[[], None]]
-"""Takes a level, a format and a callback for lines, which runs in the logging thread; returns a function that ends it."""
 
 
 class MonitorFields(Struct):
@@ -95,11 +93,6 @@ class LogStream:
             self._end()
             self._closed()
             self._closed = None
-
-
-def no_log(_level: str, _form: str, _take: Callable[[str], object]) -> Callable[[], None]:
-    """Reject: a core without a server has no log."""
-    raise InvalidRequest("this server has no log")
 
 
 def _address(request: Request) -> str:

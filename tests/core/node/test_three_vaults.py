@@ -29,7 +29,7 @@ from conclave.storage.wal.memory import MemoryLog
 from conclave.system.join import requests
 from conclave.system.join.requests import JoinFailed, JoinTarget
 from conclave.system.lifecycle import Lifecycle, NodeInfo
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 from conclave.system.unseal import opening
 from tests.clients import rejection
 from tests.core.node.test_steps import Users

@@ -20,7 +20,7 @@ from conclave.storage.barrier.seal import ROOT_KEY_KEY
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import snapshots
 from conclave.system.backup.snapshots import NOT_ALONE
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 from tests.clients import rejection
 from tests.support.fakes import FakeVault, on_loop, started_standby, started_vault, until
 from tests.system.snapshot_files import FORCE, restore, restoring_held_at, saved, saved_before, value, written

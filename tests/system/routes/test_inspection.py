@@ -5,7 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from conclave.system.routes.inspection import PROTECTED, Diagnostics
+from conclave.system.routes.inspection import PROTECTED
+from conclave.system.routes.provided import Diagnostics
 from tests.clients import Client, auth_of, client, is_done, rejection
 
 UNSUPPORTED = "NotFound: 1 error occurred:\n\t* unsupported path\n\n"

@@ -9,7 +9,7 @@ from standardwebhooks import Webhook
 
 from conclave.core.request.pipeline import SYSTEM_ENGINE
 from conclave.formats.address_rules import AddressRules
-from conclave.system.routes import System
+from conclave.system.routes.whole import System
 from tests.clients import Client, is_done
 from tests.support.fakes import data_of
 from tests.support.receivers import Received, Receiver

@@ -1,0 +1,27 @@
+"""What a server provides to `sys/`, and the defaults for a core without a server."""
+
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from conclave.sdk.errors import InvalidRequest
+
+Watch = Callable[[str, str, Callable[[str], object]], Callable[[], None]]
+"""Takes a level, a format and a callback for lines, which runs in the logging thread; returns a function that ends it."""
+
+
+class Diagnostics(Struct, frozen=True):
+    """Which of the paths of `inspection.py` this server has."""
+
+    introspection: bool = False
+    raw_storage: bool = False
+
+
+def no_log(_level: str, _form: str, _take: Callable[[str], object]) -> Callable[[], None]:
+    """Reject: a core without a server has no log."""
+    raise InvalidRequest("this server has no log")
+
+
+async def no_configuration(_subsystem: str) -> None:
+    """Reject a reload: a core without a server has no configuration."""
+    raise InvalidRequest("this server has no configuration to reload")

@@ -145,7 +145,9 @@ class Roster:
         return [peer for raft_id in changed if (peer := self.peer(raft_id, 0, now)) is not None]
 
     def is_settled(self, now: float, *, commit: int) -> bool:
-        """Tell whether every member is in contact, up to date, and votes if it may; as of the last `assess`."""
+        """Tell whether every member is in contact, up to date, recorded as it runs, and votes if it may."""
+        if self.changed_member() is not None or self.unrecorded_version(now):
+            return False
         return all(
             each.match >= commit
             and (each.is_voter or not each.may_vote)

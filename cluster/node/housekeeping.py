@@ -84,7 +84,9 @@ class Housekeeping:
         loop = asyncio.get_running_loop()
         self._tasks = [
             loop.create_task(self._repeat(self._check_leadership, self._pause), name="leadership housekeeping"),
-            loop.create_task(self._repeat(self._check_members, self._pause), name="membership housekeeping"),
+            loop.create_task(
+                self._repeat(self._check_members, self._pause_until_awake), name="membership housekeeping"
+            ),
             loop.create_task(self._repeat(self._check_log, _slow_pause), name="log housekeeping"),
             loop.create_task(self._repeat(self._renewal.attempt, _slow_pause), name="certificate renewal"),
         ]
@@ -115,6 +117,10 @@ class Housekeeping:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(SLOW_ROUND_SECONDS):
                 await self._is_awake.wait()
+
+    async def _pause_until_awake(self) -> None:
+        await asyncio.sleep(ROUND_SECONDS)
+        await self._is_awake.wait()
 
     def _may_rest(self, now: float) -> bool:
         """Tell whether nothing was committed since the last check, and a leader has no member to look after."""

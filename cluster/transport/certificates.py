@@ -15,6 +15,7 @@ Algorithms: ECDSA on P-256 with SHA-256 (FIPS 186-5); X.509 as in RFC 5280.
 """
 
 import datetime as dt
+import functools
 import ssl
 from typing import Any, Final
 
@@ -77,8 +78,13 @@ def is_authority_key(authority_pem: bytes, authority_key_pem: bytes) -> bool:
 
 def is_due(certificate_pem: bytes, validity: dt.timedelta, now: dt.datetime) -> bool:
     """Tell whether a certificate has less than half of `validity` left, or is valid for longer than new ones are."""
-    left = x509.load_pem_x509_certificate(certificate_pem).not_valid_after_utc - now
+    left = _expiry(certificate_pem) - now
     return left < validity / 2 or left > validity + CLOCK_SKEW
+
+
+@functools.lru_cache(maxsize=1)  # a node asks about its own certificate every second
+def _expiry(certificate_pem: bytes) -> dt.datetime:
+    return x509.load_pem_x509_certificate(certificate_pem).not_valid_after_utc
 
 
 def check_issued(

@@ -2,7 +2,7 @@
 
 Most are read on demand. The leader updates two of them every second: the number of leases, and the time since the last
 contact of each member. It counts leases in the table of expiry, a few at a time. The longer a count takes, the longer the
-pause after it, so counting uses only a small part of one core.
+pause after it, so counting uses only a small part of one core. Without a commit, nothing is counted again.
 """
 
 import asyncio
@@ -119,14 +119,16 @@ class Gauges:
         self._vault.spawn(self._run(self._vault.active_since_ns))
 
     async def _run(self, since_ns: int | None) -> None:
-        count_again_seconds = 0.0
+        count_again_seconds, counted_index = 0.0, -1
         while self._vault.active_since_ns == since_ns:
             for peer in self._others():
                 if peer.last_contact_seconds:
                     self._metrics.raft_last_contact.observe(peer.last_contact_seconds * 1e3)
-            self._count_irrevocable()
-            began_seconds = time.monotonic()
-            if began_seconds >= count_again_seconds:
+            began_seconds, index = time.monotonic(), self._vault.store.overlay.applied_index
+            if index != counted_index:
+                self._count_irrevocable()
+            if index != counted_index and began_seconds >= count_again_seconds:
+                counted_index = index
                 try:
                     self._metrics.num_leases.set(await self.count_leases())
                 except StorageError as error:

@@ -11,7 +11,7 @@ from conclave.cluster.replica import NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.persistence import Append, Done, Job
 from conclave.cluster.replication.proposals import BATCH_SECONDS_MAX
-from conclave.cluster.timing import ELECTION_TICKS, READ_LEASE_TICKS
+from conclave.cluster.timing import ELECTION_TICKS, READ_LEASE_TICKS, SLEEP_TICKS_MAX
 from conclave.cluster.transport.frames import Channel, Frame, Messages
 from tests.cluster.cluster_of_nodes import Cluster, Member, commit, until
 
@@ -31,6 +31,23 @@ def test_a_follower_that_was_stalled_itself_waits_longer_before_it_campaigns() -
         assert driver._raft.handicap_ticks == ELECTION_TICKS
         await until(lambda: driver._raft.handicap_ticks == 0)  # the leader was heard again
         assert cluster.leader.node.node_state is NodeState.LEADER
+        await cluster.stop()
+
+    asyncio.run(play())
+
+
+def test_an_idle_cluster_sleeps_through_ticks_and_rests_until_it_changes() -> None:
+    async def play() -> None:
+        cluster = await Cluster().found("a", "b", "c")
+        part = cluster.leader.node._part
+        assert part is not None
+
+        await until(lambda: driver_of(cluster.followers[0])._ticks_until_due() == SLEEP_TICKS_MAX)
+        await until(lambda: not part.housekeeping._is_awake.is_set())
+        part.driver.resign()
+
+        assert part.housekeeping._is_awake.is_set()
+        assert part.driver._ticks_until_due() == 1
         await cluster.stop()
 
     asyncio.run(play())

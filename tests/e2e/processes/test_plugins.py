@@ -24,6 +24,23 @@ LIBRARIES = {
     "pyrad",
     "redis",
 }
+ON_DEMAND = {
+    "conclave.api.ui",
+    "conclave.cluster.external",
+    "conclave.engines.identity",
+    "conclave.formats.gotemplate",
+    "conclave.sdk.connectors.http_client",
+    "conclave.server.self_init.procedure",
+    "conclave.system.routes.whole",
+    "conclave.workers",
+    "http.client",
+    "importlib.metadata",
+    "starlette",
+    "tarfile",
+    "tempfile",
+    "uvicorn",
+}
+"""Each of these would cost an idle node between 0.2 and 3 MB."""
 TRACER = """\
 import atexit, os, sys
 atexit.register(lambda: open(os.environ["MODULES"], "w").write(" ".join(sys.modules)))
@@ -60,6 +77,23 @@ def run(node, *arguments, **variables):
     given = environment(node.directory, VAULT_ADDR=node.address, **node.more_environment | variables)
     done = subprocess.run(conclave(*arguments), env=given, capture_output=True, text=True, check=False, timeout=60)
     return done.returncode, done.stdout + done.stderr
+
+
+def test_a_node_that_serves_secrets_imports_nothing_that_waits_for_its_first_use(nodes, site):
+    node, listed = nodes.nodes[0], site / "modules"
+    (site / "sitecustomize.py").write_text(TRACER)
+    node.more_environment |= {"MODULES": str(listed), "VAULT_PLUGINS": "", "VAULT_WORKERS": "1"}
+    configure(node, "ui = true\n")
+    node.start()
+    nodes.initialize()
+
+    assert node.request("POST", "sys/mounts/kv", {"type": "kv-v2"}, nodes.token)[0] == 204
+    assert node.request("PUT", "sys/policies/acl/p", {"policy": "# none"}, nodes.token)[0] in (200, 204)
+    assert node.request("POST", "auth/token/create", {"policies": ["p"]}, nodes.token)[0] == 200
+    assert node.request("POST", "kv/data/a", {"data": {"b": "c"}}, nodes.token)[0] == 200
+    node.end(signal.SIGTERM)
+
+    assert ON_DEMAND & set(listed.read_text().split()) == set()
 
 
 def test_an_idle_node_imports_no_unmounted_engine_and_no_library_of_a_provider(nodes, site):

@@ -443,11 +443,11 @@ class Driver:
 
     def receive(self, peer: int, messages: Iterable[Message]) -> None:
         """Handle a peer's messages; drop those that it may not send, or that have another sender."""
-        self.ticker.catch_up()
         if self.is_halted:
             return
         for message in messages:
             if message.source == peer and message.kind in _FROM_NETWORK and not self._settle_read(message):
+                self.ticker.catch_up()
                 self._inbox.append(message)
                 self.schedule()
 

@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from conclave.api import downloads
+from conclave.api import connection, downloads
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied, RequestError
+from conclave.sdk.registry import Registry
 from tests.api.conftest import Served
 
 GET = b"GET /v1/sys/storage/raft/snapshot HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -145,6 +146,38 @@ def test_an_upload_may_be_longer_than_any_other_body(serve: Callable[..., Any]) 
     length, response = serve(scenario, max_request_size=1000)
 
     assert length == 100_000
+    assert response.startswith(b"HTTP/1.1 204 ")
+
+
+def test_an_upload_waits_for_the_import_of_the_bridge_while_other_requests_are_served(serve, monkeypatch):
+    imported = asyncio.Event()
+
+    class Slow(Registry):
+        def is_loading(self, _name):
+            return not imported.is_set()
+
+        async def load(self, _name):
+            await imported.wait()
+
+    monkeypatch.setattr(connection, "_BRIDGES", Slow({"asgi": "conclave.api.asgi_bridge:AsgiBridge"}))
+    size = 4 * connection.PIPELINED_BYTES_MAX
+
+    async def scenario(served):
+        async with served.connect() as client, served.connect() as other:
+            client.send(POST + b"Content-Length: %d\r\n\r\n" % size + b"x" * size)
+            other.send(b"GET /v1/a HTTP/1.1\r\nHost: a\r\n\r\n")
+            meanwhile = await other.receive()
+            served.vault.holds = True
+            imported.set()
+            await served.until(lambda: served.vault.waiting)
+            length = sum([len(piece) async for piece in served.vault.requests[-1].upload])
+            served.vault.waiting[0](Response())
+            return meanwhile, length, await client.receive()
+
+    meanwhile, length, response = serve(scenario)
+
+    assert meanwhile.startswith(b"HTTP/1.1 200 ")
+    assert length == size
     assert response.startswith(b"HTTP/1.1 204 ")
 
 

@@ -15,13 +15,13 @@ from typing import Final, Protocol
 LARGE_NAMES: Final = 256
 """The size from which the names of a directory are cached."""
 READ_AT_ONCE: Final = 256
-"""Records decrypted in one step: about a millisecond."""
+"""Records decrypted in one step: one to three milliseconds."""
 SCANNED_AT_ONCE: Final = 1024
 """Storage keys fetched in one step."""
 CHUNK_NAMES_MAX: Final = 1024
 """The most names that an insertion or a deletion moves."""
 SCATTERED_NAMES_MAX: Final = 131_072
-"""Cached names lie in memory in the order of their hashes, so encoding them in their own order takes ten times as long: up to
+"""Cached names lie in memory in the order of their hashes, so encoding them in their own order is slow: up to
 40 ms for this many. A longer page is copied in steps, so that its encoding cannot delay heartbeats until an election."""
 COPIED_AT_ONCE: Final = 4096
 UNREAD_SPARE: Final = 4096

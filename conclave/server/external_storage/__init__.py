@@ -1,4 +1,4 @@
-"""Opens an external store and the cache of a node on it. Only such a node imports this module."""
+"""Opens an external store and the cache of a node on it; `measured_store.py` times its calls. Raft needs neither."""
 
 import logging
 from pathlib import Path
@@ -14,7 +14,7 @@ from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.config.addresses import Addresses
 from conclave.config.schema import EtcdStorage, ExternalStorage, PostgreSqlStorage
 from conclave.server.directories import CacheDirectory
-from conclave.server.measured_store import MeasuredStore
+from conclave.server.external_storage.measured_store import MeasuredStore
 from conclave.server.options import StartFailed
 from conclave.storage.errors import StorageError
 from conclave.storage.state.store import LmdbState, StateStore

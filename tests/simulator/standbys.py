@@ -148,7 +148,8 @@ def play(seed: int, *, play_seconds: float = PLAY_SECONDS, trace: Callable[[str]
     except (Broken, Stuck) as error:
         failure = str(error)
     writes, simulated_ms = world.happened["committed"], 1000 * world.loop.world_time()
-    return Played(seed, failure, world.hash, simulated_ms, writes, 0, 0, dict(world.happened), option="--standbys ")
+    leaders = len(set(world.checked_in.values()))
+    return Played(seed, failure, world.hash, simulated_ms, writes, 0, leaders, dict(world.happened), "--standbys ")
 
 
 async def _story(world: StandbyWorld, play_seconds: float) -> None:

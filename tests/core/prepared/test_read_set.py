@@ -118,3 +118,14 @@ def test_an_area_that_is_no_longer_watched_counts_as_just_changed():
     apply(overlay, put(OTHER * 2))
 
     assert [holds(check, ReadSet(index, areas={AREA})) for index in (1, 2)] == [False, True]
+
+
+def test_one_refused_check_is_enough_to_watch_all_its_areas():
+    overlay = filled(Overlay)
+    check = ReadSetCheck(overlay)
+    areas = {number.to_bytes(16) for number in range(3)}
+    assert not holds(check, ReadSet(0, areas=areas))
+
+    apply(overlay, put(OTHER * 2))
+
+    assert holds(check, ReadSet(1, areas=areas))

@@ -14,7 +14,7 @@ from conclave.core.request import outcomes
 from conclave.core.state.view import Limits
 from conclave.sdk.auth import identity_provider
 from conclave.sdk.engine import Operation, Response
-from conclave.sdk.errors import InvalidRequest, NotFound, Redirected
+from conclave.sdk.errors import InvalidRequest, NotFound, Redirected, Sealed, Unavailable
 from conclave.testing.events import Recorder
 from tests.clients import auth_of, rejection
 from tests.support.fakes import data_of, on_loop, request_for, started_standby, started_vault, until
@@ -164,6 +164,33 @@ async def test_a_token_that_is_revoked_meanwhile_writes_nothing():
         assert "permission denied" in rejection(await nodes.start(token=token))
         assert nodes.sent == REDONE
         assert isinstance(await nodes.leader.read(PATH), NotFound)
+
+
+@pytest.mark.parametrize(
+    ("change", "error"), [("sys/namespaces/team/seal", Sealed), ("sys/namespaces/api-lock/lock/team", Unavailable)]
+)
+@on_loop
+async def test_a_namespace_that_is_closed_meanwhile_takes_no_write(change, error):
+    async with pair() as nodes:
+        made = await nodes.leader.write("sys/namespaces/team", {"seal": 'seal "shamir" { shares = 1 threshold = 1 }'})
+        await nodes.leader.write("sys/namespaces/team/unseal", {"key": data_of(made)["key_shares"][0]})
+        await nodes.leader.write("team/sys/mounts/kv", {"type": "kv"})
+        nodes.standby.pipeline.namespace_keys.update(nodes.leader.pipeline.namespace_keys)
+        nodes.meanwhile = lambda: nodes.leader.write(change)
+
+        assert isinstance(await nodes.start("team/kv/a"), error)
+        assert nodes.sent == REDONE
+
+
+@on_loop
+async def test_a_standby_that_is_sealed_with_an_open_batch_forwards_its_writes():
+    async with pair() as nodes:
+        writes = [nodes.start(f"secret/data/k{number}") for number in range(3)]
+
+        nodes.standby.vault.seal()
+
+        assert [data_of(each)["version"] for each in await asyncio.gather(*writes)] == [1, 1, 1]
+        assert nodes.sent == 3 * FORWARDED
 
 
 @on_loop

@@ -187,14 +187,14 @@ def test_a_leader_with_a_lease_answers_a_follower_s_read_without_an_iteration(mo
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader, follower, driver = cluster.leader, cluster.followers[0].raft_id, driver_of(cluster.leader)
-        await until(lambda: leader.node.has_read_lease() and not driver._is_scheduled)
+        await until(lambda: leader.node.has_read_lease() and not driver._inbox)
         sent = sent_by(driver, monkeypatch)
 
         driver.receive(follower, [Message(MessageKind.READ_INDEX, leader.raft_id, follower, sequence=7)])
 
         kind, index = MessageKind.READ_INDEX_RESPONSE, driver.commit_index
         assert sent[-1] == Message(kind, follower, leader.raft_id, driver.term, index=index, sequence=7)
-        assert not driver._is_scheduled
+        assert not driver._inbox
         await cluster.stop()
 
     asyncio.run(play())

@@ -16,8 +16,10 @@ can be outdated, which leads to four rules:
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Final
 
+from msgspec import structs
 from typing_extensions import override
 
 from conclave.cluster.errors import JoinRejected, NotLeader, SignedAddressRejected
@@ -25,7 +27,7 @@ from conclave.cluster.membership.join import check_address
 from conclave.cluster.membership.records import MembershipRecord
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.raft import MessageKind
-from conclave.cluster.replica import NodeState
+from conclave.cluster.replica import LogPosition, NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from conclave.cluster.transport.frames import (
@@ -221,8 +223,9 @@ class Links(Receiver):
     def _dispatch(self, peer: int, frame: Frame, reply: Reply) -> None:
         match frame:
             case Forward():
-                self._rpcs.serve(frame, reply, self._handler_for(peer, frame))
+                self._rpcs.serve(frame, partial(self._reply_to_rpc, reply), self._handler_for(peer, frame))
             case ForwardReply():
+                self._driver.learn_commit(LogPosition(frame.applied_term, frame.applied_index))
                 self._rpcs.response_received(peer, frame)
             case Announce():
                 self._announced(peer, frame)
@@ -230,6 +233,10 @@ class Links(Receiver):
                 self._chunk_requested(peer, frame, reply)
             case _:
                 log.debug("an unexpected frame", extra={"peer": peer})
+
+    def _reply_to_rpc(self, reply: Reply, response: ForwardReply) -> None:
+        applied = self._driver.last_applied
+        reply(structs.replace(response, applied_index=applied.index, applied_term=applied.term))
 
     def _announced(self, peer: int, announce: Announce) -> None:
         member = self._roster.record.member(peer)

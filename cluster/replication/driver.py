@@ -222,6 +222,11 @@ class Driver:
         return self._applied.index
 
     @property
+    def last_applied(self) -> LogPosition:
+        """The position of that entry."""
+        return LogPosition(self._applied.term, self._applied.index)
+
+    @property
     def record(self) -> MembershipRecord:
         """The members of the cluster, as of the last applied entry."""
         return self._applied.record
@@ -450,6 +455,14 @@ class Driver:
                 self.ticker.catch_up()
                 self._inbox.append(message)
                 self.schedule()
+
+    def learn_commit(self, position: LogPosition) -> None:
+        """Handle a peer's word that an entry is committed. It counts only if this node follows, and has that very entry."""
+        raft_log = self._raft.log
+        is_news = position.index > raft_log.committed and raft_log.matches(position.index, position.term)
+        if is_news and self._raft.role is Role.FOLLOWER and not self.is_halted:
+            raft_log.commit_to(position.index)
+            self.schedule()
 
     def schedule(self) -> None:
         """Run an iteration after everything that is already scheduled on the event loop."""

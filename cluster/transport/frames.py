@@ -112,11 +112,18 @@ class Forward(Struct, array_like=True, frozen=True):
 
 
 class ForwardReply(Struct, array_like=True, frozen=True):
-    """The response to a FORWARD, on the same connection."""
+    """The response to a FORWARD, on the same connection.
+
+    Attributes:
+        applied_index, applied_term: of the sender's last applied entry, with Raft; 0 from older versions. So the requester
+            learns that its write is committed without another frame.
+    """
 
     request_id: int
     outcome: Outcome
     body: bytes = b""
+    applied_index: int = 0
+    applied_term: int = 0
 
 
 class Announce(Struct, array_like=True, frozen=True):

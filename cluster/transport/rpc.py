@@ -13,12 +13,13 @@ from typing import Final
 
 from conclave.cluster.errors import ClusterError, NotLeader, Unreachable
 from conclave.cluster.transport.frames import Forward, ForwardReply, Frame, Outcome, Service
-from conclave.cluster.transport.tls import Reply
 
 log = logging.getLogger(__name__)
 
 SERVED_MAX: Final = 4096
 """Requests served at the same time; further ones are told to retry."""
+
+Respond = Callable[[ForwardReply], object]
 
 
 class Rpcs:
@@ -89,7 +90,7 @@ class Rpcs:
 
     # -- serving --
 
-    def serve(self, request: Forward, reply: Reply, handler: Callable[[bytes], Awaitable[bytes]] | None) -> None:
+    def serve(self, request: Forward, reply: Respond, handler: Callable[[bytes], Awaitable[bytes]] | None) -> None:
         """Serve a request with `handler`; None rejects it unread, because this node does not lead that term."""
         if handler is None or len(self._serving) >= SERVED_MAX:
             reply(ForwardReply(request.request_id, Outcome.NOT_LEADER))
@@ -107,7 +108,7 @@ class Rpcs:
         await asyncio.gather(*serving, return_exceptions=True)
 
 
-async def _serve(request: Forward, reply: Reply, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
+async def _serve(request: Forward, reply: Respond, handler: Callable[[bytes], Awaitable[bytes]]) -> None:
     try:
         body = await handler(request.body)
     except ClusterError as error:

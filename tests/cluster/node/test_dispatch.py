@@ -145,7 +145,7 @@ def test_a_question_for_another_term_is_not_looked_at() -> None:
         question = Forward(7, leader.node.term - 1, Service.APPLICATION, b"")
         heard = tell(cluster, leader, follower.raft_id, question)
 
-        assert heard.frames == [ForwardReply(7, Outcome.NOT_LEADER)]
+        assert heard.frames == [ForwardReply(7, Outcome.NOT_LEADER, b"", *leader.machine.applied)]
         await cluster.stop()
 
     asyncio.run(play())

@@ -4,10 +4,11 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
+from msgspec import structs
 
 from conclave.cluster.errors import NoQuorum
-from conclave.cluster.raft import Message, MessageKind, ProgressState
-from conclave.cluster.replica import NodeState
+from conclave.cluster.raft import Entry, Message, MessageKind, ProgressState
+from conclave.cluster.replica import LogPosition, NodeState
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.persistence import Append, Done, Job
 from conclave.cluster.replication.proposals import BATCH_SECONDS_MAX
@@ -236,6 +237,53 @@ def test_a_follower_takes_no_read_index_of_an_earlier_term(monkeypatch: pytest.M
             )
 
         assert read.result() == driver.term
+        await cluster.stop()
+
+    asyncio.run(play())
+
+
+def test_the_response_to_an_rpc_tells_a_follower_what_is_committed(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play() -> None:
+        cluster = await Cluster().found("a", "b", "c")
+        leader, follower = cluster.leader, cluster.followers[0]
+        send = driver_of(leader)._send
+
+        def without_commits(peer: int, channel: Channel, frame: Frame) -> bool:
+            assert isinstance(frame, Messages)
+            return send(peer, channel, Messages([structs.replace(message, commit=0) for message in frame.messages]))
+
+        async def write(body: bytes, _sender: str) -> bytes:
+            await commit(leader, body)
+            await until(lambda: driver_of(follower).last_entry == driver_of(leader).last_entry)
+            return b""
+
+        monkeypatch.setattr(driver_of(leader), "_send", without_commits)
+        leader.node.serve(write)
+
+        await follower.node.call_leader(b"forwarded", timeout_seconds=10)
+
+        await until(lambda: b"forwarded" in follower.machine.datas)
+        assert b"forwarded" not in cluster.followers[1].machine.datas
+        await cluster.stop()
+
+    asyncio.run(play())
+
+
+def test_the_commit_of_an_entry_that_a_follower_lacks_counts_for_nothing() -> None:
+    async def play() -> None:
+        cluster = await Cluster().found("a", "b", "c")
+        follower, driver = cluster.followers[0], driver_of(cluster.followers[0])
+        last, leader = driver.last_entry, cluster.leader.raft_id
+        entry = Entry(last.term, last.index + 1, data=b"uncommitted")
+        append = Message(
+            MessageKind.APPEND, follower.raft_id, leader, last.term, last.term, last.index, entries=(entry,)
+        )
+        driver._raft.step(append)
+
+        driver.learn_commit(LogPosition(entry.term + 1, entry.index))
+        driver.learn_commit(LogPosition(entry.term, entry.index + 1))
+
+        assert driver.commit_index < entry.index == driver.last_entry.index
         await cluster.stop()
 
     asyncio.run(play())

@@ -41,7 +41,7 @@ GOLDEN: list[tuple[Frame, str]] = [
     (Welcome(1, b"i"), "000000070102" + "9201c40169"),
     (Messages([]), "000000040103" + "9190"),
     (Forward(1, 2, Service.MEMBERSHIP, b"b"), "000000090104" + "94010201c40162"),
-    (ForwardReply(1, Outcome.NOT_LEADER, b"b"), "000000080105" + "930101c40162"),
+    (ForwardReply(1, Outcome.NOT_LEADER, b"b", 7, 3), "0000000a0105" + "950101c401620703"),
     (
         Announce("n", "c:1", "http://a", "v", "h", None, 1, 2, 3),
         "0000002c0106" + "9fa16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c2",
@@ -69,6 +69,13 @@ OLDER = [
 @pytest.mark.parametrize("written", OLDER)
 def test_a_frame_of_an_older_version_has_the_defaults_of_what_it_does_not_say(written: str) -> None:
     assert decoded(bytes.fromhex(written)) == Announce("n", "c:1", "http://a", "v", "h", None, 1, 2, 3)
+
+
+def test_a_response_of_an_older_version_names_no_applied_entry() -> None:
+    decoder = Decoder(100)
+    decoder.feed(bytes.fromhex("000000080105" + "930101c40162"))
+
+    assert decoder.next() == ForwardReply(1, Outcome.NOT_LEADER, b"b", 0, 0)
 
 
 def test_a_frame_of_a_newer_version_may_have_fields_that_are_not_known_here() -> None:

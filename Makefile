@@ -156,8 +156,9 @@ test-setup: tools ## run the set-up tutorial on three machines
 	tests/e2e/deploy/setup
 
 ##@ Measure (all but the first two also update docs/reference/performance.md)
-.PHONY: bench bench-check bench-standby bench-idle bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-barrier bench-namespaces bench-search bench-lists bench-import bench-agent bench-signer bench-stores bench-events stress
+.PHONY: bench bench-check bench-goals bench-distance bench-standby bench-idle bench-peer bench-failover bench-engines bench-workers bench-growth bench-floors bench-barrier bench-namespaces bench-search bench-lists bench-import bench-agent bench-signer bench-stores bench-events stress
 
+WITH_VAULT = PATH="$$(scripts/programs vault vault=2.0.1):$$PATH"
 SOME_OR_RECORD = $(if $(FIGURES),--operations $(FIGURES),--record)
 # A missed goal fails the target, but its figures are on the page.
 THEN_PAGES = $(1); status=$$?; $(BIN)/python -m bench.pages && exit $$status
@@ -169,6 +170,15 @@ bench: tools ## measure each layer and each operation
 bench-check: tools ## fail if a layer has become slower
 	$(BIN)/python -m bench.check
 
+bench-goals: tools ## compare the headline operations with Vault and OpenBao; fail if a goal is missed (FIGURES)
+	scripts/bench --help >/dev/null
+	$(call THEN_PAGES,$(WITH_VAULT) $(BIN)/python -m bench.comparisons.goals $(SOME_OR_RECORD))
+
+bench-distance: tools ## compare with Vault and OpenBao, with 1 ms between the nodes (FIGURES)
+	scripts/bench --help >/dev/null
+	$(WITH_VAULT) $(BIN)/python -m bench.comparisons.distance $(SOME_OR_RECORD)
+	$(BIN)/python -m bench.pages
+
 bench-standby: tools ## compare the leader's CPU for writes through a standby with the last release's; fail if a goal is missed (FIGURES)
 	scripts/bench --help >/dev/null
 	$(call THEN_PAGES,$(BIN)/python -m bench.comparisons.standby $(SOME_OR_RECORD))
@@ -176,9 +186,9 @@ bench-standby: tools ## compare the leader's CPU for writes through a standby wi
 bench-idle: tools ## compare a node's start, idle memory and idle CPU with the last release's; fail if a goal is missed
 	$(call THEN_PAGES,$(BIN)/python -m bench.idle --record)
 
-bench-peer: tools ## compare requests and restarts with OpenBao
-	scripts/bench --record --peer
-	scripts/bench --record --peer --large
+bench-peer: tools ## compare the other requests, and restarts, with Vault and OpenBao
+	$(WITH_VAULT) scripts/bench --record --peer
+	$(WITH_VAULT) scripts/bench --record --peer --large
 	$(BIN)/python -m bench.pages
 
 bench-failover: tools ## measure each kind of failover (ROUNDS)
@@ -240,7 +250,7 @@ bench-signer: tools ## compare Kubernetes' token requests with the signer and wi
 
 bench-stores: tools ## compare with Vault on PostgreSQL and etcd, and start nodes with 1,000,000 secrets
 	scripts/servers wrk
-	PATH="$$(scripts/programs vault vault=2.0.1):$$PATH" $(BIN)/python -m bench.stores --record
+	$(WITH_VAULT) $(BIN)/python -m bench.stores --record
 	$(BIN)/python -m bench.pages
 
 bench-events: tools ## measure events, read times and the audit chain; fail if a figure exceeds its limit (FIGURES)

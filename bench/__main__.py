@@ -1,6 +1,6 @@
-"""Measure layers, operations and events, optionally beside OpenBao. Without arguments: all of them, on three nodes.
+"""Measure layers, operations and events, optionally beside the peers. Without arguments: all of them, on three nodes.
 
---peer                  operations and events, alternating with a three-node OpenBao
+--peer                  operations and events, alternating with Vault (on the PATH) and OpenBao
 --peer --large          the same for those with 100,000 secrets or leases, which take minutes to create
 --layers barrier,log    some layers
 --operations read       operations whose name contains a word
@@ -19,20 +19,22 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from bench.comparisons.goals import GOALS
+from bench.comparisons.running import require_peers
 from bench.harness.figures import Figure
 from bench.harness.nodes import (
     CONCLAVE,
     DEFAULT,
     DEFAULT_WORKERS,
     ONE_WORKER,
-    OPENBAO,
+    PEERS,
     Cluster,
     Program,
     temporary_cluster,
     temporary_clusters,
 )
 from bench.harness.preparing import Setting, prepare
-from bench.reporting import results, terminal
+from bench.reporting import requests_page, results, terminal
 from bench.reporting.flame import BESIDE_SECONDS, record
 from bench.suite.events import fail_over, restart_on_other_ports, unseal
 from bench.suite.floors import floors
@@ -76,7 +78,7 @@ def main() -> int:
 
 def _arguments() -> argparse.Namespace:
     parser = results.new_parser("bench", __doc__)
-    parser.add_argument("--peer", action="store_true", help="beside OpenBao, in alternating rounds")
+    parser.add_argument("--peer", action="store_true", help="beside Vault and OpenBao, in alternating rounds")
     parser.add_argument("--large", action="store_true", help="only: operations and events on large data sets")
     parser.add_argument("--earlier", default="", metavar="PROGRAM", help="another build in the same rounds; not stored")
     parser.add_argument("--layers", default="", help=f"only: some of {','.join(LAYERS)}")
@@ -101,6 +103,8 @@ def _arguments() -> argparse.Namespace:
     is_for_page = arguments.peer or arguments.floors or arguments.growth or arguments.stress is not None
     if arguments.record and (not is_for_page or arguments.layers or arguments.operations or arguments.stress):
         parser.error("--record needs a complete run of --peer, --floors, --growth or --stress")
+    if arguments.peer:
+        require_peers(parser)
     return arguments
 
 
@@ -158,15 +162,22 @@ def _measure_suite(arguments: argparse.Namespace) -> dict[str, Any]:
     if arguments.operations or not arguments.layers:
         figures |= _measure_clusters(arguments)
         print(terminal.of_operations(figures["operations"]).as_text(), end="\n\n")
+        if arguments.peer:
+            print(requests_page.rates(requests_page.comparisons(figures["operations"])).as_text(), end="\n\n")
     return figures
 
 
-def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
+def _chosen(arguments: argparse.Namespace) -> list[Operation]:
     if arguments.operations:
-        chosen = [each for each in OPERATIONS if arguments.operations in each.name]
-    else:
-        chosen = [each for each in OPERATIONS if (each.setting is Setting.STOCKED) == arguments.large]
-    programs = [DEFAULT, OPENBAO] if arguments.peer else [DEFAULT]
+        return [each for each in OPERATIONS if arguments.operations in each.name]
+    recorded_elsewhere = [goal.operation for goal in GOALS.values()] if arguments.record else []
+    fitting = (each for each in OPERATIONS if (each.setting is Setting.STOCKED) == arguments.large)
+    return [each for each in fitting if each not in recorded_elsewhere]
+
+
+def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
+    chosen = _chosen(arguments)
+    programs = [DEFAULT, *PEERS] if arguments.peer else [DEFAULT]
     earlier = [Program(EARLIER, (arguments.earlier, "server"), DEFAULT_WORKERS)] if arguments.earlier else []
     figures: dict[str, Any] = {}
     measured: list[Measured] = []
@@ -174,12 +185,12 @@ def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
         here = [operation for operation in chosen if operation.setting is setting]
         if not here:
             continue
-        default = [ONE_WORKER] if arguments.peer and any(each in MAIN_OPERATIONS for each in here) else []
+        one_worker = [ONE_WORKER] if arguments.peer and any(each in MAIN_OPERATIONS for each in here) else []
         with temporary_clusters(
-            programs + default + earlier, arguments.base_port, has_tls=setting is Setting.TLS
+            programs + one_worker + earlier, arguments.base_port, has_tls=setting is Setting.TLS
         ) as clusters:
             if setting is Setting.PLAIN:
-                figures["idle"] = measure_idle(clusters[: len(programs + default)], IDLE_SECONDS)
+                figures["idle"] = measure_idle(clusters[: len(programs + one_worker)], IDLE_SECONDS)
             measured += _measure_operations(here, clusters, arguments)
             if setting is Setting.PLAIN:
                 figures["pauses"] = [measure_pauses(clusters[0])]

@@ -1,12 +1,13 @@
 """What the comparisons share: their arguments, and the rounds on a cluster of each program."""
 
 import argparse
+import shutil
 import sys
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 from typing import Final
 
-from bench.harness.nodes import Host, Program, temporary_clusters
+from bench.harness.nodes import PEERS, Host, Program, temporary_clusters
 from bench.harness.preparing import Setting, prepare
 from bench.reporting import results
 from bench.suite.operations import Measured, Operation, measure
@@ -40,6 +41,13 @@ def parse(parser: argparse.ArgumentParser) -> argparse.Namespace:
     if arguments.record and set(arguments.operations) != set(parser.get_default("operations")):
         parser.error("--record replaces all figures, so it cannot be combined with --operations")
     return arguments
+
+
+def require_peers(parser: argparse.ArgumentParser) -> None:
+    """Exit with a message unless both peers are installed."""
+    for peer in PEERS:
+        if not shutil.which(peer.command[0]):
+            parser.error(f"{peer.command[0]} was not found; the make targets, such as `make bench-goals`, install it")
 
 
 def measure_all(

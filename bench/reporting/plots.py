@@ -1,6 +1,6 @@
-"""Plots of results as SVG: rates relative to the peer, and figures by size."""
+"""Plots of results as SVG: rates relative to the faster peer, and figures by size."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,8 +22,8 @@ def plot_name(dimension: str) -> str:
     return dimension.replace(" ", "-") + ".svg"
 
 
-def draw(directory: Path, operations: Sequence[dict[str, Any]], growth: Sequence[dict[str, Any]]) -> None:
-    """Write all plots to a directory; equal results give identical files."""
+def draw(directory: Path, ratios: Mapping[str, float], growth: Sequence[dict[str, Any]]) -> None:
+    """Write all plots to a directory; `ratios` has one for each operation. Equal results give identical files."""
     import matplotlib as mpl  # noqa: PLC0415  # optional; scripts/bench installs it
 
     mpl.use("svg")
@@ -37,26 +37,22 @@ def draw(directory: Path, operations: Sequence[dict[str, Any]], growth: Sequence
         }
     )
     directory.mkdir(exist_ok=True)
-    _ratios(directory / RATIOS, operations)
+    if ratios:
+        _ratios(directory / RATIOS, ratios)
     for dimension, points in by_dimension(growth).items():
         _lines(directory / plot_name(dimension), dimension, points)
 
 
-def _ratios(file: Path, operations: Sequence[dict[str, Any]]) -> None:
+def _ratios(file: Path, ratios: Mapping[str, float]) -> None:
     from matplotlib.figure import Figure  # noqa: PLC0415  # optional
 
-    theirs = {each["name"]: each["rate"] for each in operations if each["program"] == "openbao"}
-    bars = [
-        (each["name"], each["rate"] / theirs[each["name"]])
-        for each in reversed(operations)
-        if each["program"] == "conclave" and each["name"] in theirs
-    ]
+    bars = list(ratios.items())[::-1]
     figure = Figure(figsize=(_WIDTH_INCHES, 1 + _INCH_A_BAR * len(bars)), layout="constrained")
     axes = figure.subplots()
     drawn = axes.barh([name for name, _ in bars], [ratio for _, ratio in bars], color="#3b6ea5")
     axes.bar_label(drawn, [f"{ratio:.1f}" for _, ratio in bars], padding=3)
     axes.axvline(1, color="black", linewidth=0.8)
-    axes.set_xlabel("requests per second, as a multiple of OpenBao's")
+    axes.set_xlabel("requests per second, as a multiple of the faster peer's (Vault or OpenBao)")
     figure.savefig(file, metadata={"Date": None})
 
 

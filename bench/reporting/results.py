@@ -23,7 +23,7 @@ from msgspec import Struct
 
 import conclave
 from bench.harness import noise
-from bench.harness.nodes import OPENBAO, end_children
+from bench.harness.nodes import PEERS, Program, end_children
 
 RESULTS: Final = Path(__file__).parents[1] / "results"
 WRITTEN: Final = ("bench/results", "docs/reference/performance.md", "docs/reference/plots")
@@ -111,7 +111,7 @@ def machine() -> dict[str, Any]:
         "file_system": _file_system(Path(tempfile.gettempdir())),
         "conclave": conclave.__version__,
         "commit": commit_of(RESULTS.parent.parent),
-        "openbao": _peer_version(),
+        **{peer.name: _version(peer) for peer in PEERS},
         "time": datetime.now(UTC).isoformat(timespec="seconds"),
         "load_before": round(os.getloadavg()[0], 1),
     }
@@ -148,9 +148,9 @@ def _git(directory: Path, *arguments: str) -> str:
     return subprocess.run(["git", *arguments], capture_output=True, text=True, check=True, cwd=directory).stdout.strip()
 
 
-def _peer_version() -> str:
+def _version(peer: Program) -> str:
     try:
-        done = subprocess.run([OPENBAO.command[0], "version"], capture_output=True, text=True, check=True, timeout=20)
+        done = subprocess.run([peer.command[0], "version"], capture_output=True, text=True, check=True, timeout=20)
     except (OSError, subprocess.SubprocessError):
         return ""
     return done.stdout.split(",")[0].strip()

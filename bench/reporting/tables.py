@@ -17,6 +17,15 @@ class Table(Struct, frozen=True):
     heads: tuple[str, ...]
     rows: Sequence[Row]
 
+    def without_empty_columns(self) -> "Table":
+        """Return the table without the columns that have no figure."""
+        kept = [
+            number for number in range(len(self.heads)) if not number or any(shown(row[number]) for row in self.rows)
+        ]
+        return Table(
+            tuple(self.heads[number] for number in kept), [[row[number] for number in kept] for row in self.rows]
+        )
+
     def as_text(self) -> str:
         """Return the table for a terminal, with the first column left-aligned and the others right-aligned."""
         rows = [list(map(shown, row)) for row in self.rows]

@@ -10,6 +10,7 @@ MACHINE: dict[str, Any] = {
     "conclave": "0.1.0",
     "commit": "0123456789",
     "openbao": "OpenBao v2",
+    "vault": "Vault v2",
     "time": "2026-01-02T03:04:05+00:00",
     "load_before": 0.5,
 }
@@ -27,8 +28,9 @@ def operation(program: str, rate: float, cpu: float) -> dict[str, Any]:
         "p99_ms": 9.0,
         "p999_ms": 12.0,
         "cpu_microseconds": cpu,
+        "node_cpu_microseconds": [cpu * 0.7, cpu * 0.2, cpu * 0.1],
         "written_bytes": 8192.0,
     }
 
 
-OPERATIONS = [operation("conclave", 8000, 100), operation("openbao", 1000, 900)]
+OPERATIONS = [operation("conclave", 8000, 100), operation("vault", 500, 1800), operation("openbao", 1000, 900)]

@@ -2,16 +2,16 @@
 
 from pathlib import Path
 
-from bench.pages import kv_ratios
+from bench.reporting.requests_page import headline
 from bench.reporting.results import recorded
 
 README = " ".join((Path(__file__).parents[2] / "README.md").read_text(encoding="utf-8").split())
 
 
-def test_the_ratios_to_openbao_are_those_of_the_kv_requests_at_the_leader() -> None:
-    low, high = kv_ratios(recorded()["peer"].figures, "conclave")
+def test_the_ratios_to_the_peers_are_the_recorded_ones() -> None:
+    results = recorded()
 
-    assert f"{low:.2g} to {high:.2g} times" in README
+    assert headline(results.get("goals", results["peer"]).figures) in README
 
 
 def test_the_failover_times_are_the_longest_p99_and_the_median_after_a_crash() -> None:

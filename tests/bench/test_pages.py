@@ -13,22 +13,50 @@ def page_of(name: str, figures: dict[str, Any]) -> str:
     return page({name: Result("python -m bench", {}, "auto", MACHINE, figures)})
 
 
-def test_each_operation_is_shown_beside_the_peer() -> None:
-    text = page_of("peer", PEER)
+def test_the_ratio_is_to_the_faster_peer() -> None:
+    faster_vault = [operation("conclave", 8000, 100), operation("vault", 2000, 500), operation("openbao", 1000, 900)]
 
-    assert "| kv-v2 read | 8,000 | 1,000 | **8.0** | 1.0 / 1.0 | 9.0 / 9.0 | 100 / 900 | 8 / 8 |" in text
+    assert "| kv-v2 read | 8,000 | 500 | 1,000 | **8.0** | 10% |" in page_of("goals", {"operations": OPERATIONS})
+    assert "| kv-v2 read | 8,000 | 2,000 | 1,000 | **4.0** | 10% |" in page_of("goals", {"operations": faster_vault})
 
 
-def test_one_worker_is_compared_with_the_same_peer() -> None:
+def test_each_nodes_cpu_is_shown_beside_the_faster_peers() -> None:
+    text = page_of("distance", {"operations": OPERATIONS, "round_trip_ms": 1.13})
+
+    assert "| kv-v2 read | 1.0 / 1.0 | 9.0 / 9.0 | 100 / 900 | 70 / 630 | 20 / 180 | 10 / 90 | 8 / 8 |" in text
+    assert "took 1.13 ms" in text
+    assert "Vault v2, OpenBao v2" in text
+
+
+def test_one_worker_has_a_column() -> None:
     text = page_of("peer", PEER | {"operations": [*OPERATIONS, operation("conclave, one worker", 6000, 80)]})
 
-    assert "| kv-v2 read | 6,000 | **6.0** | 1.0 | 9.0 | 80 |" in text
+    assert "| **8.0** | 10% | 6,000 |" in text
 
 
-def test_a_cost_that_was_not_measured_is_left_empty() -> None:
-    beside = [each | {"cpu_microseconds": None, "written_bytes": 1.0} for each in OPERATIONS]
+def test_a_headline_operation_stands_in_one_place() -> None:
+    result = Result("python -m bench", {}, "default", MACHINE, PEER)
 
-    assert "| 9.0 / 9.0 |  |  |" in page_of("peer", PEER | {"operations": beside})
+    assert page({"goals": result, "peer": result}).count("**8.0**") == 1
+
+
+def test_a_cost_that_was_not_measured_is_left_out() -> None:
+    unmeasured: dict[str, Any] = {"cpu_microseconds": None, "node_cpu_microseconds": [], "written_bytes": 1.0}
+
+    text = page_of("peer", PEER | {"operations": [each | unmeasured for each in OPERATIONS]})
+
+    assert "| kv-v2 read | 1.0 / 1.0 | 9.0 / 9.0 |\n" in text
+
+
+def test_the_capacity_of_separate_machines_follows_the_busiest_node() -> None:
+    ours = operation("conclave", 2000, 650) | {"node_cpu_microseconds": [100, 450, 50]}
+    earlier = operation("c90a1c8", 1000, 600) | {"node_cpu_microseconds": [400, 150, 50]}
+
+    text = page_of("standby", {"pairs": [{"operation": "login", "connections": 64, "ours": ours, "earlier": earlier}]})
+
+    assert "| login | 64 | 2,000 / 1,000 | 100 / 400 | 0.25 | 450 / 150 | 50 / 50 |" in text
+    assert "| login | 4,000 | 5,000 to 6,700 |" in text
+    assert "An estimate" in text
 
 
 def test_an_idle_node_and_the_collector_are_shown() -> None:

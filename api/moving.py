@@ -70,7 +70,7 @@ class MovableConnection(Connection):
     @override
     def _advance(self) -> None:
         super()._advance()
-        if self._is_plain and self._is_due() and self._state is State.IDLE and not self._received:
+        if self._is_plain and self._state is State.IDLE and not self._received and self._is_due():
             self._move()
 
     def _move(self) -> None:

@@ -17,7 +17,8 @@ from conclave.client.connection import RESPONSE_BYTES_MAX
 from conclave.cluster.external.node import CUT_OFF_SILENCES
 from conclave.cluster.external.stores.postgresql import statements, table
 from conclave.cluster.external.timing import StoreTiming
-from conclave.config.schema import REQUEST_SECONDS_MAX, Listener, Traces
+from conclave.config.cpu_count import PROCESS_BYTES
+from conclave.config.schema import DEFAULT_WORKERS_MAX, REQUEST_SECONDS_MAX, WORKERS_MAX, Listener, Traces
 from conclave.core.audit import broker
 from conclave.core.audit.chain import files as chain_files
 from conclave.core.audit.chain import verdict
@@ -141,6 +142,7 @@ FIGURES: dict[str, list[float]] = {
     "duration of a request": [REQUEST_SECONDS_MAX],
     "partly received requests": [listener_context.UNFINISHED_BYTES_MAX],
     "connections": [connection.CONNECTIONS_MAX],
+    "[workers](../guides/operate/workers.md)": [WORKERS_MAX, DEFAULT_WORKERS_MAX, PROCESS_BYTES],
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
     "snapshot for a node that is not initialised": [founding.UPLOAD_STEP_BYTES, founding.UPLOAD_STEP_SECONDS_MAX],

@@ -184,7 +184,9 @@ def sent_by(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> list[Message]:
     return sent
 
 
-def test_a_leader_with_a_lease_answers_a_follower_s_read_without_an_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_with_a_lease_answers_a_follower_s_read_without_asking_anybody(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c")
         leader, follower, driver = cluster.leader, cluster.followers[0].raft_id, driver_of(cluster.leader)

@@ -29,10 +29,10 @@ class Rule(NamedTuple):
     waiting_points: int
     prompt_points: int
     score_to_move: int
-    score_to_reconnect: int  # higher, because a handshake costs as much as ten writes
+    score_to_reconnect: int  # higher, because the next connection needs a handshake
 
 
-TO_MAIN: Final = Rule(waiting_points=1, prompt_points=-1, score_to_move=16, score_to_reconnect=128)
+TO_MAIN: Final = Rule(waiting_points=1, prompt_points=-1, score_to_move=16, score_to_reconnect=32)
 """More than half of the requests wait."""
 TO_WORKER: Final = Rule(waiting_points=-4, prompt_points=1, score_to_move=1024, score_to_reconnect=8192)
 """Less than a fifth wait. Audited reads wait only in a worker; the high scores keep the cost of their moves near 1 %."""

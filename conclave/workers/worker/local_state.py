@@ -23,9 +23,10 @@ FOLLOW_SECONDS: Final = 0.05
 """Between requests, the mirror is updated this often."""
 REST_SECONDS: Final = 1.0
 """And this often while it is closed, or no entries arrive."""
-UNUSED_ENTRIES_MAX: Final = 4096
-"""After this number of entries without a request, following costs more than starting again. Each cached name of a large
-directory adds one, because it would have to be read again."""
+UNUSED_BYTES_MAX: Final = 1 << 20
+"""After entries of this size without a request, following costs more than starting again."""
+UNUSED_BYTES_PER_NAME: Final = 256
+"""Each cached name of a large directory adds this, because it would have to be read again."""
 
 
 class LocalState:
@@ -56,7 +57,7 @@ class LocalState:
         self._rules_id = b""
         self._boot_ns = boot_ns
         self._await_config = await_config
-        self._now_ns = self._offset_ns = self._used_index = 0
+        self._now_ns = self._offset_ns = self._used_end = 0
         mirror.on_reset = pipeline.caches.clear
 
     def status(self) -> Status | None:
@@ -75,7 +76,7 @@ class LocalState:
         status, mirror = self.status(), self.mirror
         if status is None or self.barrier is None:
             raise NeedsLeader
-        self._used_index = status.commit_index
+        self._used_end = status.end
         if not mirror.follow(status):
             raise NeedsLeader
         boot_ns, self._offset_ns = self._boot_ns(), status.clock_offset_ns
@@ -148,5 +149,5 @@ class LocalState:
             await asyncio.sleep(pause_seconds)
 
     def _is_unused(self, status: Status) -> bool:
-        excess = status.commit_index - self._used_index - UNUSED_ENTRIES_MAX
-        return excess > 0 and (self.barrier is None or excess > self.barrier.sorted_names.name_count)
+        names = 0 if self.barrier is None else self.barrier.sorted_names.name_count
+        return status.end - self._used_end > UNUSED_BYTES_MAX + names * UNUSED_BYTES_PER_NAME

@@ -19,12 +19,13 @@ from conclave.workers.ipc.lease_page import Memory, Page, Status
 from conclave.workers.ipc.ring import Ring
 
 STEP_ENTRIES: Final = 512
-"""Entries applied without a pause: a few milliseconds."""
+STEP_BYTES: Final = 512 << 10
+"""Limits of the entries applied without a pause: a few milliseconds."""
 PENDING_BYTES_MAX: Final = 4 * FLUSH_BYTES
 """Limit of the entries in memory, for a main process that cannot flush."""
 JOB_SHARE: Final = 0.8
 """Entries are set aside for the next flush at this share of the last one. Later entries stay for another flush."""
-LARGE_FLUSH_ENTRIES: Final = 256
+LARGE_FLUSH_ENTRIES: Final = 32
 """After a smaller flush, entries are set aside at once, because their memory does not matter."""
 
 _decode = msgspec.msgpack.Decoder(list[tuple[int, bytes]]).decode
@@ -90,6 +91,7 @@ class Mirror:
     def _apply(self, end: int) -> None:
         overlay = self.overlay
         last_index, swapped_at = overlay.applied_index + STEP_ENTRIES, overlay.swapped_at
+        end = min(end, self._position + STEP_BYTES)
         while self._position < end and overlay.applied_index < last_index:
             found = self._ring.read(self._position)
             if found is None:

@@ -11,7 +11,7 @@ from conclave.storage.state.store import Applied
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.workers.ipc.lease_page import PAGE_BYTES
 from conclave.workers.pool.feed import Feed
-from conclave.workers.worker.mirror import LARGE_FLUSH_ENTRIES, STEP_ENTRIES, Mirror
+from conclave.workers.worker.mirror import LARGE_FLUSH_ENTRIES, STEP_BYTES, STEP_ENTRIES, Mirror
 from tests.simulator.nodes.sharing import Directory, GuestState
 
 PREFIX = bytes(16)
@@ -124,6 +124,17 @@ def test_a_long_backlog_is_applied_in_steps():
 
     assert not pair.mirror.follow(pair.status)
     assert pair.mirror.overlay.applied_index == STEP_ENTRIES
+    assert pair.is_current()
+
+
+def test_large_entries_are_applied_in_smaller_steps():
+    pair = Pair(ring_bytes=4 * STEP_BYTES)
+    for number in range(2):
+        pair.apply(puts=[(key(number), bytes(STEP_BYTES))])
+        pair.publish()
+
+    assert not pair.mirror.follow(pair.status)
+    assert pair.mirror.overlay.applied_index == 1
     assert pair.is_current()
 
 

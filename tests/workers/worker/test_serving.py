@@ -10,6 +10,7 @@ from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.prepared.preparer import SKIPS_PER_FAILURE
 from conclave.sdk.engine import Engine, Operation, Response, operation
 from conclave.storage.barrier.sorted_names import LARGE_NAMES
+from conclave.workers.worker.local_state import UNUSED_BYTES_PER_NAME
 from tests.clients import DEAD_TOKEN, auth_of, rejection
 from tests.support.fakes import data_of
 from tests.workers.harness import PREPARED, RELAYED, started_worker
@@ -226,14 +227,13 @@ def test_a_rate_limit_takes_a_message_only_within_its_scope(worker):
     assert (worker.data("auth/token/lookup-self")["policies"], worker.sent) == (["root"], [])
 
 
-@pytest.mark.parametrize(("unused", "stays_open"), [(LARGE_NAMES, True), (LARGE_NAMES + 1, False)])
-def test_an_unused_mirror_is_kept_while_that_costs_less_than_reading_its_names(worker, monkeypatch, unused, stays_open):
-    monkeypatch.setattr("conclave.workers.worker.local_state.UNUSED_ENTRIES_MAX", 0)
+@pytest.mark.parametrize(("share", "stays_open"), [(0.9, True), (1.1, False)])
+def test_an_unused_mirror_is_kept_while_that_costs_less_than_reading_its_names(worker, monkeypatch, share, stays_open):
+    monkeypatch.setattr("conclave.workers.worker.local_state.UNUSED_BYTES_MAX", 0)
     for number in range(LARGE_NAMES):
         worker.main.write(f"secret/data/large/{number}", VALUE)
     assert len(worker.keys("secret/metadata/large")) == LARGE_NAMES
-    for _ in range(unused):
-        worker.main.write(PATH, VALUE)
+    worker.main.write(PATH, {"data": {"v": "x" * int(share * LARGE_NAMES * UNUSED_BYTES_PER_NAME)}})
 
     async def keep_up_once():
         task = asyncio.create_task(worker.local.keep_up())

@@ -27,7 +27,7 @@ BATCH_LEASES: Final = 500
 """Leases counted between two requests: well under a millisecond."""
 IRREVOCABLE_MAX: Final = 10_000
 """Limit of the counted leases whose revocation fails."""
-PAUSE_FACTOR: Final = 20
+PAUSE_FACTOR: Final = 100
 """The pause, as a multiple of the time that the count took."""
 
 

@@ -27,7 +27,8 @@ from conclave.storage.errors import StorageError
 
 BATCH_WRITES_MAX: Final = 128
 """The leader checks a batch without a pause, in a few milliseconds."""
-BATCH_SECONDS_MAX: Final = 0.01
+BATCH_SECONDS_MAX: Final = 0.02
+"""Only a standby that never pauses holds a batch this long. The leader pays most for the batch, not for its writes."""
 
 Submitted: TypeAlias = Callable[[bool | RequestError], None]
 """Called once: True if the write is committed, False if nothing has happened, or the error for its client."""

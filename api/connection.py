@@ -22,6 +22,7 @@ This module handles the connection itself:
 import asyncio
 import logging
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 from typing import TYPE_CHECKING, Final, cast
@@ -130,6 +131,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._added: HeaderList = ()  # headers added to the response
 
         self._is_advancing = False
+        self._when_idle: Callable[[], None] | None = None  # called between two requests, without received bytes
         self._is_half_closed = False
         self._is_reading = True
         self._can_write = True
@@ -158,6 +160,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._context.connections.discard(self)
+        self._when_idle = None
         self._drop_body()
         self._drop_request(exc)
 
@@ -289,6 +292,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self.read(wants_more=True)
             if self._is_half_closed and not (self._received and not self._can_write):
                 self._close()
+            elif self._when_idle is not None and not self._received:
+                self._when_idle()
 
     def _take_message(self) -> bool:
         """Handle the first received message; return False if its head is incomplete."""

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from typing_extensions import override
 
-from conclave.api.connection import Connection, State
+from conclave.api.connection import Connection
 from conclave.api.listener_context import ListenerContext, Passage
 from conclave.api.protocol.envelope import HttpResponse
 from conclave.sdk.engine import Request
@@ -66,17 +66,13 @@ class MovableConnection(Connection):
         super()._serve(parsed, body, is_counted=is_counted)
         points = self._rule.waiting_points if self._request is parsed else self._rule.prompt_points
         self._score = max(0, min(self._score_max, self._score + points))
-
-    @override
-    def _advance(self) -> None:
-        super()._advance()
-        if self._is_plain and self._state is State.IDLE and not self._received and self._is_due():
-            self._move()
+        self._when_idle = self._move if self._is_plain and self._is_due() else None
 
     def _move(self) -> None:
+        self._when_idle = None
         self._context.outgoing.flush()
         transport = self.transport
-        if self._is_advancing or transport.is_closing() or transport.get_write_buffer_size():
+        if transport.is_closing() or transport.get_write_buffer_size():
             return
         if self._offer(transport.get_extra_info("socket").fileno()):
             transport.close()

@@ -17,10 +17,9 @@ Random = Callable[[int], bytes]
 """Returns this many random bytes."""
 
 _BASE62: Final = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
-_FAIR_BYTES: Final = 256 - 256 % len(_BASE62)
-_DIGITS: Final = bytes(_BASE62[byte % len(_BASE62)] for byte in range(256))
-_UNFAIR: Final = bytes(range(_FAIR_BYTES, 256))
-"""Values that are discarded, because some characters would otherwise be more frequent."""
+_UNFAIR: Final = b"-"
+"""Stands for the values that are discarded, because some characters would otherwise be more frequent."""
+_DIGITS: Final = (_BASE62 * (256 // len(_BASE62))).ljust(256, _UNFAIR)
 SPARE_BYTES: Final = 8
 """Additional bytes to generate, because one in 32 is unusable."""
 
@@ -34,7 +33,7 @@ def new_base62(random: Random, length: int) -> str:
     """Return `length` characters of 0-9A-Za-z with equal probability: 5.95 bits per character."""
     characters = b""
     while len(characters) < length:  # with the spare bytes, once is nearly always enough
-        characters += random(length + SPARE_BYTES).translate(_DIGITS, _UNFAIR)
+        characters += random(length + SPARE_BYTES).translate(_DIGITS).replace(_UNFAIR, b"")
     return characters[:length].decode()
 
 
@@ -56,7 +55,7 @@ def hash_base62(text: str, purpose: str, length: int) -> str:
     """Return a hash like `hash_text`, but in the form of `new_base62`, with at most 24 characters."""
     hashed = _empty_hash(purpose, 64).copy()  # The chance of fewer than 24 usable bytes is below 2**-148.
     hashed.update(text.encode("utf-8", "surrogatepass"))
-    return hashed.digest().translate(_DIGITS, _UNFAIR)[:length].decode()
+    return hashed.digest().translate(_DIGITS).replace(_UNFAIR, b"")[:length].decode()
 
 
 @cache

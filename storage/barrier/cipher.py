@@ -10,6 +10,7 @@ The barrier stores nothing and knows no paths; `tree` and `tables` do. Sealing t
 Layout: docs/internals/storage.md.
 """
 
+import re
 from collections.abc import Callable
 from functools import lru_cache, partial
 from hashlib import blake2b
@@ -50,6 +51,7 @@ NO_RECORD_PATH: Final = "a record's path must not be empty nor end in a slash"
 _PREFIX: Final = slice(HEADER_BYTES - NONCE_BYTES)  # of a record: its version and key term
 _NONCE: Final = slice(_PREFIX.stop, HEADER_BYTES)
 _CIPHERTEXT: Final = slice(HEADER_BYTES, None)
+_BUCKET_END: Final = ID_BYTES + 2  # leaves 112 bits of the name's hash
 _PERSON_CHILD: Final = b"conclave.child"
 _PERSON_AUDIT_CHAIN: Final = b"conclave.audit"
 _PERSON_COOKIE: Final = b"conclave.cookie"
@@ -218,19 +220,26 @@ class Barrier:
             return _location(self._name_key, directory_id, path)
         return self._marker_key(directory_id, path)
 
-    def recalled_key(self, directory_id: bytes, path: str) -> bytes:
+    def recalled_key(self, directory_id: bytes, path: str, bucketing: re.Pattern[str] | None = None) -> bytes:
         """Return the storage key of the record at `path` below a directory; cached, for frequently read records.
+
+        `bucketing` is that of the `tree.Directory`.
 
         Raises:
             ValueError: the path is empty or ends in a slash.
         """
         if len(path) > CACHED_PATH_CHARACTERS_MAX:
-            return _record_location(self._name_key, directory_id, path)
-        return self._recalled(directory_id, path)
+            return _record_location(self._name_key, directory_id, path, bucketing)
+        return self._recalled(directory_id, path, bucketing)
 
     def row_key(self, table_id: bytes, time_ns: int, ident: bytes) -> bytes:
         """Return the storage key of a table's row: table id (16), time (8, big endian), keyed hash of `ident` (16)."""
         return table_id + time_ns.to_bytes(8, "big") + _hash(self._name_key, table_id, ident, _PERSON_ROW)
+
+
+def in_bucket(key: bytes, bucket_key: bytes) -> bytes:
+    """Move a storage key into a bucket: it then starts like the key that the bucket's name has in the same directory."""
+    return bucket_key[:_BUCKET_END] + key[_BUCKET_END:]
 
 
 def _prefix_of(key_term: int) -> bytes:
@@ -264,10 +273,12 @@ def _location(name_key: bytes, directory_id: bytes, path: str) -> bytes:
     return parent_id + _hash(name_key, parent_id, path[cut:].encode(), _PERSON_CHILD)
 
 
-def _record_location(name_key: bytes, directory_id: bytes, path: str) -> bytes:
+def _record_location(name_key: bytes, directory_id: bytes, path: str, bucketing: re.Pattern[str] | None) -> bytes:
     if not path or path.endswith("/"):
         raise ValueError(NO_RECORD_PATH)
-    return _location(name_key, directory_id, path)
+    key = _location(name_key, directory_id, path)
+    bucketed = bucketing and bucketing.match(path, path.rfind("/") + 1)
+    return in_bucket(key, _location(name_key, key[:ID_BYTES], bucketed[1])) if bucketed else key
 
 
 def _hash(name_key: bytes, parent_id: bytes, name: bytes, person: bytes) -> bytes:

@@ -23,7 +23,7 @@ from collections.abc import Set as AbstractSet
 from time import perf_counter
 from typing import Final, Protocol, TypeAlias, TypeVar
 
-from conclave.storage.barrier.cipher import ID_BYTES, NO_RECORD_PATH, Barrier
+from conclave.storage.barrier.cipher import NO_RECORD_PATH, Barrier, in_bucket
 from conclave.storage.barrier.sorted_names import LARGE_NAMES, LargeListing, SortedNames
 from conclave.storage.errors import Corrupt, LimitExceeded
 from conclave.storage.follower import Follower
@@ -37,7 +37,6 @@ Real paths are much shorter."""
 PIECE_RECORDS: Final = 512
 """Records per step of an operation that takes several."""
 _LENGTH_BYTES: Final = 2
-_BUCKET_END: Final = ID_BYTES + 2  # leaves 112 bits of the name's hash
 
 _Names: TypeAlias = list[str]
 T = TypeVar("T")
@@ -130,9 +129,7 @@ class Directory:
         Raises:
             Corrupt, ValueError: as `get`.
         """
-        key = self._barrier.recalled_key(self.id, path)
-        if self._bucketing is not None:
-            key = self._in_bucket(key, self._bucketing.match(path, path.rfind("/") + 1))
+        key = self._barrier.recalled_key(self.id, path, self._bucketing)
         record = self._view.get(key)
         if record is None:
             return None
@@ -331,16 +328,10 @@ class Directory:
             parent_id = self._barrier.descend(self.id, parent + slash) if slash else self.id
             name = last.encode()
             key = self._barrier.child_key(parent_id, name)
-            if self._bucketing is not None:
-                key = self._in_bucket(key, self._bucketing.match(last))
+            if self._bucketing is not None and (bucketed := self._bucketing.match(last)):
+                key = in_bucket(key, self._barrier.recalled_key(parent_id, bucketed[1]))
             self._last_path, self._last_location = path, (key, name)
         return self._last_location
-
-    def _in_bucket(self, key: bytes, bucketed: re.Match[str] | None) -> bytes:
-        """Move a record's storage key into its bucket, if it has one: its hash then starts like the hash of the bucket."""
-        if bucketed is None:
-            return key
-        return self._barrier.recalled_key(key[:ID_BYTES], bucketed[1])[:_BUCKET_END] + key[_BUCKET_END:]
 
     def _locate_marker(self, path: str) -> tuple[bytes, bytes]:
         """Return storage key and name of a directory's marker ("a/b/")."""

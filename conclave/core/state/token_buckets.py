@@ -23,6 +23,8 @@ _LEASE_HASH_DIGITS: Final = 44
 BUCKETED_NAME: Final = re.compile(f".{{23}}(.){_MARK}")
 BUCKETED_LEASE: Final = re.compile(f"h.{{{_LEASE_HASH_DIGITS}}}(....){_LEASE_MARK}")
 """Match the name of a token's record, and the last part of a lease's id; they capture the bucket."""
+NAME_ENDINGS: Final = {bucket: bucket + _MARK for bucket in _BUCKETS}
+"""The end of a token's name, before its namespace, for each bucket."""
 
 
 def bucket_at(time_ns: int) -> str:

@@ -25,7 +25,6 @@ Source: Vault's pages "Tokens" and "Token auth method (API)"; features measured 
 import base64
 import binascii
 import hashlib
-import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -34,7 +33,7 @@ from msgspec import Struct
 
 from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.namespace_view import NamespaceRecords, namespace_id_of
-from conclave.core.state.token_buckets import bucket_at, bucketed_digits, bucketed_name, without_mark
+from conclave.core.state.token_buckets import NAME_ENDINGS, bucket_at, bucketed_digits, bucketed_name, without_mark
 from conclave.core.tokens.imported import (
     BATCH_KEYS,
     BATCH_PREFIXES,
@@ -66,7 +65,7 @@ DIRECT_PREFIX: Final = SERVICE_PREFIX + "A"
 BUCKETED_PREFIX: Final = SERVICE_PREFIX + "B"
 """The same for bucketed tokens, whose last character is their bucket: 130 random bits are left."""
 _DIRECT_PREFIXES: Final = (DIRECT_PREFIX, BUCKETED_PREFIX)
-_BUCKETED_TEXT: Final = re.compile(re.escape(BUCKETED_PREFIX) + "[0-9A-Za-z]{22}([0-9A-Za-z])")
+_BUCKET: Final = slice(len(SERVICE_PREFIX) + TEXT_CHARACTERS - 1, len(SERVICE_PREFIX) + TEXT_CHARACTERS)
 ACCESSOR_DIRECTORIES: Final = ("accessor", "")
 """The directories with accessors among their names; see `listed_accessor`."""
 ANCESTORS_MAX: Final = 128
@@ -445,8 +444,8 @@ def name_of(text: str) -> str:
 def direct_name_of(text: str) -> str:
     """Return the name of a direct token's record, which has the form of an accessor, or of one with a mark."""
     hashed = hash_base62(text, "conclave-token", TEXT_CHARACTERS)
-    if bucketed := _BUCKETED_TEXT.match(text):
-        hashed = bucketed_name(hashed[:-1] + bucketed[1])
+    if text.startswith(BUCKETED_PREFIX) and (ending := NAME_ENDINGS.get(text[_BUCKET])):
+        hashed = hashed[:-1] + ending
     return qualified(hashed, namespace_id_in(text))
 
 

@@ -207,6 +207,13 @@ def test_a_failing_azure_lets_nobody_in(vault, azure):
         assert rejection(login(vault, WEB, **PLACE, vm_name="web")).startswith("Unavailable"), response
 
 
+def test_the_address_of_the_tenants_keys_is_only_in_the_log(vault, azure, caplog):
+    azure.fail("GET", "/keys", (503, None))
+
+    assert azure.address not in rejection(login(vault))
+    assert azure.address in caplog.records[-1].reason
+
+
 def test_throttled_calls_are_repeated_or_held_back(vault, azure):
     bind(vault, **BOUNDS)
     azure.fail("GET", "/web", throttled(0), times=3)

@@ -31,6 +31,7 @@ from conclave.sdk import (
     Response,
     Storage,
     TokenParameters,
+    Unavailable,
     common,
     hints,
     keeps_omitted,
@@ -244,6 +245,8 @@ async def _identity(ctx: MountContext, account: Account, audience: str, text: st
         identity = identity_in(claims)
     except BadToken as error:
         raise PermissionDenied(str(error)) from None
+    except Unavailable:  # Its message has the tenant's address, and the client has proved nothing yet.
+        raise Unavailable("Entra ID gave no valid response; the server's log has the reason") from None
     if identity.iss != provider.issuer:  # All tenants share the same keys.
         raise PermissionDenied(f'invalid issuer (iss) claim: "{provider.issuer}" is expected')
     return identity

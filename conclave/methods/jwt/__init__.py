@@ -29,7 +29,7 @@ from conclave.methods.jwt.browser import (
 )
 from conclave.methods.jwt.completion import DIRECTORY
 from conclave.methods.jwt.form_post import POSTED_CODE, POSTED_SUFFIX, Posted, posted_path
-from conclave.methods.jwt.key_sources import health, problem_of, providers_of, status_of
+from conclave.methods.jwt.key_sources import NO_RESPONSE, health, problem_of, providers_of, status_of
 from conclave.methods.jwt.logins import Attempt, browser_login, token_login
 from conclave.methods.jwt.roles import BROWSER, Role, WriteRole, changed
 from conclave.methods.jwt.roles import described as described_role
@@ -48,6 +48,7 @@ from conclave.sdk import (
     Step,
     Storage,
     TokenParameters,
+    Unavailable,
     hints,
     operation,
     unsupported_operation,
@@ -195,7 +196,10 @@ class Jwt(RoleMethod):
         expires_seconds = ctx.now_ns // NANOSECONDS + LOGIN_SECONDS_MAX
         begun = BegunLogin(ctx.random(32), name, redirect_uri, body.client_nonce, expires_seconds)
         state = begun.sealed(config.state_key, ctx.random(12), namespace)
-        page = await providers_of(ctx, config)[0].login_page()
+        try:
+            page = await providers_of(ctx, config)[0].login_page()
+        except Unavailable:
+            raise Unavailable(NO_RESPONSE) from None
         return Response({"auth_url": browser.page_address(page, config, role, begun, state)})
 
     @operation("oidc/callback", update=EndLogin, authenticated=False)
@@ -240,6 +244,8 @@ class Jwt(RoleMethod):
             return await browser_login(Attempt(ctx, config, name, role), begun, returned)
         except PermissionDenied:
             raise
+        except Unavailable:
+            raise _failed(NO_RESPONSE) from None
         except RequestError as error:
             raise _failed(", ".join(error.messages)) from None
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 from conclave.methods.jwt import entra
 from conclave.methods.jwt.claims import claim, user_name, with_claim
 from conclave.methods.jwt.gsuite import Workspace
-from conclave.methods.jwt.key_sources import health, providers_of
+from conclave.methods.jwt.key_sources import NO_RESPONSE, health, providers_of
 from conclave.methods.jwt.provider_config import AZURE, GROUP_SEPARATORS, GSUITE
 from conclave.methods.jwt.roles import Role
 from conclave.methods.jwt.settings import Config
@@ -86,5 +86,7 @@ async def _fetching(ctx: MountContext, what: str) -> AsyncIterator[None]:
                     yield
             except TimeoutError:
                 raise Unavailable(f"the directory does not respond within {CALL_SECONDS_MAX:g} seconds") from None
-    except (InvalidRequest, Unavailable) as error:
+    except Unavailable:
+        raise InvalidRequest(f"failed to fetch {what}: {NO_RESPONSE}") from None
+    except InvalidRequest as error:
         raise InvalidRequest(f"failed to fetch {what}: {', '.join(error.messages)}") from None

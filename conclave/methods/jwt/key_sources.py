@@ -3,12 +3,16 @@
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Final
 
 from conclave.methods.jwt.settings import Config
 from conclave.sdk import MountContext, Unavailable
 from conclave.sdk.auth.identity_provider import Provider, ProviderSettings, fitting_keys
 from conclave.sdk.auth.provider_health import ProviderHealth, health_of
 from conclave.sdk.jwt import BadToken, Claims, SignedToken, read_public_key, verified_claims
+
+NO_RESPONSE: Final = "the identity provider gave no valid response; the server's log has the reason"
+"""For a client without a token, because the reason may have the provider's address."""
 
 
 def health(ctx: MountContext) -> ProviderHealth:
@@ -49,8 +53,8 @@ async def proven_by_new_key(providers: Sequence[Provider], token: SignedToken, a
                 return verified_claims(token, fitting_keys(token, await fetch), algorithms)
             except BadToken as error:
                 failure = failure or error
-            except Unavailable as error:
-                failure = error
+            except Unavailable:
+                failure = Unavailable(NO_RESPONSE)
     finally:
         for each in fetches:
             each.cancel()  # The provider goes on with its fetch.

@@ -133,6 +133,8 @@ async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned)
     if returned.code:
         with provider.watching(LOGIN_ENDPOINTS):
             id_token, access_token = await browser.exchanged(provider, config, begun, returned.code)
+    else:
+        await provider.login_page()  # This logs a failure of the discovery.
     issuer = (await provider.endpoints()).issuer
     if issuer != (config.bound_issuer or issuer):
         raise InvalidRequest("the identity provider is not the bound issuer")

@@ -353,6 +353,23 @@ def test_the_provider_s_rejection_is_told(world: World) -> None:
     assert rejection(world.back(**world.idp.visit(page))).startswith(FAILED)
 
 
+def test_a_failed_discovery_is_explained_only_in_the_log(world: World, caplog: Any) -> None:
+    world.idp.broken = (503, None)
+
+    begun = world.vault.write("auth/oidc/oidc/auth_url", {"role": "web", "redirect_uri": BACK}, token="")
+
+    assert world.idp.address not in rejection(begun)
+    assert world.idp.address in caplog.records[-1].reason
+
+
+@pytest.mark.parametrize("path", ["/token", "/keys"])
+def test_a_failed_callback_is_explained_only_in_the_log(world: World, caplog: Any, path: str) -> None:
+    world.idp.more[path] = (503, None)
+
+    assert rejection(world.login()).endswith("the server's log has the reason")
+    assert "503" in caplog.records[-1].reason
+
+
 def test_an_address_that_is_not_allowed_gets_no_page(world: World) -> None:
     assert world.page("https://evil.example/cb") == ""
     world.role(role_type="jwt", bound_audiences="x")

@@ -283,20 +283,25 @@ def test_the_credentials_of_the_node_read_the_directory_or_impersonate_an_accoun
     assert groups_of(login(vault)) == {"devs"}
 
 
-def test_failures_of_google_are_reported_but_unknown_users_are_not(vault: Client, google: OutsideServer) -> None:
+def test_failures_of_google_are_reported_but_unknown_users_are_not(
+    vault: Client, google: OutsideServer, caplog: Any
+) -> None:
     configure(vault, "gsuite", **with_key(google))
     assert "404" in rejection(login(vault, sub="nobody"))
     assert unhealthy(vault) == []
 
     configure(vault, "gsuite", **with_key(google, gsuite_admin_impersonate="other"))
-    assert "Google rejects the service account: 401" in rejection(login(vault))
+    assert rejection(login(vault)).endswith("the server's log has the reason")
+    assert "Google rejects the service account: 401" in caplog.records[-1].reason
     assert unhealthy(vault) == ["jwt"]
 
 
 @pytest.mark.parametrize(("count", "reason"), [(1, "more than 50 pages"), (1001, "at most 1000 groups")])
-def test_a_directory_that_never_ends_is_left(vault: Client, google: OutsideServer, count: int, reason: str) -> None:
+def test_a_directory_that_never_ends_is_left(
+    vault: Client, google: OutsideServer, count: int, reason: str, caplog: Any
+) -> None:
     configure(vault, "gsuite", **with_key(google))
     page = {"groups": [{"email": str(number)} for number in range(count)], "nextPageToken": "1"}
     google.respond = lambda asked: google_response(asked) if asked.path == "/token" else (200, page)
 
-    assert reason in rejection(login(vault))
+    assert reason in rejection(login(vault)) + "".join(getattr(each, "reason", "") for each in caplog.records)

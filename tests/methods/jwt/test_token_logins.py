@@ -234,9 +234,10 @@ def test_a_provider_that_answers_nonsense_lets_nobody_in(remote: World, broken: 
     assert remote.vault.data("auth/jwt/config")["status"] != "valid"
 
 
-def test_a_provider_that_is_away_is_a_reason_and_comes_back(remote: World) -> None:
+def test_a_provider_that_is_down_is_named_only_in_the_log_and_comes_back(remote: World, caplog: Any) -> None:
     remote.idp.broken = (503, None)
-    assert "503" in rejection(remote.login())
+    assert remote.idp.address not in rejection(remote.login())
+    assert remote.idp.address in caplog.records[-1].reason
 
     remote.idp.broken = None
 

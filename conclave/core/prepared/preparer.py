@@ -19,6 +19,7 @@ from conclave.core.request.pipeline import Pipeline
 from conclave.core.routing.mounts import RUNNING_VERSION
 from conclave.core.state.view import AREA_AUDIT, AREA_TOKENS, StateView, area_id
 from conclave.core.tokens.store import REVOKED_PREFIXES, RevokedPrefixes
+from conclave.core.uses.notes import Notes
 from conclave.sdk.engine import Request, Response
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.state.overlay import Overlay
@@ -47,6 +48,7 @@ class Prepared(NamedTuple):
     response: Response
     plan: Plan
     milliseconds: float
+    uses: Notes | None  # these count only after the commit
 
 
 class Preparer:
@@ -80,7 +82,8 @@ class Preparer:
             NeedsLeader, RequestError: the leader must execute it.
         """
         barrier, runtime = basis.barrier, self._runtime
-        runtime.borrowed, runtime.uses, self._tokens = [], self._pipeline.runtime.uses, []
+        runtime.borrowed, self._tokens = [], []
+        runtime.uses = None if self._pipeline.runtime.uses is None else Notes(lambda: None, lambda _: None)
         own_count, barrier.encryption_count = barrier.encryption_count, 0  # The leader counts them.
         try:
             return self._execute(request, basis)
@@ -94,6 +97,8 @@ class Preparer:
         """Count a write that the leader has committed."""
         if prepared.plan.times is not None:
             prepared.plan.times.observe(prepared.milliseconds)
+        if prepared.uses is not None and (uses := self._pipeline.runtime.uses) is not None:
+            uses.merge(prepared.uses.take().items(), 0)
 
     def refused(self, request: Request, prepared: Prepared) -> None:
         """Note that the leader has to execute a request after all."""
@@ -135,7 +140,7 @@ class Preparer:
             tokens=self._tokens,
             records=recorder.record(audit.subject, response, now_ns, ended_ns) if recorder and audit.subject else None,
         )
-        return Prepared(write, response, plan, seconds * 1e3)
+        return Prepared(write, response, plan, seconds * 1e3, self._runtime.uses)
 
 
 def _plugin_of(plan: Plan, view: StateView) -> tuple[bool, str, str] | None:

@@ -55,10 +55,6 @@ class Completion:
         mount, demand = plan.location.mount, None
         assert plan.info is not None, "a login comes from an auth method's mount"
         assert mount is not None, "as above"
-        if self._runtime.uses is not None and login.role and plan.engine is not None:
-            roles = next((each for each in plan.engine.reported if isinstance(each, Stored)), None)
-            if roles is not None:
-                self._runtime.uses.add(mount.uuid, roles, login.role, view.now_ns)
         if is_enforced(view):
             demand = self.second_factors.challenge(view, mount, login, request)  # this confirms it, too
         elif login.confirm is not None:
@@ -86,6 +82,10 @@ class Completion:
         )
         self._count_token(auth, mount, view)
         activity.note_client(view, mount, auth)
+        if self._runtime.uses is not None and login.role and (engine := view.engine_of(mount)) is not None:
+            roles = next((each for each in engine.reported if isinstance(each, Stored)), None)
+            if roles is not None:
+                self._runtime.uses.add(mount.uuid, roles, login.role, view.now_ns)
         return auth, warnings
 
     def _count_token(self, auth: Auth, mount: Mount, view: StateView) -> None:

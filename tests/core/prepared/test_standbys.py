@@ -12,6 +12,7 @@ from conclave.core.node.submissions import BATCH_WRITES_MAX
 from conclave.core.prepared.messages import Verdicts
 from conclave.core.request import outcomes
 from conclave.core.state.view import Limits
+from conclave.core.uses.notes import Notes
 from conclave.sdk.auth import identity_provider
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, Redirected, Sealed, Unavailable
@@ -153,6 +154,24 @@ async def test_only_the_leader_counts_failed_logins_and_a_locked_role_gets_no_to
 
             assert isinstance(await nodes.start(LOGIN, login), Response) != is_locked
         assert nodes.standby.pipeline.lockouts.is_empty
+
+
+@pytest.mark.parametrize(("is_disabled", "used"), [(False, ["r"]), (True, [])])
+@on_loop
+async def test_only_a_login_that_gets_its_token_is_a_use_of_the_role(is_disabled, used):
+    async with pair() as nodes:
+        login = await nodes.approle()
+        entity = f"identity/entity/id/{auth_of(await nodes.leader.write(LOGIN, login)).entity_id}"
+        for _ in range(4):  # The leader starts to follow the identities.
+            await nodes.start(LOGIN, login)
+        notes = Notes(lambda: None, lambda _: None)
+        nodes.leader.pipeline.runtime.uses = nodes.standby.pipeline.runtime.uses = notes
+        nodes.meanwhile = (lambda: nodes.leader.write(entity, {"disabled": True})) if is_disabled else None
+
+        await nodes.start(LOGIN, login)
+
+        assert nodes.sent == (REDONE if is_disabled else PREPARED)
+        assert [name for _, _, name, _ in notes.take()] == used
 
 
 @on_loop

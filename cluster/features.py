@@ -8,11 +8,12 @@ reaches that. So a rolling upgrade delays the new features only. Source: etcd's 
 from enum import Enum, unique
 from typing import Final
 
-PROTOCOL: Final = 4
+PROTOCOL: Final = 5
 """This program's protocol version. Raise it with the first new feature after a release.
 
 0   commit 29b59de (0.1.0)
 3   commit c90a1c8; 1 and 2 were never released
+4   commit ad5c770, which has neither bucketed tokens nor the prepared writes of standbys
 """
 
 
@@ -48,7 +49,8 @@ class Feature(Enum):
     READ_TIMES = 4, "recording the reads of secrets"
     SECRET_DEADLINES = 4, "the owner, expiry and rotation period of a secret"
     AUDIT_CHAIN = 4, "a chained audit device"
-    BUCKETED_TOKENS = 4, "tokens whose records are stored in buckets"
+
+    BUCKETED_TOKENS = 5, "tokens whose records are stored in buckets"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

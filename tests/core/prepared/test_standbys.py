@@ -277,7 +277,7 @@ async def test_an_older_member_wrapping_and_a_wish_for_a_redirect_prevent_it():
         redirected = await nodes.start(is_forwarding_rejected=True)
         assert (isinstance(redirected, Redirected), nodes.sent) == (True, [])
 
-        nodes.standby.replica.protocol = 3
+        nodes.standby.replica.protocol = 4
         assert (data_of(await nodes.start())["version"], nodes.sent) == (2, FORWARDED)
 
 

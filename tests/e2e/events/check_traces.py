@@ -116,8 +116,8 @@ def test_every_process_of_a_node_traces(cluster, collector, method, names):
     wait_until(both, "the worker and the main process have served")
 
 
-def test_the_leader_begins_the_trace_of_a_standby_without_traces(cluster, collector):
-    status, response, _ = send(cluster, "PUT", "secret/data/app", {"data": {"a": "b"}}, node=2)
+def test_the_leader_begins_the_trace_of_a_write_that_a_standby_without_traces_forwards(cluster, collector):
+    status, response, _ = send(cluster, "PUT", "identity/entity", {"name": "forwarded"}, node=2)
 
     assert status == 200
     assert {span.attributes["service.instance.id"] for span in of_request(collector, response)} == {"a"}

@@ -12,8 +12,7 @@ PROTOCOL: Final = 5
 """This program's protocol version. Raise it with the first new feature after a release.
 
 0   commit 29b59de (0.1.0)
-3   commit c90a1c8; 1 and 2 were never released
-4   commit ad5c770, which has neither bucketed tokens nor the prepared writes of standbys
+3   commit c90a1c8; 1, 2 and 4 were never released
 """
 
 

@@ -296,12 +296,20 @@ def test_failures_of_google_are_reported_but_unknown_users_are_not(
     assert unhealthy(vault) == ["jwt"]
 
 
-@pytest.mark.parametrize(("count", "reason"), [(1, "more than 50 pages"), (1001, "at most 1000 groups")])
-def test_a_directory_that_never_ends_is_left(
-    vault: Client, google: OutsideServer, count: int, reason: str, caplog: Any
-) -> None:
+def never_end(vault, google, groups_per_page):
     configure(vault, "gsuite", **with_key(google))
-    page = {"groups": [{"email": str(number)} for number in range(count)], "nextPageToken": "1"}
+    page = {"groups": [{"email": str(number)} for number in range(groups_per_page)], "nextPageToken": "1"}
     google.respond = lambda asked: google_response(asked) if asked.path == "/token" else (200, page)
 
-    assert reason in rejection(login(vault)) + "".join(getattr(each, "reason", "") for each in caplog.records)
+
+def test_a_directory_with_too_many_pages_is_left(vault, google, caplog):
+    never_end(vault, google, groups_per_page=1)
+
+    assert rejection(login(vault)).endswith("the server's log has the reason")
+    assert "more than 50 pages" in caplog.records[-1].reason
+
+
+def test_a_directory_with_too_many_groups_is_left(vault, google):
+    never_end(vault, google, groups_per_page=1001)
+
+    assert "at most 1000 groups" in rejection(login(vault))

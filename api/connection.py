@@ -289,7 +289,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             pass
         self._is_advancing = False
         if self._state is State.IDLE:
-            self.read(wants_more=True)
+            self.read(wants_more=self._can_write or len(self._received) <= PIPELINED_BYTES_MAX)
             if self._is_half_closed and not (self._received and not self._can_write):
                 self._close()
             elif self._when_idle is not None and not self._received:

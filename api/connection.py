@@ -390,6 +390,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         body = self._body = Body(headers.body_bytes)
         self._pending = parsed
         self._state = State.RECEIVING
+        self.read(wants_more=True)
         if headers.expects_continue:
             self._context.outgoing.flush()
             self.transport.write(_CONTINUE)
@@ -607,7 +608,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         await _BRIDGES.load(_ASGI)
         if self.is_closing():
             return
-        self.read(wants_more=True)
         try:
             self._begin_bridge(head)
         except Exception:  # the edge of this task: without a response, the client would wait for ever
@@ -624,7 +624,9 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         except Malformed as error:
             self._fail(400, str(error))
             return
-        self._is_last = self._is_last or not body.is_complete
+        if not body.is_complete:
+            self._is_last = True
+            self.read(wants_more=True)
         has_tls = self.transport.get_extra_info("sslcontext") is not None
         caller = Caller(self._client, self._certificates, head.headers, self._request_headers.rejection, has_tls)
         self._bridge = _BRIDGES[_ASGI](context, caller, self._bridge_done)

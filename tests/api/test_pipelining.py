@@ -1,6 +1,9 @@
 """Pipelined requests take limited memory, and each of them gets its response."""
 
+import pytest
+
 from conclave.api import connection
+from conclave.sdk.engine import Response
 
 READ = b"GET /v1/a HTTP/1.1\r\nHost: a\r\n\r\n"
 
@@ -25,3 +28,23 @@ def test_reading_pauses_until_a_client_takes_its_responses(serve, monkeypatch):
             return [(await client.receive())[:12] for _ in range(3)]
 
     assert serve(scenario) == [b"HTTP/1.1 200"] * 3
+
+
+@pytest.mark.parametrize("path", [b"a", b"sys/storage/raft/snapshot"])
+def test_reading_resumes_for_a_large_body_behind_a_waiting_request(serve, monkeypatch, path):
+    monkeypatch.setattr(connection, "PIPELINED_BYTES_MAX", len(READ))
+
+    async def scenario(served):
+        await connection._BRIDGES.load(connection._ASGI)
+        served.vault.holds = True
+        async with served.connect() as client:
+            accepted = await connection_of(served)
+            client.send(READ)
+            await served.until(lambda: served.vault.waiting)
+            client.send(b"PUT /v1/%b HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{" % path)
+            await served.until(lambda: not accepted.transport.is_reading())
+            served.vault.holds = False
+            served.vault.waiting.pop()(Response())
+            return accepted.transport.is_reading()
+
+    assert serve(scenario)

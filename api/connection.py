@@ -188,7 +188,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     def eof_received(self) -> bool:
         """Keep the connection open for a pending response, if the transport supports half-closed connections."""
         self._context.outgoing.flush()  # the return value may close the transport
-        is_response_due = self._state is State.RESPONDING and self._body is None
+        is_response_due = self._has_blocked_requests() or (self._state is State.RESPONDING and self._body is None)
         self._is_half_closed = is_response_due and self.transport.get_extra_info("sslcontext") is None
         return self._is_half_closed
 
@@ -290,10 +290,14 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._is_advancing = False
         if self._state is State.IDLE:
             self.read(wants_more=self._can_write or len(self._received) <= PIPELINED_BYTES_MAX)
-            if self._is_half_closed and not (self._received and not self._can_write):
+            if self._is_half_closed and not self._has_blocked_requests():
                 self._close()
             elif self._when_idle is not None and not self._received:
                 self._when_idle()
+
+    def _has_blocked_requests(self) -> bool:
+        """Tell whether received requests wait until the client has read earlier responses."""
+        return self._state is State.IDLE and bool(self._received) and not self._can_write
 
     def _take_message(self) -> bool:
         """Handle the first received message; return False if its head is incomplete."""

@@ -48,3 +48,17 @@ def test_reading_resumes_for_a_large_body_behind_a_waiting_request(serve, monkey
             return accepted.transport.is_reading()
 
     assert serve(scenario)
+
+
+def test_a_client_that_closes_its_half_while_its_buffers_are_full_gets_every_response(serve):
+    async def scenario(served):
+        async with served.connect() as client:
+            accepted = await connection_of(served)
+            accepted.pause_writing()
+            client.send(READ * 3)
+            client.writer.write_eof()
+            await served.until(lambda: accepted._is_half_closed or accepted.is_closing())
+            accepted.resume_writing()
+            return await client.rest()
+
+    assert serve(scenario).count(b"HTTP/1.1 200") == 3

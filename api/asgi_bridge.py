@@ -23,6 +23,7 @@ from conclave.api.app import new_app
 from conclave.api.listener_context import Address, Caller, ClientStream, ListenerContext
 from conclave.api.protocol.body import Body
 from conclave.api.protocol.head import CHUNKED, Head
+from conclave.api.protocol.translate import MONITOR_PATH
 
 _DROPPED: Final = frozenset(
     {
@@ -91,6 +92,11 @@ class AsgiBridge(HttpToolsProtocol):
     def has_response_started(self) -> bool:
         """Whether a part of the response was sent."""
         return bool(self.cycle.response_started)
+
+    @property
+    def is_endless(self) -> bool:
+        """Whether a response has started that only the client ends."""
+        return self.has_response_started and self.scope["path"].endswith(MONITOR_PATH)
 
     def feed(self, piece: bytes, body: Body) -> None:
         """Pass on a piece of the body."""

@@ -245,8 +245,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         elif self._streaming is not None:
             self._streaming.sweep()
         elif self._state is State.RESPONDING:
-            if self._seconds > context.request_seconds_max and self._request is not None:
-                self._respond(self._request, too_late(context.request_seconds_max))
+            self._sweep_response()
         elif self._state is State.LINGERING:
             if self._quiet_seconds > LINGER_QUIET_SECONDS_MAX or self._seconds > LINGER_SECONDS_MAX:
                 self._close()
@@ -260,6 +259,13 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             1 if self._skipped_certificates and context.rules.wants_certificates else context.idle_seconds_max
         ):
             self._close()
+
+    def _sweep_response(self) -> None:
+        seconds_max = self._context.request_seconds_max
+        if self._seconds > seconds_max and self._request is not None:
+            self._respond(self._request, too_late(seconds_max))
+        elif self._is_half_closed and self._bridge is not None and self._bridge.is_endless:
+            self._close()  # Only a write would show whether the client has left, and the log may stay quiet.
 
     def _sweep_body(self, body: Body) -> None:
         """Reject a body that arrives too slowly; time does not count while reading is paused."""

@@ -220,3 +220,24 @@ def test_an_upload_that_is_rejected_is_not_waited_for(serve: Callable[..., Any])
 
     assert response.startswith(b"HTTP/1.1 403 ")
     assert b"permission denied" in response
+
+
+@pytest.mark.parametrize(("path", "is_closed"), [(b"sys/monitor", True), (b"sys/storage/raft/snapshot", False)])
+def test_only_an_endless_download_ends_with_the_clients_input(
+    serve: Callable[..., Any], path: bytes, is_closed: bool
+) -> None:
+    download = FakeDownload(0, empty=10**9)
+
+    async def scenario(served: Served) -> None:
+        served.vault.respond = lambda _: Response(download=download)
+        async with served.connect() as client:
+            client.send(b"GET /v1/%b HTTP/1.1\r\nHost: a\r\n\r\n" % path)
+            await client.receive()
+        accepted: Any = next(iter(served.listeners._listeners[0]._context.connections))
+        await served.until(lambda: accepted._is_half_closed)
+        accepted.sweep()
+        assert accepted.is_closing() is is_closed
+        accepted.abort()
+        await served.until(lambda: download.is_closed)
+
+    serve(scenario)

@@ -50,6 +50,7 @@ class MovableConnection(Connection):
         self._passage = passage
         self._is_plain = is_plain
         self._rule = TO_MAIN if passage.leads_to_main else TO_WORKER
+        self._must_reconnect = False
         self._score = 0
         self._score_max = self._rule.score_to_move if is_plain else self._rule.score_to_reconnect
 
@@ -62,11 +63,20 @@ class MovableConnection(Connection):
     @override
     def _serve(self, parsed: Request | HttpResponse, body: bytes, *, is_counted: bool = False) -> None:
         if not self._is_plain and self._is_due() and not (self._is_last or self._received):
-            self._is_last = self._passage.send(None)
+            self._is_last = self._must_reconnect = self._passage.send(None)
         super()._serve(parsed, body, is_counted=is_counted)
         points = self._rule.waiting_points if self._request is parsed else self._rule.prompt_points
         self._score = max(0, min(self._score_max, self._score + points))
         self._when_idle = self._move if self._is_plain and self._is_due() else None
+
+    @override
+    def _close(self) -> None:
+        # The client does not expect this end, and its next request would cause a reset that cuts off the response.
+        # TLS cannot close one half, and itself waits for the client.
+        if self._must_reconnect and not (self._is_half_closed or self.is_closing()) and self.transport.can_write_eof():
+            self._linger()
+        else:
+            super()._close()
 
     def _move(self) -> None:
         self._when_idle = None

@@ -211,3 +211,19 @@ async def test_a_connection_with_state_is_closed_and_its_successor_stays_in_the_
             assert await servers_of(second, ["write"]) == ["worker"]
 
     assert (responses.count(b"200 OK"), responses.count(b"connection: close")) == (1 + pipelined, 1)
+
+
+@on_uvloop
+async def test_a_request_that_crosses_the_last_response_does_not_cut_it_off():
+    async with running(proxy=PROXY) as node, node.connect() as client:
+        client.send(PROXY_HEADER)
+        await servers_of(client, ["write"] * moving.TO_MAIN.score_to_reconnect)
+        node.worker.pad_bytes = 16 << 20
+        client.send(request("read/large"))
+        await client.receive(is_head=True)
+        client.send(request("read/next"))
+
+        body = await client.rest()
+
+    assert body.count(b"x" * (1 << 20)) == 16
+    assert node.worker.requests[-1].path == "read/large"

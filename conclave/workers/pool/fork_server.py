@@ -119,7 +119,10 @@ def _fork_worker(orders: socket.socket, descriptors: Descriptors) -> None:
             os.dup2(nothing.fileno(), orders.fileno())  # it may be standard input, which must stay open
         while os.getppid() == middle:  # the kernel has no event for an adoption
             time.sleep(ADOPTION_POLL_SECONDS)
-        os.write(descriptors.connections, b"%d" % os.getpid())
+        try:
+            os.write(descriptors.connections, b"%d" % os.getpid())
+        except ConnectionError:  # the node has stopped meanwhile
+            return
         _become(b"conclave-worker")
         uvloop.run(process.run(descriptors))
 

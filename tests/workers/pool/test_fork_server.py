@@ -1,0 +1,22 @@
+"""The fork server, in a process of its own."""
+
+import subprocess
+import sys
+
+ABANDONED_START = """
+import os, socket
+from conclave.workers.pool.fork_server import Descriptors, ForkServer
+
+server = ForkServer()
+ours, theirs = socket.socketpair()
+ours.close()
+server.order(Descriptors(*[theirs.fileno()] * 3, server.memory))
+os.wait()
+server.close()
+"""
+
+
+def test_a_worker_ends_silently_if_the_node_stops_during_its_start():
+    ended = subprocess.run([sys.executable, "-c", ABANDONED_START], capture_output=True, timeout=60, check=True)
+
+    assert ended.stderr == b""

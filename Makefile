@@ -51,9 +51,10 @@ help: ## list the targets
 test: tools ## run the checks and the tests
 	scripts/test
 
-test-long: tools ## run the slow tests that `make test` leaves out
+test-long: tools ## run the slow tests that `make test` leaves out, and those of real nodes with the default workers
 	scripts/servers
 	$(BIN)/pytest -q -n 2 -m long
+	VAULT_WORKERS= $(BIN)/pytest -q -n 2 -m "not long" tests/e2e/processes
 
 test-ui: tools ## run all tests of the web interface, also in Chromium
 	scripts/servers

@@ -98,6 +98,8 @@ class Server:
     def _send_all(self, number: signal.Signals) -> None:
         assert self._process is not None
         self._process.send_signal(number)
+        if self._process.returncode is not None:  # `send_signal` has found that it has ended
+            return
         children = Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text().split()
         for child in map(int, children):  # those of PostgreSQL are no members of its process group
             with contextlib.suppress(ProcessLookupError):

@@ -179,7 +179,10 @@ def test_the_cost_of_a_login(vault):
 
 
 def test_the_cost_of_a_child_token(vault):
-    puts, read_count = puts_of(vault, lambda: vault.new_token(policies=["parent"], ttl="1h"))
+    # The first root token starts like a direct one by chance, and then costs another read.
+    parent = auth_of(vault.write("auth/token/create-orphan", {"policies": ["root"]}))
+
+    puts, read_count = puts_of(vault, lambda: as_token(vault, parent, "create", {"policies": ["parent"], "ttl": "1h"}))
 
     assert (len(puts), read_count) == (4, 7)
     assert sum(len(key + value) for key, value in puts) < 750

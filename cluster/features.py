@@ -8,11 +8,12 @@ reaches that. So a rolling upgrade delays the new features only. Source: etcd's 
 from enum import Enum, unique
 from typing import Final
 
-PROTOCOL: Final = 5
+PROTOCOL: Final = 6
 """This program's protocol version. Raise it with the first new feature after a release.
 
 0   commit 29b59de (0.1.0)
 3   commit c90a1c8; 1, 2 and 4 were never released
+5   commit 98a0df56
 """
 
 
@@ -50,6 +51,11 @@ class Feature(Enum):
     AUDIT_CHAIN = 4, "a chained audit device"
 
     BUCKETED_TOKENS = 5, "tokens whose records are stored in buckets"
+
+    STATE_DIGESTS = 6, "comparing the members' states"
+    STATE_REPAIR = 6, "repairing a member's state"
+    STORED_LOCKOUTS = 6, "lockouts that survive a failover"
+    TIME_RESET = 6, "setting the cluster's time back"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

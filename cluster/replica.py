@@ -15,6 +15,8 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from conclave.cluster.health import Health
+
 
 class NodeState(Enum):
     """This node's role in the cluster, as far as the core needs it."""
@@ -94,6 +96,8 @@ class OpenEntry(ABC):
 
 class Replica(Protocol):
     """One node's part in a replicated log."""
+
+    health: Health
 
     @property
     def node_state(self) -> NodeState:

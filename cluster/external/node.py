@@ -23,6 +23,7 @@ from conclave.cluster.external.roster import Roster
 from conclave.cluster.external.stores.store import Store
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.features import PROTOCOL
+from conclave.cluster.health import Health
 from conclave.cluster.membership.records import RECORD_VERSION, Identity
 from conclave.cluster.node.dispatch import Handler
 from conclave.cluster.node.member_changes import new_raft_id
@@ -93,6 +94,7 @@ class ExternalNode(ClusterNode):
         settings: StoreSettings = StoreSettings(),  # noqa: B008  # frozen
         runtime: NodeRuntime = REAL,
     ) -> None:
+        self.health = Health()
         self.on_read_lease: Callable[[float, int], None] | None = None
         self._raft_id = new_raft_id(runtime.random_bytes)
         self._store = store

@@ -33,6 +33,7 @@ from conclave.cluster.errors import (
     WrongDirectory,
 )
 from conclave.cluster.features import PROTOCOL
+from conclave.cluster.health import Health
 from conclave.cluster.membership.records import (
     INCARNATION_BYTES,
     RECORD_VERSION,
@@ -154,6 +155,7 @@ class Node(ClusterNode):
         runtime: NodeRuntime = REAL,
         open_writer: OpenWriter | None = None,
     ) -> None:
+        self.health = Health()
         self.on_read_lease: Callable[[float, int], None] | None = None
         self._node_id = node_id
         self._log = log

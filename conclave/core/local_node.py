@@ -5,6 +5,7 @@ from collections.abc import Coroutine
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
+from conclave.cluster.health import Health
 from conclave.cluster.replica import Membership, Peers, Replica
 from conclave.core.request.pacing import Pacer
 from conclave.core.request.pipeline import Pipeline
@@ -36,6 +37,7 @@ class LocalNode(Protocol):
     """
 
     store: ReplicatedState
+    health: Health
     replica: Replica
     peers: Peers
     membership: Membership

@@ -254,7 +254,7 @@ class Lifecycle:
     @property
     def fault(self) -> str:
         """Why this node does not work properly; empty if nothing is wrong."""
-        return self.vault.membership.fault or self.vault.store.fault or ""
+        return self.vault.membership.fault or self.vault.store.fault or self.vault.health.fault
 
     def seal_config(self) -> SealConfig | None:
         """Return the configuration of the key shares; None while this node does not know it."""

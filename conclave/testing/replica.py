@@ -11,6 +11,7 @@ from typing import Any, Final
 from conclave.cluster.entry_queue import EntryQueue
 from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, Unreachable
 from conclave.cluster.features import PROTOCOL
+from conclave.cluster.health import Health
 from conclave.cluster.replica import (
     AutopilotRules,
     Discovery,
@@ -57,6 +58,7 @@ class FakeReplica:
         self.barriers = 0
         self.admitted: list[str] = []
         self.non_voters: set[str] = set()
+        self.health = Health()
         self.fault = ""
         self.store_fault = ""
         self.rules = AutopilotRules()

@@ -103,6 +103,7 @@ class Vault(LocalNode):
     ) -> None:
         self.node_id = ""
         self.store = store
+        self.health = replica.health
         self.replica = replica
         self.peers = peers
         self.membership = membership

@@ -1,0 +1,97 @@
+"""The health of one node: every part reports its faults here, and everything that shows health reads them here. Pure.
+
+A `Check` that fails is a `Condition` until its part reports that it passes again. Nodes announce their conditions to each
+other, so each knows which member is fit to lead (docs/internals/adr/0035-node-health.md).
+"""
+
+from collections.abc import Callable, Iterable
+from enum import Enum, IntEnum, unique
+
+from msgspec import Struct
+
+
+class Severity(IntEnum):
+    """The effect of a condition. Of two members, the one with the lower severity leads. Sent: the numbers never change."""
+
+    WARNING = 0  # none: the node is healthy
+    DEGRADED = 1  # it is unhealthy, and serves what it safely can
+    UNAVAILABLE = 2  # it cannot serve clients
+    FAILED = 3  # it cannot keep the cluster's data
+
+
+@unique
+class Check(Enum):
+    """A check, with its name in responses and metrics, and the severity of its failure. Each has one reporter."""
+
+    STORE = "store", Severity.FAILED
+    LOG = "log", Severity.FAILED
+    STATE = "state", Severity.FAILED
+    AUDIT = "audit", Severity.UNAVAILABLE
+    CLOCK = "clock", Severity.UNAVAILABLE
+    CLUSTER_PORT = "cluster_port", Severity.DEGRADED
+    DATA_DISK = "data_disk", Severity.DEGRADED
+    FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED
+    LEADER_CONNECTION = "leader_connection", Severity.DEGRADED
+    AUDIT_DEVICE = "audit_device", Severity.WARNING
+    CLUSTER_TIME = "cluster_time", Severity.WARNING
+    CONNECTIONS = "connections", Severity.WARNING
+    SNAPSHOTS = "snapshots", Severity.WARNING
+    STORE_COMPACTION = "store_compaction", Severity.WARNING
+
+    def __init__(self, label: str, severity: Severity) -> None:
+        self.label = label
+        self.severity = severity
+
+
+class Condition(Struct, array_like=True, frozen=True):
+    """A check that fails. Sent: new fields go last, and a newer member may send an unknown name."""
+
+    name: str
+    severity: Severity
+    message: str
+
+
+class Health:
+    """The conditions of this node. Every method runs on the event loop.
+
+    Attributes:
+        conditions: the worst first.
+    """
+
+    def __init__(self) -> None:
+        self.conditions: tuple[Condition, ...] = ()
+        self._messages: dict[Check, str] = {}
+        self._subscribers: list[Callable[[], None]] = []
+
+    def report(self, check: Check, message: str) -> None:
+        """Set the result of a check. Repeating a result has no effect.
+
+        Args:
+            message: the cause, and what to do; empty if the check passes. Clients without a token can read it.
+        """
+        if message == self.message(check):
+            return
+        self._messages[check] = message
+        self.conditions = tuple(
+            Condition(each.label, each.severity, text) for each in Check if (text := self.message(each))
+        )
+        for subscriber in tuple(self._subscribers):
+            subscriber()
+
+    def message(self, check: Check) -> str:
+        """Return why a check fails; empty if it passes."""
+        return self._messages.get(check, "")
+
+    @property
+    def fault(self) -> str:
+        """Why this node is unhealthy; empty if it is healthy."""
+        return fault_of(self.conditions)
+
+    def subscribe(self, subscriber: Callable[[], None]) -> None:
+        """Call a function after each change of the conditions."""
+        self._subscribers.append(subscriber)
+
+
+def fault_of(conditions: Iterable[Condition]) -> str:
+    """Return the message of the first condition that makes a node unhealthy; empty if there is none."""
+    return next((each.message for each in conditions if each.severity is not Severity.WARNING), "")

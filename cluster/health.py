@@ -6,8 +6,13 @@ other, so each knows which member is fit to lead (docs/internals/adr/0035-node-h
 
 from collections.abc import Callable, Iterable
 from enum import Enum, IntEnum, unique
+from typing import Final
 
 from msgspec import Struct
+
+NO_LEADER: Final = (
+    "this node has no connection to a leader; check the other nodes, and the network to their cluster ports"
+)
 
 
 class Severity(IntEnum):
@@ -16,18 +21,18 @@ class Severity(IntEnum):
     WARNING = 0  # none: the node is healthy
     DEGRADED = 1  # it is unhealthy, and serves what it safely can
     UNAVAILABLE = 2  # it cannot serve clients
-    FAILED = 3  # it cannot keep the cluster's data
+    FAILED = 3  # as the leader, it could not keep the cluster's data, or would harm it
 
 
 @unique
 class Check(Enum):
-    """A check, with its name in responses and metrics, and the severity of its failure. Each has one reporter."""
+    """A check, with its name in responses and metrics, and the severity of its failure. The worst come first."""
 
     STORE = "store", Severity.FAILED
     LOG = "log", Severity.FAILED
     STATE = "state", Severity.FAILED
+    CLOCK = "clock", Severity.FAILED
     AUDIT = "audit", Severity.UNAVAILABLE
-    CLOCK = "clock", Severity.UNAVAILABLE
     CLUSTER_PORT = "cluster_port", Severity.DEGRADED
     DATA_DISK = "data_disk", Severity.DEGRADED
     FILE_DESCRIPTORS = "file_descriptors", Severity.DEGRADED
@@ -42,6 +47,10 @@ class Check(Enum):
         self.label = label
         self.severity = severity
 
+    def failing(self, message: str) -> "Condition":
+        """Return the condition for a failure of this check."""
+        return Condition(self.label, self.severity, message)
+
 
 class Condition(Struct, array_like=True, frozen=True):
     """A check that fails. Sent: new fields go last, and a newer member may send an unknown name."""
@@ -49,6 +58,10 @@ class Condition(Struct, array_like=True, frozen=True):
     name: str
     severity: Severity
     message: str
+
+    def document(self) -> dict[str, str]:
+        """Return it as the API shows it."""
+        return {"name": self.name, "severity": self.severity.name.lower(), "message": self.message}
 
 
 class Health:
@@ -60,7 +73,7 @@ class Health:
 
     def __init__(self) -> None:
         self.conditions: tuple[Condition, ...] = ()
-        self._messages: dict[Check, str] = {}
+        self._messages: dict[str, str] = {}
         self._subscribers: list[Callable[[], None]] = []
 
     def report(self, check: Check, message: str) -> None:
@@ -71,16 +84,14 @@ class Health:
         """
         if message == self.message(check):
             return
-        self._messages[check] = message
-        self.conditions = tuple(
-            Condition(each.label, each.severity, text) for each in Check if (text := self.message(each))
-        )
+        self._messages[check.label] = message
+        self.conditions = tuple(each.failing(text) for each in Check if (text := self.message(each)))
         for subscriber in tuple(self._subscribers):
             subscriber()
 
     def message(self, check: Check) -> str:
         """Return why a check fails; empty if it passes."""
-        return self._messages.get(check, "")
+        return self._messages.get(check.label, "")
 
     @property
     def fault(self) -> str:
@@ -90,6 +101,21 @@ class Health:
     def subscribe(self, subscriber: Callable[[], None]) -> None:
         """Call a function after each change of the conditions."""
         self._subscribers.append(subscriber)
+
+
+class LeaderWatch:
+    """Reports a missing connection to the leader, once that has lasted longer than an election may take."""
+
+    def __init__(self, health: Health, seconds_max: float) -> None:
+        self._health = health
+        self._seconds_max = seconds_max
+        self._missing_since: float | None = None
+
+    def observe(self, now: float, *, is_connected: bool) -> None:
+        """Note the state of the connection, at a time of the monotone clock."""
+        since = now if is_connected or self._missing_since is None else self._missing_since
+        self._missing_since = None if is_connected else since
+        self._health.report(Check.LEADER_CONNECTION, NO_LEADER if now - since > self._seconds_max else "")
 
 
 def fault_of(conditions: Iterable[Condition]) -> str:

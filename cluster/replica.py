@@ -15,7 +15,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from conclave.cluster.health import Health
+from conclave.cluster.health import Condition, Health, fault_of
 
 
 class NodeState(Enum):
@@ -51,13 +51,19 @@ class Peer(Struct, frozen=True):
     last_index: int = 0
     last_term: int = 0
     last_contact_seconds: float | None = None  # time since its last message; None: never; 0.0 for this node itself
-    is_healthy: bool = False
+    keeps_up: bool = False  # it was heard from recently, and its log is not far behind
     stable_since_ns: int | None = None  # wall clock; the last change of its health, as far as the leader knows
     may_vote: bool = True  # False: remains a non-voter until an operator promotes it
     protocol: int | None = None  # its protocol version (`features.PROTOCOL`); None: not reported yet
     unsealing: int = 0  # random, generated at each unsealing; known only to members
     lag: int = 0  # entries that another member had applied and this one had not, at its last announcement
     snapshots: SnapshotStatus = SnapshotStatus()
+    conditions: tuple[Condition, ...] = ()
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether it serves, and could take over if it votes."""
+        return self.keeps_up and self.is_sealed is False and not fault_of(self.conditions)
 
 
 class AutopilotRules(Struct, array_like=True, frozen=True):
@@ -199,12 +205,10 @@ class Peers(Protocol):
     def serve_members(self, handler: Callable[[bytes, str], Awaitable[bytes]]) -> None:
         """Set the handler for `call_member` of other nodes; it gets the body and the requesting node's id."""
 
-    def announce(
-        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
-    ) -> None:
+    def announce(self, *, is_sealed: bool, api_address: str, version: str, hostname: str) -> None:
         """Set this node's data for its peers; sent every second and on every new connection.
 
-        A sealed leader hands over to an unsealed peer, a corrupt one to a healthy, unsealed peer.
+        A sealed leader hands over to an unsealed peer.
         """
 
     def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
@@ -276,12 +280,8 @@ class Membership(Protocol):
         """Return every member, this node included, in order of node id."""
 
     @property
-    def fault(self) -> str:
-        """Why this node takes no part, or does not lead: a faulty disk, an old copy of its data; empty without a fault."""
-
-    @property
     def store_fault(self) -> str:
-        """The fault, if it keeps this node from serving on an external store; always empty with Raft.
+        """The fault that keeps this node from serving on an external store; always empty with Raft.
 
         The store is unreachable, has gone back in time or is not loaded yet; or the nodes on it do not connect to each other.
         A detached node with such a fault cannot know whether there is a cluster.

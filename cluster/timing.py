@@ -22,6 +22,8 @@ READ_LEASE_TICKS: Final = 20
 """L, the leader stickiness: for this many ticks after a leader's message, a node helps no other node to be elected."""
 ELECTION_TICKS: Final = 50
 """T: without a leader, a node campaigns after T to 2T - 1 ticks."""
+DEFERRAL_TICKS: Final = 6 * ELECTION_TICKS
+"""An unhealthy node leaves an election to fitter ones for this long. Then it campaigns, because they may need its log."""
 SLEEP_TICKS_MAX: Final = 2 * HEARTBEAT_TICKS
 """The longest sleep. Heartbeats wake a follower before its timer does, and a stall counts as at most this many ticks."""
 READ_LEASE_FRACTION: Final = 0.9
@@ -51,6 +53,11 @@ class Timing(Struct, frozen=True):
     def read_lease_seconds(self) -> float:
         """How long after the sending of a heartbeat no other node can be elected, if a quorum acknowledges it."""
         return (READ_LEASE_FRACTION * READ_LEASE_TICKS - READ_LEASE_MARGIN_TICKS) * self.tick_seconds
+
+    @property
+    def leaderless_seconds(self) -> float:
+        """How long a node may be without a leader and count as healthy: several elections."""
+        return 10 * self.election_seconds
 
     @property
     def fence_seconds(self) -> float:

@@ -6,9 +6,13 @@ than that lease lasts.
 """
 
 import math
+from typing import Final
 
 from conclave.cluster.external.records import Head
 from conclave.cluster.external.timing import StoreTiming
+
+DEFERRAL_SILENCES: Final = 3
+"""Enough for another node to notice that it cannot write to the store, and to announce that."""
 
 
 class Election:
@@ -48,10 +52,12 @@ class Election:
         peer, lost_at = self._lost
         return peer == head.leader and now - lost_at < self._timing.silence_seconds
 
-    def may_claim(self, head: Head, now: float) -> bool:
-        """Tell whether this node may replace this head by that of its own term."""
+    def may_claim(self, head: Head, now: float, *, defers: bool = False) -> bool:
+        """Tell whether this node may replace this head by that of its own term. If it `defers`, others go first."""
         if head != self._head or self.holds_off(now):
             return False
+        if defers:
+            return now - self._seen_at >= DEFERRAL_SILENCES * self._timing.silence_seconds
         if head.leader in (0, self._raft_id):
             return True
         if self.suspects(head, now) and now - max(self._seen_at, self._lost[1]) >= self._timing.lease_seconds:

@@ -97,6 +97,10 @@ class Links(Receiver, Observer):
         for peer in self._connected:
             self._transport.send(peer, Channel.CONTROL, frame)
 
+    def reaches(self, peer: int) -> bool:
+        """Tell whether requests can be sent to a node."""
+        return self._transport.is_connected(peer, Channel.BULK)
+
     async def call(self, peer: int, term: int, service: Service, body: bytes, timeout_seconds: float) -> bytes:
         """Call a service of another node; raises as `Peers.call_leader`."""
         if peer in (0, self._raft_id):

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final, Literal, TypeVar
 
 from msgspec import structs
@@ -30,6 +30,7 @@ class StoredLog:
     def __init__(self, store: Store, call_seconds: float) -> None:
         self._store = store
         self._call_seconds = call_seconds
+        self.on_fault: Callable[[], None] = lambda: None  # called after `fault` has changed
         self._faults = {"read": "", "write": ""}  # apart, because a full store can still be read
 
     @property
@@ -129,3 +130,5 @@ class StoredLog:
             log.error("the store is unavailable", extra={"reason": fault})
         elif before and not self.fault:
             log.info("the store is available again")
+        if self.fault != before:
+            self.on_fault()

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec import Struct, structs
 from typing_extensions import override
 
+from conclave.cluster.announcing import Announcer
 from conclave.cluster.errors import CannotListen, ClusterError, JoinRejected, NotLeader, RemovalRejected
 from conclave.cluster.external.compaction import RecordCheck
 from conclave.cluster.external.links import INCARNATION, Links
@@ -23,11 +24,11 @@ from conclave.cluster.external.roster import Roster
 from conclave.cluster.external.stores.store import Store
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.health import Health
+from conclave.cluster.health import Check, Health, LeaderWatch, Severity
 from conclave.cluster.membership.records import RECORD_VERSION, Identity
 from conclave.cluster.node.dispatch import Handler
 from conclave.cluster.node.member_changes import new_raft_id
-from conclave.cluster.node.node import UNSEALING_BYTES, TransportFactory
+from conclave.cluster.node.node import TransportFactory
 from conclave.cluster.replica import (
     AutopilotRules,
     ClusterNode,
@@ -42,6 +43,7 @@ from conclave.cluster.replica import (
     StateMachine,
 )
 from conclave.cluster.runtime import REAL, NodeRuntime
+from conclave.cluster.succession import HandOver, rank_of
 from conclave.cluster.transport import certificates
 from conclave.cluster.transport.frames import Announce, Service
 from conclave.storage.errors import StorageError
@@ -102,11 +104,13 @@ class ExternalNode(ClusterNode):
         self._connect = connect
         self._timing = settings.timing
         self._runtime = runtime
-        self._announce = Announce(node_id, cluster_address, "", "", "", True, 0, 0, 0, protocol=PROTOCOL)
+        first = Announce(node_id, cluster_address, "", "", "", True, 0, 0, 0, protocol=PROTOCOL)
+        self._announcer = Announcer(first, self.health, runtime.random_bytes, self._announcement_changed)
         self._handlers: dict[Service, Handler] = {}
         self._authority_key: Callable[[], bytes | None] = lambda: None
         self._identity: Identity | None = None  # while it listens
-        self._fault = ""
+        self._hand_over = HandOver()
+        self._leader_watch = LeaderWatch(self.health, CUT_OFF_SILENCES * self._timing.silence_seconds)
         self._linked_at = runtime.clock()  # when it last had a way to the leader, or needed none
         self._is_cut_off = False
         self._is_due = asyncio.Event()
@@ -124,6 +128,9 @@ class ExternalNode(ClusterNode):
             timing=self._timing,
             runtime=runtime,
         )
+        self._replica.defers_claim = self._has_fitter_peer
+        self._replica.on_objection = stored.on_fault = self._report_store
+        self._report_store()
 
     def set_record_check(self, check: RecordCheck) -> None:
         """Set the check for the records of a checkpoint. Without one, none is written."""
@@ -131,7 +138,7 @@ class ExternalNode(ClusterNode):
 
     @override
     async def start(self) -> None:
-        """Start to follow the store. If that is unreachable, `fault` says so.
+        """Start to follow the store. If that is unreachable, `health` says so.
 
         Raises:
             StoreMisconfigured: the store rejects this node.
@@ -160,11 +167,12 @@ class ExternalNode(ClusterNode):
         while True:
             self._is_due.clear()
             self._watch_link()
+            self._consider_handing_over()
             try:
                 await self._keep_certificate()
                 self._links.announce()
                 await self._keep_roster()
-            except (ClusterError, StorageError) as error:  # `fault` shows those that last
+            except (ClusterError, StorageError) as error:  # `health` shows those that last
                 log.debug("housekeeping has failed", extra={"reason": str(error)})
             except Exception:  # the edge of the loop: without it, the node would drop out of the roster unnoticed
                 log.exception("housekeeping has failed")
@@ -182,6 +190,24 @@ class ExternalNode(ClusterNode):
         if is_cut_off and not self._is_cut_off:
             log.error("this node serves no requests", extra={"reason": NO_HA})
         self._is_cut_off = is_cut_off
+        self._report_store()
+        needs_none = self._replica.is_sealed or leader == self._raft_id or bool(self.store_fault)
+        self._leader_watch.observe(now, is_connected=needs_none or self._links.reaches(leader))
+
+    def _report_store(self) -> None:
+        is_cut_off = self._is_cut_off and self._replica.leader not in (0, self._raft_id)
+        self.health.report(Check.STORE, self._replica.fault or (NO_HA if is_cut_off else ""))
+
+    def _consider_handing_over(self) -> None:
+        own, now = rank_of(self._announcer.current), self._runtime.clock()
+        is_due = self.node_state is NodeState.LEADER and self._hand_over.is_due(own, self.term, now)
+        if is_due and not self.store_fault and self._has_fitter_peer():  # A failed write ends a term by itself.
+            self._hand_over.tried(own, now)
+            self._replica.resign(0)
+
+    def _has_fitter_peer(self) -> bool:
+        own = rank_of(self._announcer.current)
+        return own.severity is not Severity.WARNING and any(rank < own for rank in self._roster.successor_ranks())
 
     async def _keep_roster(self) -> None:
         head = self._replica.head
@@ -212,13 +238,15 @@ class ExternalNode(ClusterNode):
         try:
             transport = self._connect(identity)
         except OSError as error:
-            self._fault = f"cannot listen for the other nodes: {error.strerror}"
-            raise CannotListen(self._fault) from error
-        self._identity, self._fault = identity, ""
+            fault = f"cannot listen for the other nodes: {error.strerror}"
+            self.health.report(Check.CLUSTER_PORT, fault)
+            raise CannotListen(fault) from error
+        self._identity = identity
+        self.health.report(Check.CLUSTER_PORT, "")
         await self._links.open(transport)
 
     def _new_identity(self, cluster_id: str, authority_key_pem: bytes) -> Identity:
-        node_id, now, key_pem = self._announce.node_id, self._runtime.utc_now(), certificates.new_private_key()
+        node_id, now, key_pem = self._announcer.current.node_id, self._runtime.utc_now(), certificates.new_private_key()
         authority_pem = certificates.authority_with(authority_key_pem, cluster_id, now)
         certificate_pem = certificates.sign_request(
             certificates.new_request(key_pem, node_id),
@@ -235,7 +263,7 @@ class ExternalNode(ClusterNode):
 
     def _announcement(self) -> Announce:
         index, term = self._machine.applied
-        return structs.replace(self._announce, applied_index=index, last_index=index, last_term=term)
+        return structs.replace(self._announcer.current, applied_index=index, last_index=index, last_term=term)
 
     # -- Replica --
 
@@ -289,31 +317,19 @@ class ExternalNode(ClusterNode):
         self._handlers[Service.MEMBER] = handler
 
     @override
-    def announce(
-        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
-    ) -> None:
-        before = self._announce
-        unsealing = before.unsealing
-        if before.is_sealed and not is_sealed:
-            unsealing = int.from_bytes(self._runtime.random_bytes(UNSEALING_BYTES)) | 1  # never 0
-        self._announce = structs.replace(
-            before,
-            is_sealed=is_sealed,
-            api_address=api_address,
-            version=version,
-            hostname=hostname,
-            is_corrupt=is_corrupt,
-            unsealing=unsealing,
-        )
-        self._links.announce()
+    def announce(self, *, is_sealed: bool, api_address: str, version: str, hostname: str) -> None:
+        self._announcer.describe(is_sealed=is_sealed, api_address=api_address, version=version, hostname=hostname)
         self._replica.set_sealed(is_sealed)
-        if is_corrupt and self._roster.has_successor():
-            self._replica.resign(self._timing.silence_seconds)
         self._is_due.set()
 
     @override
     def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
-        self._announce = structs.replace(self._announce, snapshots=snapshots)
+        self._announcer.set_snapshots(snapshots)
+
+    def _announcement_changed(self) -> None:
+        self._links.announce()
+        if not self.store_fault:  # Otherwise, each failed call would start the next one.
+            self._is_due.set()
 
     # -- Membership --
 
@@ -327,13 +343,8 @@ class ExternalNode(ClusterNode):
 
     @property
     @override
-    def fault(self) -> str:
-        return self.store_fault or self._fault
-
-    @property
-    @override
     def store_fault(self) -> str:
-        return self._replica.fault or (NO_HA if self._is_cut_off and self.node_state is not NodeState.LEADER else "")
+        return self.health.message(Check.STORE)
 
     @property
     @override
@@ -375,7 +386,8 @@ class ExternalNode(ClusterNode):
 
     @override
     async def step_down(self) -> None:
-        await self._replica.step_down(self._timing.round_seconds if self._roster.has_successor() else 0.0)
+        has_successor = any(not rank.has_failed for rank in self._roster.successor_ranks())
+        await self._replica.step_down(self._timing.round_seconds if has_successor else 0.0)
 
     @override
     def set_autopilot_rules(self, rules: AutopilotRules) -> None:

@@ -73,6 +73,8 @@ class StoreReplica:
         is_sealed: set by `set_sealed`.
         check_records: see `Compaction`.
         on_read_lease: as in `ClusterNode`.
+        on_objection: called when this node starts or ceases to follow the store.
+        defers_claim: tells whether this node leaves the next term to fitter ones.
     """
 
     def __init__(
@@ -92,6 +94,8 @@ class StoreReplica:
         self.is_sealed = True
         self.check_records: RecordCheck = lambda _index, _pairs: False
         self.on_read_lease: Callable[[float, int], None] = lambda _until, _index: None
+        self.on_objection: Callable[[], None] = lambda: None
+        self.defers_claim: Callable[[], bool] = lambda: False
         self._raft_id = raft_id
         self._stored = stored
         self._machine = machine
@@ -404,7 +408,7 @@ class StoreReplica:
             await cache.catch_up(head, head.committed)
             self._object("")
             is_wanted = not self.is_sealed or not head.is_founded or head.committed < head.index
-            if is_wanted and self._election.may_claim(head, self._clock()):
+            if is_wanted and self._election.may_claim(head, self._clock(), defers=self.defers_claim()):
                 await self._claim(head)
 
     async def _drop_failed_founding(self, head: Head | None) -> bool:
@@ -436,6 +440,7 @@ class StoreReplica:
         elif objection and objection != self._objection:
             log.critical("this node has stopped", extra={"reason": objection})
         self._objection = objection
+        self.on_objection()
 
     def _applied(self) -> None:
         leadership = self._leadership

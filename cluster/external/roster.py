@@ -8,12 +8,14 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.cluster.announcing import conditions_of
 from conclave.cluster.external import records
 from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import Registration
 from conclave.cluster.external.stores.store import Change
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.replica import Peer
+from conclave.cluster.succession import Rank, rank_of
 from conclave.cluster.transport.frames import Announce
 from conclave.storage.errors import Corrupt, UnsupportedFormat
 
@@ -78,10 +80,11 @@ class Roster:
             last_index=said.last_index,
             last_term=said.last_term,
             last_contact_seconds=silent_seconds,
-            is_healthy=silent_seconds <= 2 * self._timing.registration_seconds,
+            keeps_up=silent_seconds <= 2 * self._timing.registration_seconds,
             protocol=said.protocol,
             unsealing=said.unsealing if known.is_authentic else 0,
             snapshots=said.snapshots,
+            conditions=conditions_of(said),
         )
 
     def peers(self, leader: int) -> list[Peer]:
@@ -97,14 +100,14 @@ class Roster:
             and (known.is_authentic or (known.registration is not None and known.registration.is_listening))
         }
 
-    def has_successor(self) -> bool:
-        """Tell whether another node could lead: it is unsealed, intact and was just heard."""
+    def successor_ranks(self) -> list[Rank]:
+        """Return the ranks of the other nodes that could lead: they are unsealed, and were just heard."""
         since = self._clock() - self._timing.silence_seconds
-        return any(
-            known.heard_at > since and known.announce.is_sealed is False and not known.announce.is_corrupt
+        return [
+            rank_of(known.announce)
             for raft_id, known in self._known.items()
-            if raft_id != self._raft_id
-        )
+            if raft_id != self._raft_id and known.heard_at > since and known.announce.is_sealed is False
+        ]
 
     # -- the store; these raise `StoreError` --
 

@@ -7,19 +7,20 @@ nothing and sends nothing; all times are arguments.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from conclave.cluster.announcing import conditions_of
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.membership.autopilot import Observation, is_healthy
 from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.replica import AutopilotRules, Peer, SnapshotStatus
+from conclave.cluster.succession import Rank, rank_of
 from conclave.cluster.transport.frames import Announce
 
 WATCH_GAP_SECONDS_MAX: Final = 5.0
 """If a leader did not check its members for longer than this (it was suspended, say), it starts to measure silence again."""
 RUNNING_CONTACT_SECONDS_MAX: Final = 1.0
 """A member that is silent for longer may have been stopped, to return with an older program."""
-
-_INTACT, _CORRUPT, _UNKNOWN = range(3)
-"""The quality of successors, best first: unsealed and intact, unsealed, and not reported yet."""
+ANNOUNCED_SECONDS_MAX: Final = 3.0
+"""Followers hear from each other only once a second."""
 
 
 class _Known:
@@ -34,6 +35,7 @@ class _Known:
         "held_index",
         "is_healthy",
         "is_older_copy",
+        "keeps_up",
         "lag",
         "match",
         "stable_since_ns",
@@ -49,7 +51,8 @@ class _Known:
         self.lag = 0  # fixed when an announcement arrives, so that the announcement's age does not count as lag
         self.match = 0
         self.is_healthy = False
-        self.healthy_since = 0.0
+        self.keeps_up = False
+        self.healthy_since = 0.0  # the last change of `keeps_up`: a sealed learner is promoted, too
         self.stable_since_ns: int | None = None
 
 
@@ -135,14 +138,16 @@ class Roster:
             announced = known.announce.last_index if known.announce is not None else 0
             known.match = matches.get(raft_id, announced)
             contact = None if known.heard_at is None else now - known.heard_at
-            healthy = is_healthy(self.rules, match=known.match, commit=commit, last_contact_seconds=contact)
-            if healthy != known.is_healthy:
-                changed.append(raft_id)
-            if healthy != known.is_healthy or known.stable_since_ns is None:
-                known.is_healthy = healthy
-                known.healthy_since = now
+            keeps_up = is_healthy(self.rules, match=known.match, commit=commit, last_contact_seconds=contact)
+            if keeps_up != known.keeps_up or known.stable_since_ns is None:
+                known.keeps_up, known.healthy_since = keeps_up, now
+            if known.stable_since_ns is None:
                 known.stable_since_ns = wall_clock_ns
-        return [peer for raft_id in changed if (peer := self.peer(raft_id, 0, now)) is not None]
+            peer = self.peer(raft_id, 0, now)
+            if peer is not None and peer.is_healthy != known.is_healthy:
+                known.is_healthy, known.stable_since_ns = peer.is_healthy, wall_clock_ns
+                changed.append(peer)
+        return changed
 
     def is_settled(self, now: float, *, commit: int) -> bool:
         """Tell whether every member is in contact, up to date, recorded as it runs, and votes if it may."""
@@ -188,7 +193,7 @@ class Roster:
                 may_vote=member.may_vote,
                 match=known.match,
                 last_contact_seconds=None if known.heard_at is None else now - known.heard_at,
-                healthy_seconds=now - known.healthy_since if known.is_healthy else 0.0,
+                healthy_seconds=now - known.healthy_since if known.keeps_up else 0.0,
                 silent_seconds=self._silent_seconds(known, now),
             )
             for member in self.record.members
@@ -196,43 +201,43 @@ class Roster:
         ]
 
     def successors(self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float) -> Sequence[int]:
-        """Return the possible successors of this leader, best first: unsealed voters heard from recently, newest log first.
+        """Return the voters to which this leader may step down, best first. None is sealed, or has failed."""
+        ranks = self._ranks(now, contact_seconds_max)
+        found = (each for each in self._in_order(ranks, matches) if not ranks[each].has_failed)
+        return [each for each in found if (said := self._known[each].announce) and not said.is_sealed]
 
-        Among equals, the order starts after this node's id and wraps around, so repeated step-downs reach every voter.
-        A voter that has not responded to this leader yet (`matches`: 0) may have failed together with the previous leader.
-        """
-        candidates = [
-            raft_id
+    def fitter_successors(
+        self, own: Rank, matches: Mapping[int, int], *, now: float, contact_seconds_max: float
+    ) -> Sequence[int]:
+        """Return the voters that keep up and should lead instead of this leader, best first."""
+        ranks = self._ranks(now, contact_seconds_max)
+        return [each for each in self._in_order(ranks, matches) if ranks[each] < own and self._known[each].keeps_up]
+
+    def has_fitter_voter(self, own: Rank, now: float) -> bool:
+        """Tell whether another running voter should win an election rather than this node."""
+        return any(rank < own for rank in self._ranks(now, ANNOUNCED_SECONDS_MAX).values())
+
+    def _ranks(self, now: float, contact_seconds_max: float) -> dict[int, Rank]:
+        """Return the ranks of the other voters that were heard from recently."""
+        return {
+            raft_id: rank_of(known.announce)
             for raft_id, known in self._known.items()
             if raft_id != self.raft_id
             and self.record.is_voter(raft_id)
             and not known.is_older_copy
             and known.announce is not None
-            and known.announce.is_sealed is not True
-            and matches.get(raft_id, 0) > 0
             and known.heard_at is not None
             and now - known.heard_at <= contact_seconds_max
-        ]
-        # A corrupt member is still better than none; one that has not reported its state may be about to unseal.
-        return sorted(candidates, key=lambda each: (self._rank(each), -matches[each], each < self.raft_id, each))
+        }
 
-    def unsealed_successors(
-        self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float
-    ) -> Sequence[int]:
-        """Return those of `successors` that have reported that they are unsealed."""
-        found = self.successors(matches, now=now, contact_seconds_max=contact_seconds_max)
-        return [raft_id for raft_id in found if self._rank(raft_id) <= _CORRUPT]
+    def _in_order(self, ranks: Mapping[int, Rank], matches: Mapping[int, int]) -> list[int]:
+        """Sort voters by their rank, and then the newest log first.
 
-    def intact_successors(self, matches: Mapping[int, int], *, now: float, contact_seconds_max: float) -> Sequence[int]:
-        """Return those of `unsealed_successors` that are healthy and have not reported corruption."""
-        found = self.successors(matches, now=now, contact_seconds_max=contact_seconds_max)
-        return [raft_id for raft_id in found if self._rank(raft_id) == _INTACT and self._known[raft_id].is_healthy]
-
-    def _rank(self, raft_id: int) -> int:
-        announce = self._known[raft_id].announce
-        if announce is None or announce.is_sealed is not False:
-            return _UNKNOWN
-        return _CORRUPT if announce.is_corrupt else _INTACT
+        Among equals, the order starts after this node's id and wraps around, so repeated step-downs reach every voter.
+        A voter that has not responded to this leader yet (`matches`: 0) may have failed together with the previous leader.
+        """
+        responding = (each for each in ranks if matches.get(each, 0) > 0)
+        return sorted(responding, key=lambda each: (ranks[each], -matches[each], each < self.raft_id, each))
 
     def address_of(self, member: Member) -> str:
         """Return a member's address: the last reported one, or the recorded one."""
@@ -300,11 +305,12 @@ class Roster:
             last_index=known.match,
             last_term=said.last_term if said is not None else 0,
             last_contact_seconds=0.0 if member.raft_id == self.raft_id else contact,
-            is_healthy=known.is_healthy,
+            keeps_up=known.keeps_up,
             stable_since_ns=known.stable_since_ns,
             may_vote=member.may_vote,
             protocol=said.protocol if said is not None else None,
             unsealing=said.unsealing if said is not None else 0,
             lag=known.lag,
             snapshots=said.snapshots if said is not None else SnapshotStatus(),
+            conditions=conditions_of(said) if said is not None else (),
         )

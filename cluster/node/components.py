@@ -20,6 +20,7 @@ from typing_extensions import override
 
 from conclave.cluster.errors import DiskFailed, NotAlone
 from conclave.cluster.features import PROTOCOL
+from conclave.cluster.health import Health, LeaderWatch
 from conclave.cluster.membership.records import Identity, MembershipRecord, decode_record, encode_identity
 from conclave.cluster.membership.renewal import Issued, Renewal
 from conclave.cluster.membership.roster import Roster
@@ -89,6 +90,7 @@ class Components(Observer):
         writer: Writer,
         run_in_thread: RunInThread,
         announcement: Callable[[], Announce],
+        health: Health,
         handlers: dict[Service, Handler],
         authority_key: Callable[[], bytes | None],
         validity: dt.timedelta,
@@ -122,6 +124,7 @@ class Components(Observer):
             send=lambda peer, channel, frame: self.links.send(peer, channel, frame),  # noqa: PLW0108  # links come later
             take_snapshot=lambda index: self.sender.take(index_min=index),
             observer=self,
+            health=health,
             clock=self._clock,
             random=source,
         )
@@ -179,6 +182,7 @@ class Components(Observer):
             log=log,
             machine=machine,
             announcement=self.announcement,
+            leader_watch=LeaderWatch(health, timing.leaderless_seconds),
             trailing_entries=trailing_entries,
             clock=self._clock,
             utc_now=runtime.utc_now,

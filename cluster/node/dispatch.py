@@ -275,6 +275,10 @@ class Links(Receiver):
 
     # -- requests --
 
+    def reaches_leader(self) -> bool:
+        """Tell whether this node leads, or can send requests to the leader."""
+        return self._driver.is_leader or self._transport.is_connected(self._driver.leader, Channel.BULK)
+
     async def call_leader(self, service: Service, body: bytes, *, timeout_seconds: float) -> bytes:
         """Call a service of the leader; raises as `replica.Peers.call_leader`."""
         leader = self._driver.leader

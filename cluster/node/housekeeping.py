@@ -2,7 +2,7 @@
 
 Every node announces itself, compacts its log, closes unused snapshots and renews its certificate. A leader also judges its
 members, promotes learners, removes dead members (if enabled), records new addresses and the end of an upgrade, and offers a
-snapshot again if its receiver went silent. While it is sealed or corrupt, it hands leadership to a better node.
+snapshot again if its receiver went silent. While it is sealed or unhealthy, it hands leadership to a fitter node.
 
 The members are checked several times a second, but only once a second while the cluster is at rest.
 """
@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from conclave.cluster.errors import ClusterError
+from conclave.cluster.health import LeaderWatch, Severity, fault_of
 from conclave.cluster.membership.renewal import Renewal
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.node.dispatch import Links
@@ -24,6 +25,7 @@ from conclave.cluster.replication.compaction import LogFacts, compaction_index
 from conclave.cluster.replication.driver import Driver
 from conclave.cluster.replication.persistence import Compact, Writer
 from conclave.cluster.replication.snapshot_transfer import SnapshotSender
+from conclave.cluster.succession import HandOver, Rank, rank_of
 from conclave.cluster.transport.frames import Announce
 from conclave.storage.wal.store import LogStore
 
@@ -31,10 +33,6 @@ log = logging.getLogger(__name__)
 
 ROUND_SECONDS: Final = 0.1
 SLOW_ROUND_SECONDS: Final = 1.0
-LED_SECONDS_MIN: Final = 15.0
-"""A corrupt leader keeps leading for at least this long, so that an operation that made it leader can finish."""
-HAND_OVER_PAUSE_SECONDS: Final = 60.0
-"""Pause between two attempts of a corrupt leader to hand over, because no write is accepted meanwhile."""
 CUT_ENTRIES: Final = 512
 """Entries compacted by one job of the writer, so that appends need not wait long."""
 
@@ -55,6 +53,7 @@ class Housekeeping:
         log: LogStore,
         machine: StateMachine,
         announcement: Callable[[], Announce],
+        leader_watch: LeaderWatch,
         trailing_entries: int,
         clock: Callable[[], float],
         utc_now: Callable[[], dt.datetime],
@@ -77,8 +76,8 @@ class Housekeeping:
         self._is_cutting = False
         self._is_awake = asyncio.Event()
         self._checked_index = 0  # the commit index at the last check
-        self._led_since: float | None = None
-        self._hand_over_at = 0.0  # no attempt before this time
+        self._hand_over = HandOver()
+        self._leader_watch = leader_watch
 
     def start(self) -> None:
         loop = asyncio.get_running_loop()
@@ -123,19 +122,20 @@ class Housekeeping:
         await self._is_awake.wait()
 
     def _may_rest(self, now: float) -> bool:
-        """Tell whether nothing was committed since the last check, and a leader has no member to look after."""
+        """Tell whether this node is healthy, has seen no new commit, and as a leader has no member to look after."""
         driver, own = self._driver, self._announcement()
-        if driver.commit_index != self._checked_index:
+        if driver.commit_index != self._checked_index or fault_of(own.conditions):
             return False
         if not driver.is_leader:
             return True
-        return not (own.is_sealed or own.is_corrupt) and self._roster.is_settled(now, commit=driver.commit_index)
+        return not own.is_sealed and self._roster.is_settled(now, commit=driver.commit_index)
 
     # -- leadership --
 
     async def _check_leadership(self) -> None:
         now = self._clock()
-        matches = self._driver.matches()
+        self._leader_watch.observe(now, is_connected=self._links.reaches_leader())
+        matches, own = self._driver.matches(), rank_of(self._announcement())
         self._roster.announced(self._roster.raft_id, self._announcement())
         self._roster.watch(now, leads=self._driver.node_state is NodeState.LEADER)
         wall_clock_ns = int(self._utc_now().timestamp() * 1e9)
@@ -145,29 +145,19 @@ class Housekeeping:
         else:
             self._is_awake.set()
         self._checked_index = self._driver.commit_index
+        self._driver.defers_campaign = own.severity is not Severity.WARNING and self._roster.has_fitter_voter(own, now)
         if not self._driver.is_leader:
-            self._led_since = None
             return
-        if self._led_since is None:
-            self._led_since = now
         for peer in changed:
             _log_health(peer)
         self._offer_snapshots_again(now)
-        if not self._driver.is_handing_over:
-            self._consider_handing_over(now, now - self._led_since, matches)
+        if not self._driver.is_handing_over and self._hand_over.is_due(own, self._driver.term, now):
+            self._hand_over_to_fitter(own, matches, now)
 
-    def _consider_handing_over(self, now: float, led_seconds: float, matches: Mapping[int, int]) -> None:
-        """Hand leadership to a better node. This one had to lead if no other was running or had the newest log."""
-        own = self._announcement()
-        if own.is_sealed:
-            find = self._roster.unsealed_successors
-        elif own.is_corrupt and led_seconds >= LED_SECONDS_MIN and now >= self._hand_over_at:
-            find = self._roster.intact_successors
-        else:
-            return
-        found = find(matches, now=now, contact_seconds_max=SUCCESSOR_CONTACT_SECONDS_MAX)
+    def _hand_over_to_fitter(self, own: Rank, matches: Mapping[int, int], now: float) -> None:
+        found = self._roster.fitter_successors(own, matches, now=now, contact_seconds_max=SUCCESSOR_CONTACT_SECONDS_MAX)
         if found:
-            self._hand_over_at = now + HAND_OVER_PAUSE_SECONDS
+            self._hand_over.tried(own, now)
             self._driver.transfer(found[0])
 
     def _offer_snapshots_again(self, now: float) -> None:
@@ -226,6 +216,9 @@ async def _slow_pause() -> None:
 def _log_health(peer: Peer) -> None:
     if peer.is_healthy:
         log.info("a member is healthy", extra={"node_id": peer.node_id})
+    elif peer.keeps_up:
+        reason = fault_of(peer.conditions) or "it is sealed"
+        log.warning("a member is not healthy", extra={"node_id": peer.node_id, "reason": reason})
     else:
         silent_seconds = None if peer.last_contact_seconds is None else round(peer.last_contact_seconds, 1)
         log.warning(

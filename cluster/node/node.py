@@ -23,6 +23,7 @@ from typing import Final, TypeVar
 from msgspec import Struct, structs
 from typing_extensions import override
 
+from conclave.cluster.announcing import Announcer
 from conclave.cluster.errors import (
     CannotListen,
     ClusterError,
@@ -33,7 +34,7 @@ from conclave.cluster.errors import (
     WrongDirectory,
 )
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.health import Health
+from conclave.cluster.health import Check, Health
 from conclave.cluster.membership.records import (
     INCARNATION_BYTES,
     RECORD_VERSION,
@@ -96,7 +97,6 @@ log = logging.getLogger(__name__)
 FOUNDING_SECONDS_MAX: Final = 10.0
 WRITE_SECONDS_MAX: Final = 30.0
 """Time limit for storing this node's identity."""
-UNSEALING_BYTES: Final = 8
 FOUNDING_TERM: Final = 1
 NO_HARD_STATE: Final = (0, 0, 0)
 
@@ -174,10 +174,10 @@ class Node(ClusterNode):
         self._identity: Identity | None = None
         self._part: Components | None = None
         self._is_beginning = False
-        self._fault = ""
         self._writing: set[asyncio.Future[None]] = set()
         self._handlers: dict[Service, Handler] = {Service.APPLICATION: _not_serving, Service.MEMBER: _not_serving}
-        self._announce = Announce(node_id, cluster_address, "", "", "", None, 0, 0, 0)
+        first = Announce(node_id, cluster_address, "", "", "", None, 0, 0, 0)
+        self._announcer = Announcer(first, self.health, runtime.random_bytes, self._announcement_changed)
 
     @override
     async def start(self) -> None:
@@ -236,7 +236,8 @@ class Node(ClusterNode):
                 machine=self._machine,
                 writer=self._the_writer,
                 run_in_thread=self._run_in_thread,
-                announcement=lambda: self._announce,
+                announcement=lambda: self._announcer.current,
+                health=self.health,
                 handlers=self._handlers,
                 authority_key=lambda: self._authority_key(),  # noqa: PLW0108  # it may be set later
                 validity=self._settings.certificate_validity,
@@ -245,7 +246,7 @@ class Node(ClusterNode):
         except CorruptLog as error:
             # The process keeps running to report this: an operator must decide what to do with its disk.
             log.critical("this node cannot take part", extra={"reason": str(error)})
-            self._fault = str(error)
+            self.health.report(Check.LOG, str(error))
             await transport.close()
             return
         self._part = part
@@ -275,11 +276,6 @@ class Node(ClusterNode):
             executor.shutdown(wait=True)
 
     # -- the state of this node --
-
-    @property
-    def fault(self) -> str:
-        """Why this node takes no part, or does not lead; empty if nothing is wrong."""
-        return self._fault or (self._part.driver.fault if self._part is not None else "")
 
     @property
     @override
@@ -345,30 +341,17 @@ class Node(ClusterNode):
         self._handlers[Service.MEMBER] = handler
 
     @override
-    def announce(
-        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
-    ) -> None:
-        before = self._announce
-        is_unsealed_now = before.is_sealed is not False and not is_sealed
-        self._announce = structs.replace(
-            before,
-            is_sealed=is_sealed,
-            api_address=api_address,
-            version=version,
-            hostname=hostname,
-            is_corrupt=is_corrupt,
-            unsealing=self._new_unsealing() if is_unsealed_now else before.unsealing,
-        )
-        if self._part is not None:
-            self._part.links.announce()
-            self._part.housekeeping.wake()
+    def announce(self, *, is_sealed: bool, api_address: str, version: str, hostname: str) -> None:
+        self._announcer.describe(is_sealed=is_sealed, api_address=api_address, version=version, hostname=hostname)
 
     @override
     def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
-        self._announce = structs.replace(self._announce, snapshots=snapshots)
+        self._announcer.set_snapshots(snapshots)
 
-    def _new_unsealing(self) -> int:
-        return int.from_bytes(self._runtime.random_bytes(UNSEALING_BYTES)) | 1  # never 0
+    def _announcement_changed(self) -> None:
+        if self._part is not None:
+            self._part.links.announce()
+            self._part.housekeeping.wake()
 
     # -- Membership --
 
@@ -420,7 +403,7 @@ class Node(ClusterNode):
             now=now,
             validity=self._settings.certificate_validity,
         )
-        announce = self._announce
+        announce = self._announcer.current
         member = Member(raft_id, self._node_id, announce.cluster_address, announce.api_address, detached.incarnation)
         identity = structs.replace(
             detached,
@@ -459,7 +442,7 @@ class Node(ClusterNode):
         key = new_private_key()
         request_pem = new_request(key, self._node_id)
         return JoinRequest(
-            self._node_id, self._announce.cluster_address, request_pem, key, detached.incarnation, PROTOCOL
+            self._node_id, self._announcer.current.cluster_address, request_pem, key, detached.incarnation, PROTOCOL
         )
 
     @override
@@ -578,9 +561,9 @@ class Node(ClusterNode):
         except TimeoutError:
             raise DiskFailed("the disk does not respond") from None
         except asyncio.CancelledError:
-            if not self._fault:
+            if not (fault := self.health.message(Check.LOG)):
                 raise
-            raise DiskFailed(self._fault) from None
+            raise DiskFailed(fault) from None
         finally:
             self._writing.discard(writing)
 
@@ -593,7 +576,7 @@ class Node(ClusterNode):
         if self._part is not None:
             self._part.driver.disk_failed(text, is_final)
             return
-        self._fault = text
+        self.health.report(Check.LOG, text)
         if is_final:
             for writing in self._writing:
                 writing.cancel()

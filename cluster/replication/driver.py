@@ -29,6 +29,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
 from conclave.cluster.errors import NoQuorum, NotLeader
+from conclave.cluster.health import Check, Health
 from conclave.cluster.membership.records import MembershipRecord
 from conclave.cluster.raft import (
     NO_NODE,
@@ -61,7 +62,7 @@ from conclave.cluster.replication.persistence import DurableLog, Writer, newest_
 from conclave.cluster.replication.proposals import Proposals
 from conclave.cluster.replication.read_lease import ReadLease
 from conclave.cluster.replication.reads import ReadRounds
-from conclave.cluster.timing import ELECTION_TICKS, SLEEP_TICKS_MAX, Ticker, Timing
+from conclave.cluster.timing import DEFERRAL_TICKS, ELECTION_TICKS, SLEEP_TICKS_MAX, Ticker, Timing
 from conclave.cluster.transport.frames import Channel, Frame
 from conclave.cluster.waiting import Watch
 from conclave.storage.wal.store import LogStore
@@ -115,7 +116,7 @@ class Driver:
 
     Attributes:
         node_state: this node's role, as the state machine sees it.
-        fault: why it does not lead or take part; empty if nothing is wrong.
+        defers_campaign: whether it leaves elections to fitter members.
         ticker: calls `tick` once its owner has started it.
         on_read_lease: for other processes that read this node's state. It gets the expiry of the read lease (0.0: none)
             and the revealed commit index before each frame is sent, before entries are applied, and at the end of each
@@ -133,11 +134,12 @@ class Driver:
         send: Send,
         take_snapshot: Callable[[int], Snapshot],
         observer: Observer,
+        health: Health,
         clock: Callable[[], float],
         random: RandomSource,
     ) -> None:
         self.node_state = NodeState.FOLLOWER
-        self.fault = ""
+        self.defers_campaign = False
         self.is_halted = False
         self.watch = Watch()
         self.ticker = Ticker(timing.tick_seconds, self.tick, self._ticks_until_due, clock)
@@ -150,6 +152,8 @@ class Driver:
         self._writer = writer
         self._take_snapshot = take_snapshot
         self._observer = observer
+        self._health = health
+        self._stall_ticks = 0
         self._clock = clock
         self._random = random
         self._read_lease = ReadLease(timing.read_lease_seconds)
@@ -190,6 +194,15 @@ class Driver:
         return snapshot
 
     # -- queries --
+
+    @property
+    def fault(self) -> str:
+        """Why this node cannot write its log; empty if it can."""
+        return self._health.message(Check.LOG)
+
+    @fault.setter
+    def fault(self, message: str) -> None:
+        self._health.report(Check.LOG, message)
 
     @property
     def term(self) -> int:
@@ -419,10 +432,11 @@ class Driver:
         is_stalled = late_seconds > self._timing.election_seconds / 2
         if is_stalled:
             # A stall of this node says nothing about the leader, whose messages are still unread.
-            raft.handicap_ticks = ELECTION_TICKS
+            self._stall_ticks = ELECTION_TICKS
             log.warning("the event loop was busy for too long", extra={"late_seconds": round(late_seconds, 3)})
         elif raft.election_elapsed == 0:
-            raft.handicap_ticks = 0  # there was a message of the leader, or there is a new one
+            self._stall_ticks = 0  # there was a message of the leader, or there is a new one
+        raft.handicap_ticks = DEFERRAL_TICKS if self.defers_campaign else self._stall_ticks
         for _ in range(count):
             raft.tick()
         if self.is_only_voter and raft.leader == NO_NODE and raft.role is Role.FOLLOWER:

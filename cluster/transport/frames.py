@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from conclave.cluster.health import Condition
 from conclave.cluster.raft import Message
 from conclave.cluster.replica import SnapshotStatus
 
@@ -132,7 +133,7 @@ class Announce(Struct, array_like=True, frozen=True):
     Attributes:
         session: random, generated when the process started to take part; 0: unknown.
         began_with_index: the last index of its log at that time.
-        is_corrupt: whether its state is known to be corrupt.
+        is_corrupt: whether its state is known to be corrupt; for members that do not read `conditions`.
         protocol: the sender's `features.PROTOCOL`; 0 for older versions.
         unsealing: random, generated at each unsealing of the node; 0: sealed since its start, or unknown.
     """
@@ -152,6 +153,7 @@ class Announce(Struct, array_like=True, frozen=True):
     protocol: int = 0
     unsealing: int = 0
     snapshots: SnapshotStatus = SnapshotStatus()
+    conditions: tuple[Condition, ...] = ()
 
 
 class ChunkRequest(Struct, array_like=True, frozen=True):

@@ -193,7 +193,6 @@ class Lifecycle:
         self._is_initializing = False
         self._authorizing: asyncio.Task[None] | None = None
         vault.subscribe(Event.SEAL_CHANGED, self._sealed_changed)
-        vault.store.on_corruption = self.announce
         vault.membership.set_authority_key(self._authority_key)
         vault.subscribe(Event.STATE_REPLACED, self._state_replaced)
         vault.subscribe(Event.ACTIVE, self._became_active)
@@ -254,7 +253,7 @@ class Lifecycle:
     @property
     def fault(self) -> str:
         """Why this node does not work properly; empty if nothing is wrong."""
-        return self.vault.membership.fault or self.vault.store.fault or self.vault.health.fault
+        return self.vault.health.fault
 
     def seal_config(self) -> SealConfig | None:
         """Return the configuration of the key shares; None while this node does not know it."""
@@ -304,7 +303,6 @@ class Lifecycle:
             api_address=self.node.api_address,
             version=self.node.version,
             hostname=self.node.hostname,
-            is_corrupt=self.vault.store.should_step_down,
         )
 
     def _reading(self) -> StateView | None:

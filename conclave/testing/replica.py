@@ -59,7 +59,6 @@ class FakeReplica:
         self.admitted: list[str] = []
         self.non_voters: set[str] = set()
         self.health = Health()
-        self.fault = ""
         self.store_fault = ""
         self.rules = AutopilotRules()
         self.authority_key: Callable[[], bytes | None] = lambda: None
@@ -182,9 +181,7 @@ class FakeReplica:
     def serve_members(self, handler: Callable[[bytes, str], Awaitable[bytes]]) -> None:
         self.member_handler = handler
 
-    def announce(
-        self, *, is_sealed: bool, api_address: str, version: str, hostname: str, is_corrupt: bool = False
-    ) -> None:
+    def announce(self, *, is_sealed: bool, api_address: str, version: str, hostname: str) -> None:
         was_sealed = self.announced.get("is_sealed", True)
         self.unsealing = next(_unsealings) if was_sealed and not is_sealed else self.unsealing
         self.announced = {
@@ -192,7 +189,6 @@ class FakeReplica:
             "api_address": api_address,
             "version": version,
             "hostname": hostname,
-            "is_corrupt": is_corrupt,
         }
 
     def announce_snapshots(self, snapshots: SnapshotStatus) -> None:
@@ -213,7 +209,8 @@ class FakeReplica:
                 is_voter=name not in self.non_voters,
                 may_vote=name not in self.non_voters,
                 is_leader=self.network[name].node_state is NodeState.LEADER,
-                is_healthy=True,
+                keeps_up=True,
+                conditions=self.network[name].health.conditions,
                 last_contact_seconds=0.0,
                 is_sealed=self.network[name].announced.get("is_sealed"),
                 protocol=self.network[name].protocol,

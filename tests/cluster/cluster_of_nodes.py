@@ -114,13 +114,12 @@ class Member:
         self.announce(is_sealed=is_sealed)
         await self.node.start()
 
-    def announce(self, *, is_sealed: bool = False, is_corrupt: bool = False) -> None:
+    def announce(self, *, is_sealed: bool = False) -> None:
         self.node.announce(
             is_sealed=is_sealed,
             api_address=f"http://{self.address}",
             version="0.1.0",
             hostname=self.name,
-            is_corrupt=is_corrupt,
         )
 
     async def restart(self) -> None:

@@ -136,11 +136,11 @@ def test_bug_b65_a_leader_that_cannot_open_its_state_for_a_follower_makes_room_f
         sick.state.open_reader = reject  # type: ignore[method-assign]
         await away.restart()
 
-        await until(lambda: bool(sick.node.fault))
+        await until(lambda: bool(sick.node.health.fault))
         await commit_somewhere(cluster, b"after")
         await until(lambda: bool(cluster.leaders()) and away.machine.applied[0] >= cluster.leader.machine.applied[0])
         assert sick.node.node_state is not NodeState.LEADER
-        assert "a page is corrupt" in sick.node.fault
+        assert "a page is corrupt" in sick.node.health.fault
         await cluster.stop()
 
     asyncio.run(play())

@@ -27,6 +27,7 @@ from msgspec import msgpack, structs
 from typing_extensions import override
 
 from conclave.cluster.errors import NotLeader
+from conclave.cluster.health import Check, Health
 from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachine
 from conclave.cluster.waiting import to_the_end
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
@@ -121,7 +122,6 @@ class ReplicatedState(StateMachine):
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
-        self.on_corruption: Callable[[], None] = lambda: None  # called when `should_step_down` may have changed
         self.barrier: Barrier | None = None  # while this node is unsealed
         self._last_row = b""  # the key of the event log's last row, once this leader has needed it
         self._shared: tuple[SharedEntry, int, _Pending] | None = None  # the open entry, with its index
@@ -134,7 +134,7 @@ class ReplicatedState(StateMachine):
         self._flusher: asyncio.Task[None] | None = None
         self._flush_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="flush")
         self._flush_fault: BaseException | None = None
-        self._corruption: StorageError | None = None
+        self._health = Health()  # the replica's, once it is connected
         self._flush_again_seconds = 0.0  # by the monotonic clock: no flush before this time, after a full disk
         self._has_work = asyncio.Event()  # a proposal is pending, or an applied entry is not flushed
         self._is_idle = asyncio.Event()
@@ -146,7 +146,7 @@ class ReplicatedState(StateMachine):
 
     def connect(self, replica: Replica) -> None:
         """Set the replica that orders this store's entries; once, before the first proposal."""
-        self._replica = replica
+        self._replica, self._health = replica, replica.health
 
     @property
     def replica(self) -> Replica:
@@ -159,32 +159,15 @@ class ReplicatedState(StateMachine):
         return max(self._wall_clock_ns(), self.overlay.now_ns)
 
     @property
-    def fault(self) -> str | None:
-        """Why this node can no longer store what it applies; None without a fault."""
-        if self._corruption is not None:
-            return f"the state is corrupt: {self._corruption}; {self.advice_on_corruption}"
-        return None if self._flush_fault is None else f"cannot flush the state: {self._flush_fault}"
-
-    @property
     def is_corrupt(self) -> bool:
         """Whether the state is known to be corrupt."""
-        return self._corruption is not None
-
-    @property
-    def should_step_down(self) -> bool:
-        """Whether another node should lead: this one is corrupt, and not about to be restored."""
-        return self.is_corrupt and not self.is_frozen
-
-    def _need_changed(self) -> None:
-        if self.is_corrupt:
-            self.on_corruption()
+        return bool(self._health.message(Check.STATE))
 
     def note_corruption(self, error: StorageError) -> None:
-        """Report a corrupt state in `fault`, until the state is replaced."""
-        if self._corruption is None:
+        """Report a corrupt state to the node's health, until the state is replaced."""
+        if not self.is_corrupt:
             log.critical("the state is corrupt", extra={"reason": str(error), "what_to_do": self.advice_on_corruption})
-            self._corruption = error
-            self.on_corruption()
+            self._health.report(Check.STATE, f"the state is corrupt: {error}; {self.advice_on_corruption}")
 
     # -- transactions --
 
@@ -351,14 +334,12 @@ class ReplicatedState(StateMachine):
             raise Unavailable(self._freeze_reason)
         self.close_entry()
         self._freeze, self._freeze_reason = Freeze(changes_keys=changes_keys), reason
-        self._need_changed()
         return self._freeze
 
     def thaw(self, freeze: Freeze) -> None:
         """End a freeze. While its swap may still be applied, transactions that saw the old state cannot propose."""
         if self._freeze is freeze and freeze.swap_index <= self.overlay.applied_index:
             self._freeze = None
-            self._need_changed()
 
     def stage(
         self, freeze: Freeze, stage: Stage, puts: list[tuple[bytes, bytes]], done: Callable[[ProposalResult], None]
@@ -434,7 +415,8 @@ class ReplicatedState(StateMachine):
         self._has_work.set()
         self.overlay.apply(index, term, data)
         if self.overlay.swapped_at == index:
-            self._freeze = self._corruption = None
+            self._freeze = None
+            self._health.report(Check.STATE, "")
             self._last_row = b""
             self.on_replaced()  # before the response is sent
         if self.on_applied is not None:
@@ -455,7 +437,6 @@ class ReplicatedState(StateMachine):
             self.close_entry()
             self.overlay.drop_proposed()
             self._freeze, self._last_row = None, b""
-            self._need_changed()
         self.on_node_state(node_state, term)
 
     @override
@@ -468,9 +449,10 @@ class ReplicatedState(StateMachine):
         """Start again with a state from a snapshot; the outcome of proposals that it covers is unknown."""
         self._is_being_replaced = False
         self.close_entry()
-        self._flush_fault = self._corruption = None
         self._last_row = b""
         self.overlay.reload()
+        self._report_flush(None)
+        self._health.report(Check.STATE, "")
         for index in [index for index in self._pending if index <= self.overlay.applied_index]:
             for pending in self._pending.pop(index):
                 self._finish(pending.take_all(), ProposalResult.UNKNOWN)
@@ -579,23 +561,24 @@ class ReplicatedState(StateMachine):
         return self.overlay.flush_due(now)
 
     async def _flush_watched(self) -> None:
-        """Flush. If the state environment fails, the node continues with log and overlay, and `fault` has the reason."""
+        """Flush. If the state environment fails, the node continues with log and overlay, and reports it."""
         try:
             await self.flush()
         except Full as error:
             if self._flush_fault is None:
                 log.error("cannot flush the state", extra={"reason": str(error)})  # noqa: TRY400  (its text says it all)
-            self._fail_flush(error)
+            self._report_flush(error)
         except Exception as error:  # the edge of the loop: this node must not ignore unexpected errors
             log.exception("cannot flush the state")
-            self._fail_flush(error)
+            self._report_flush(error)
         else:
             if self._flush_fault is not None:
                 log.info("the state can be flushed again")
-            self._flush_fault = None
+            self._report_flush(None)
 
-    def _fail_flush(self, error: Exception) -> None:
+    def _report_flush(self, error: Exception | None) -> None:
         self._flush_fault = error
+        self._health.report(Check.DATA_DISK, "" if error is None else f"cannot flush the state: {error}")
         self._flush_again_seconds = self.monotonic_seconds() + FULL_RETRY_SECONDS
 
     def _expire_pending(self) -> None:

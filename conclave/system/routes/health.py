@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from conclave.cluster.health import Check
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.auth.provider_health import ProviderHealth
@@ -88,7 +89,7 @@ class HealthOperations(Engine):
         data: dict[str, Any] = {
             "initialized": lifecycle.is_initialized,
             "sealed": lifecycle.vault.is_sealed,
-            "standby": condition != "active",
+            "standby": condition == "unavailable" or not lifecycle.vault.is_active,
             "performance_standby": False,
             "replication_performance_mode": "disabled" if has_cluster else "unknown",
             "replication_dr_mode": "disabled" if has_cluster else "unknown",
@@ -103,12 +104,14 @@ class HealthOperations(Engine):
         }
         if condition == "unavailable" and not lifecycle.is_initialized:  # Only the store knows.
             del data["initialized"]
-        if condition == "standby":
+        if condition in ("standby", "unhealthy") and data["standby"]:
             data |= self._contact_with_leader()
         if info is not None:
             data |= {"cluster_name": info.name, "cluster_id": info.id}
         if lifecycle.fault:
             data["fault"] = lifecycle.fault
+        if conditions := lifecycle.vault.health.conditions:
+            data["conditions"] = [each.document() for each in conditions]
         # This path needs no token, so it names types of auth methods, and neither mounts nor addresses.
         if unhealthy := {each.method for each in lifecycle.vault.jobs.resources(ProviderHealth) if not each.is_healthy}:
             data["unhealthy_login_providers"] = sorted(unhealthy)
@@ -116,7 +119,8 @@ class HealthOperations(Engine):
 
     def _contact_with_leader(self) -> dict[str, Any]:
         leader = self.lifecycle.vault.replica.leader
-        contact: dict[str, Any] = {"ha_connection_healthy": leader is not None}
+        is_cut_off = leader is None or self.lifecycle.vault.health.message(Check.LEADER_CONNECTION)
+        contact: dict[str, Any] = {"ha_connection_healthy": not is_cut_off}
         if leader is not None and leader.last_contact_seconds is not None:
             contact["last_request_forwarding_heartbeat_ms"] = round(leader.last_contact_seconds * 1000)
         return contact

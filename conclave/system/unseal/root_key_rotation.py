@@ -269,7 +269,7 @@ class RootKeyRotation:
         late = [
             peer
             for peer, reply in zip(unsealed, replies, strict=True)
-            if peer.is_healthy and (reply is None or reply.verdict is not Verdict.DONE)
+            if peer.keeps_up and (reply is None or reply.verdict is not Verdict.DONE)
         ]
         if late:
             log.warning(

@@ -74,4 +74,4 @@ async def test_a_long_replay_waits_for_the_flush_but_not_for_ever(monkeypatch):
     await asyncio.sleep(1)
 
     assert (unflushed, len(new.machine.datas)) == (2, 4)
-    await until(lambda: not new.node.fault)
+    await until(lambda: not new.node.health.fault)

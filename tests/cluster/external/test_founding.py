@@ -110,7 +110,7 @@ async def test_a_failed_founding_leaves_no_fault_and_can_be_repeated():
     with pytest.raises(NoQuorum, match="reset"):
         await member.node.bootstrap("first")
     member.connection.after_swap = working
-    await until(lambda: not member.node.fault)
+    await until(lambda: not member.node.health.fault)
     await cluster.initialize(member)
 
     assert cluster.head.is_founded

@@ -29,7 +29,7 @@ async def with_backup():
 
 async def rewound():
     cluster, cluster.memory.values = await with_backup()
-    await until(lambda: all("accept_data_loss = 3" in member.node.fault for member in cluster.members))
+    await until(lambda: all("accept_data_loss = 3" in member.node.health.fault for member in cluster.members))
     return cluster
 
 
@@ -56,7 +56,7 @@ async def test_a_mark_stops_new_nodes_unless_they_accept_exactly_this_loss(accep
     new.unseal(cluster.authority_key)
     await asyncio.sleep(30)
 
-    assert "accept_data_loss = 3" in new.node.fault
+    assert "accept_data_loss = 3" in new.node.health.fault
     assert (new.leads, new.machine.entries) == (False, [])
     with pytest.raises(JoinRejected):
         await new.node.bootstrap("another")
@@ -74,8 +74,8 @@ async def test_an_accepted_loss_starts_a_history_that_old_nodes_neither_follow_n
     await new.commit(b"new")
     await asyncio.sleep(30)
 
-    assert (new.machine.datas, new.node.fault, cluster.head.lost_index) == ([b"kept", b"new"], "", 0)
-    assert [member.node.fault for member in old] == [history.REPLACED] * 2
+    assert (new.machine.datas, new.node.health.fault, cluster.head.lost_index) == ([b"kept", b"new"], "", 0)
+    assert [member.node.health.fault for member in old] == [history.REPLACED] * 2
     assert {record.reason for record in caplog.records if record.levelno == logging.CRITICAL} == {history.REPLACED}
 
 
@@ -104,7 +104,7 @@ async def test_a_loss_is_noticed_even_if_another_leader_has_written_past_it():
 
     old[1].connection.is_open.set()
 
-    await until(lambda: "gone back in time" in new.node.fault)
+    await until(lambda: "gone back in time" in new.node.health.fault)
 
 
 @on_virtual_time
@@ -142,7 +142,7 @@ async def test_a_new_node_leaves_a_former_primary_that_shows_an_uncommitted_mark
             raise StoreError("no standby")
 
     new.connection.before_swap = change_host
-    assert "accept_data_loss" in new.node.fault
+    assert "accept_data_loss" in new.node.health.fault
 
     assert await read(new) == 3
 
@@ -156,7 +156,7 @@ async def test_a_mark_that_keeps_failing_is_no_tight_loop():
 
     await asyncio.sleep(10)
 
-    assert follower.node.fault == history.BEHIND
+    assert follower.node.health.fault == history.BEHIND
     assert follower.connection.calls < 500
     assert cluster.head.lost_index == 0
 
@@ -168,7 +168,7 @@ async def test_an_emptied_store_stops_its_nodes():
 
     cluster.memory.values = {}
 
-    await until(lambda: member.node.fault == history.REPLACED)
+    await until(lambda: member.node.health.fault == history.REPLACED)
     with pytest.raises(JoinRejected):
         await member.node.bootstrap("another")
 
@@ -181,5 +181,5 @@ async def test_a_node_neither_follows_nor_changes_the_head_of_a_newer_version():
 
     await asyncio.sleep(10)
 
-    assert [member.node.fault for member in cluster.members] == [history.NEWER] * 2
+    assert [member.node.health.fault for member in cluster.members] == [history.NEWER] * 2
     assert cluster.memory.values[HEAD_KEY] == stored

@@ -110,7 +110,7 @@ async def test_a_node_that_cannot_apply_an_entry_leaves_the_lead_to_others_and_m
 
     monkeypatch.setattr(broken.machine, "apply", fail)
     await leader.node.step_down()
-    await until(lambda: "cannot continue" in broken.node.fault)
+    await until(lambda: "cannot continue" in broken.node.health.fault)
     await until(lambda: leader.leads)
     term = leader.node.term
     await asyncio.sleep(30)
@@ -127,13 +127,13 @@ async def test_nodes_report_an_unreachable_store_and_resume():
 
     for member in members:
         member.connection.is_open.clear()
-    await until(lambda: all("no response within 3 s" in member.node.fault for member in members))
+    await until(lambda: all("no response within 3 s" in member.node.health.fault for member in members))
     with pytest.raises(NoQuorum, match="no response"):
         await members[0].node.read_barrier()
     for member in members:
         member.connection.is_open.set()
 
-    await until(lambda: any(member.leads for member in members) and not any(each.node.fault for each in members))
+    await until(lambda: any(member.leads for member in members) and not any(each.node.health.fault for each in members))
 
 
 @on_virtual_time

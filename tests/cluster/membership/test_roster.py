@@ -8,6 +8,7 @@ from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.raft import ConfState
 from conclave.cluster.replica import AutopilotRules
+from conclave.cluster.succession import rank_of
 from conclave.cluster.transport.frames import Announce
 
 RECORD = MembershipRecord(
@@ -18,6 +19,9 @@ RECORD = MembershipRecord(
 
 def announce(node_id: str, *, is_sealed: bool | None = False, address: str = "", is_corrupt: bool = False) -> Announce:
     return Announce(node_id, address, f"http://{node_id}", "0.1.0", node_id, is_sealed, 0, 90, 3, is_corrupt=is_corrupt)
+
+
+SEALED, CORRUPT = rank_of(announce("n", is_sealed=True)), rank_of(announce("n", is_corrupt=True))
 
 
 def roster() -> Roster:
@@ -44,6 +48,8 @@ def test_a_member_that_was_never_heard_is_not_healthy() -> None:
 def test_a_member_that_is_heard_and_keeps_up_is_healthy_since_then() -> None:
     found = roster()
     found.heard(2, 10.0)
+    for raft_id in (1, 2):
+        found.announced(raft_id, announce("n"))
     assert [peer.raft_id for peer in found.assess({1: 100, 2: 100}, 100, now=10.0, wall_clock_ns=5)] == [1, 2]
     found.heard(2, 12.0)
 
@@ -115,18 +121,20 @@ def test_a_node_that_did_not_say_whether_it_is_sealed_comes_last_and_never_for_a
         found.heard(raft_id, 10.0)
         found.announced(raft_id, announce("n", is_sealed=sealed))
 
+    found.assess({2: 90, 3: 80}, 90, now=10.0, wall_clock_ns=0)
     assert found.successors({2: 90, 3: 80}, now=10.0, contact_seconds_max=1.0) == [3, 2]
-    assert found.unsealed_successors({2: 90, 3: 80}, now=10.0, contact_seconds_max=1.0) == [3]
+    assert found.fitter_successors(SEALED, {2: 90, 3: 80}, now=10.0, contact_seconds_max=1.0) == [3]
 
 
-def test_a_corrupt_node_comes_before_one_that_may_be_sealed_and_serves_in_the_place_of_a_sealed_leader() -> None:
+def test_a_corrupt_node_is_no_successor_even_of_a_sealed_leader() -> None:
     found = roster()
     for raft_id, sealed, is_corrupt in ((2, None, False), (3, False, True)):
         found.heard(raft_id, 10.0)
         found.announced(raft_id, announce("n", is_sealed=sealed, is_corrupt=is_corrupt))
 
-    assert found.successors({2: 90, 3: 85}, now=10.0, contact_seconds_max=1.0) == [3, 2]
-    assert found.unsealed_successors({2: 90, 3: 85}, now=10.0, contact_seconds_max=1.0) == [3]
+    found.assess({2: 90, 3: 85}, 90, now=10.0, wall_clock_ns=0)
+    assert found.successors({2: 90, 3: 85}, now=10.0, contact_seconds_max=1.0) == [2]
+    assert found.fitter_successors(SEALED, {2: 90, 3: 85}, now=10.0, contact_seconds_max=1.0) == []
 
 
 def test_whoever_is_corrupt_or_far_behind_does_not_relieve_a_corrupt_leader() -> None:
@@ -138,7 +146,7 @@ def test_whoever_is_corrupt_or_far_behind_does_not_relieve_a_corrupt_leader() ->
     def whole_with(match: int) -> list[int]:
         matches = {2: 9000, 3: match}
         found.assess(matches, 9000, now=10.0, wall_clock_ns=0)
-        return list(found.intact_successors(matches, now=10.0, contact_seconds_max=1.0))
+        return list(found.fitter_successors(CORRUPT, matches, now=10.0, contact_seconds_max=1.0))
 
     assert whole_with(10) == []
     assert whole_with(8900) == [3]

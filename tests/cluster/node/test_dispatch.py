@@ -94,7 +94,7 @@ def test_messages_that_contradict_themselves_change_nothing() -> None:
         await commit(leader, b"one")
 
         await until(lambda: follower.machine.datas == [b"one"])
-        assert not follower.node.fault
+        assert not follower.node.health.fault
         await cluster.stop()
 
     asyncio.run(play())
@@ -126,7 +126,7 @@ def test_random_messages_of_a_member_never_end_in_an_exception() -> None:
         await commit_somewhere(cluster, b"one")  # by whom does not matter: it was told to campaign, among other things
 
         await until(lambda: follower.machine.datas[-1:] == [b"one"])
-        assert not follower.node.fault
+        assert not follower.node.health.fault
         await cluster.stop()
 
     asyncio.run(play())

@@ -7,7 +7,6 @@ import pytest
 
 from conclave.cluster.errors import NoQuorum, NotLeader, Overloaded, Unreachable
 from conclave.cluster.features import PROTOCOL
-from conclave.cluster.node import housekeeping
 from conclave.cluster.replica import NodeState, Peer
 from conclave.cluster.transport.frames import Announce
 from tests.cluster.cluster_of_nodes import Cluster, commit, commit_somewhere, until
@@ -249,70 +248,6 @@ def test_members_tell_one_unsealing_of_a_node_from_the_next() -> None:
         first = await heard(is_sealed=False)
         assert first == await heard(is_sealed=False) == await heard(is_sealed=True) != 0
         assert await heard(is_sealed=False) not in (0, first)
-        await cluster.stop()
-
-    asyncio.run(play())
-
-
-def test_a_corrupt_leader_hands_over_to_the_node_that_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(housekeeping, "LED_SECONDS_MIN", 0.0)
-
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        corrupt = cluster.leader
-        also_corrupt, whole = cluster.followers
-        also_corrupt.announce(is_corrupt=True)
-        await until(lambda: corrupt.node.node_state is NodeState.LEADER)
-
-        corrupt.announce(is_corrupt=True)
-
-        await until(lambda: cluster.leaders() == [whole])
-        await cluster.stop()
-
-    asyncio.run(play())
-
-
-def test_a_sealed_leader_hands_over_to_a_corrupt_node_if_nobody_else_is_unsealed() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        corrupt, sealed = cluster.followers
-        corrupt.announce(is_corrupt=True)
-        sealed.announce(is_sealed=True)
-
-        cluster.leader.announce(is_sealed=True)
-
-        await until(lambda: cluster.leaders() == [corrupt])
-        await cluster.stop()
-
-    asyncio.run(play())
-
-
-def test_whoever_has_made_a_corrupt_node_lead_has_time_for_what_it_is_about() -> None:
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        leader, term = cluster.leader, cluster.leader.node.term
-
-        leader.announce(is_corrupt=True)
-        await commit(leader, b"one")
-
-        assert (cluster.leader, leader.node.term) == (leader, term)
-        await cluster.stop()
-
-    asyncio.run(play())
-
-
-def test_a_corrupt_leader_stays_while_nobody_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(housekeeping, "LED_SECONDS_MIN", 0.0)
-
-    async def play() -> None:
-        cluster = await Cluster().found("a", "b", "c")
-        for member in (*cluster.followers, cluster.leader):
-            member.announce(is_corrupt=True)
-        leader, term = cluster.leader, cluster.leader.node.term
-
-        await commit(leader, b"one")
-
-        assert (cluster.leader, leader.node.term) == (leader, term)
         await cluster.stop()
 
     asyncio.run(play())

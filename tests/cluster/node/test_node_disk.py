@@ -52,9 +52,9 @@ def test_a_leader_whose_disk_fails_is_replaced_and_takes_no_part_any_more() -> N
         log.fault = Fenced("the sync failed")
 
         sick.node.propose(b"lost or not")
-        await until(lambda: bool(sick.node.fault))
+        await until(lambda: bool(sick.node.health.fault))
 
-        assert "the sync failed" in sick.node.fault
+        assert "the sync failed" in sick.node.health.fault
         assert sick.node.node_state is NodeState.FOLLOWER
         await until(lambda: bool(cluster.leaders()))
         await commit(cluster.leader, b"without it")
@@ -70,10 +70,10 @@ def test_a_leader_whose_disk_is_full_is_replaced_and_follows_once_there_is_room(
         log.fault = Full("no room")
 
         sick.node.propose(b"one")
-        await until(lambda: "no room" in sick.node.fault)
+        await until(lambda: "no room" in sick.node.health.fault)
         await commit_somewhere(cluster, b"two")
         log.fault = None
-        await until(lambda: not sick.node.fault)
+        await until(lambda: not sick.node.health.fault)
 
         await until(lambda: sick.machine.applied == cluster.leader.machine.applied)
         await cluster.stop()
@@ -88,12 +88,12 @@ def test_a_leader_whose_disk_hangs_is_replaced() -> None:
         log.may_go_on.clear()
 
         sick.node.propose(b"one")
-        await until(lambda: bool(sick.node.fault))
+        await until(lambda: bool(sick.node.health.fault))
         await commit_somewhere(cluster, b"two")
 
         assert cluster.leader is not sick
         log.may_go_on.set()
-        await until(lambda: not sick.node.fault)
+        await until(lambda: not sick.node.health.fault)
         await until(lambda: sick.machine.applied == cluster.leader.machine.applied)
         await cluster.stop()
 

@@ -269,7 +269,7 @@ def test_the_leader_knows_what_its_members_say_about_themselves() -> None:
         assert all(peer.version == "0.1.0" and peer.hostname == name for name, peer in peers.items())
         assert peers[sealed].api_address.startswith("http://127.0.0.1:")
         assert [name for name, peer in peers.items() if peer.is_leader] == [leader.name]
-        await until(lambda: all(peer.is_healthy for peer in leader.node.peers()))
+        await until(lambda: all(peer.keeps_up for peer in leader.node.peers()))
         await cluster.stop()
 
     asyncio.run(play())
@@ -450,7 +450,7 @@ def test_a_node_on_an_older_copy_of_its_data_takes_no_part_and_says_why() -> Non
         restored.log, restored.state = copied
         await restored.restart()
 
-        await until(lambda: "older copy" in restored.node.fault)
+        await until(lambda: "older copy" in restored.node.health.fault)
         assert restored.node.node_state is NodeState.FOLLOWER
         await commit(leader, b"three")
         assert await leader.node.remove(restored.name)
@@ -468,7 +468,7 @@ def test_an_older_copy_is_the_fault_also_where_its_log_was_found_too_short_first
 
         part.links.peer_rejected(cluster.leader.raft_id, Rejection.OLDER_COPY, OLDER_COPY_TEXT)
 
-        assert restored.node.fault == OLDER_COPY_TEXT
+        assert restored.node.health.fault == OLDER_COPY_TEXT
         await cluster.stop()
 
     asyncio.run(play())

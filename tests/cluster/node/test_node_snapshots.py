@@ -232,7 +232,7 @@ def test_a_state_that_is_ahead_of_the_log_keeps_a_node_from_taking_part() -> Non
 
         await corrupt.restart()
 
-        assert "log" in corrupt.node.fault
+        assert "log" in corrupt.node.health.fault
         assert corrupt.node.node_state is NodeState.FOLLOWER
         await cluster.stop()
 

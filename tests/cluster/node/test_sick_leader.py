@@ -33,7 +33,7 @@ def test_a_node_that_wins_while_its_disk_hangs_does_not_keep_leadership() -> Non
         sick = cluster.leader
         log.may_go_on.clear()
         sick.node.propose(b"one")
-        await until(lambda: bool(sick.node.fault))
+        await until(lambda: bool(sick.node.health.fault))
         part = sick.node._part
         assert part is not None
         raft = part.driver._raft

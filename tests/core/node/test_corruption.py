@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec import Struct
 
+from conclave.cluster.health import Check
 from conclave.core.audit.broker import UNKNOWN_DEVICES
 from conclave.core.background.scrubber import STEP_RECORDS
 from conclave.core.node.vault import CORRUPT
@@ -171,26 +172,13 @@ async def test_the_peers_are_told_of_corruption_until_it_is_over() -> None:
         await fake.store.flush()
         before = records(fake)
         await corruption_the_large_secret(fake)
-        assert not fake.replica.announced["is_corrupt"]
+        assert not fake.replica.health.message(Check.STATE)
 
         await fake.read("secret/data/large")
-        assert fake.replica.announced["is_corrupt"]
+        assert fake.replica.health.message(Check.STATE)
 
         await restore(fake, before)
-        assert not fake.replica.announced["is_corrupt"]
-
-
-@on_loop
-async def test_leadership_stays_with_whoever_is_restoring_another_state() -> None:
-    async with vault_with_a_secret() as fake:
-        await corruption_the_large_secret(fake)
-        freeze = fake.store.freeze()
-        await fake.read("secret/data/large")
-        assert not fake.replica.announced["is_corrupt"]
-
-        fake.store.thaw(freeze)
-
-        assert fake.replica.announced["is_corrupt"]
+        assert not fake.replica.health.message(Check.STATE)
 
 
 @on_loop

@@ -257,7 +257,7 @@ async def test_committed_effects_reach_the_state_in_the_background() -> None:
         await asyncio.sleep(0.01)
     await harness.store.stop()
 
-    assert harness.store.fault is None
+    assert harness.replica.health.fault == ""
 
 
 @on_loop
@@ -306,7 +306,7 @@ async def test_a_flush_that_nobody_waits_for_any_more_is_finished_all_the_same()
 async def test_a_full_disk_is_a_fault_until_there_is_room() -> None:
     harness = Harness()
     await harness.flush_in_vain(Full("no room"))
-    faults = [harness.store.fault]
+    faults = [harness.replica.health.fault]
     assert harness.store.reading().get(KEY) == b"x"
 
     harness.disk.error = None
@@ -315,9 +315,9 @@ async def test_a_full_disk_is_a_fault_until_there_is_room() -> None:
     harness.clock.advance(FULL_RETRY_SECONDS)
     assert harness.store._flush_due()
     await harness.store._flush_watched()
-    faults.append(harness.store.fault)
+    faults.append(harness.replica.health.fault)
 
-    assert faults == ["cannot flush the state: no room", None]
+    assert faults == ["cannot flush the state: no room", ""]
     assert harness.disk.get(KEY) == b"x"
     await harness.store.stop()
 
@@ -329,6 +329,6 @@ async def test_a_fenced_disk_stays_a_fault() -> None:
 
     harness.clock.advance(100)
 
-    assert harness.store.fault == "cannot flush the state: a sync failed"
+    assert harness.replica.health.fault == "cannot flush the state: a sync failed"
     assert not harness.store._flush_due()
     await harness.store.stop()

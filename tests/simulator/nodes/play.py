@@ -76,7 +76,8 @@ async def must_live(world: World) -> None:
         if has_written and world.has_converged():
             return
     state = "; ".join(
-        f"{s.name} {s.node_state.name} {s.machine.applied if s.is_up else ''} {s.node.fault}" for s in world.servers
+        f"{s.name} {s.node_state.name} {s.machine.applied if s.is_up else ''} {s.node.health.fault}"
+        for s in world.servers
     )
     what = "the members do not converge" if has_written else "nothing can be written"
     raise Broken(f"{what} within {LIVE_SECONDS_MAX:.0f} s of healing: {state}")

@@ -119,8 +119,8 @@ class StoreWorld(World):
 
     @override
     def has_converged(self) -> bool:
-        held = {(server.machine.applied, server.machine.digest, server.node.fault) for server in self.servers}
-        return len(held) == 1 and self.leader is not None and not self.leader.node.fault
+        held = {(server.machine.applied, server.machine.digest, server.node.health.fault) for server in self.servers}
+        return len(held) == 1 and self.leader is not None and not self.leader.node.health.fault
 
     def is_compact(self) -> bool:
         """Tell whether the store holds one checkpoint, and no batch or other chunk."""

@@ -7,6 +7,7 @@ from msgspec import structs
 
 from conclave.api.handler import outcome_of
 from conclave.api.restrictions import restricted
+from conclave.cluster.health import Check
 from conclave.config.schema import InmemStorage, Listener, ServerConfig
 from conclave.sdk.engine import Operation, Response
 from conclave.server.sockets import listener_settings
@@ -18,7 +19,7 @@ PATHS = ("health", "seal-status", "leader")
 @on_loop
 async def test_a_node_whose_disk_is_sick_says_so() -> None:
     async with started_vault() as fake:
-        fake.replica.fault = "no room for the log"
+        fake.replica.health.report(Check.LOG, "no room for the log")
 
         outcome = await fake.read("sys/health", token="")
 

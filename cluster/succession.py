@@ -1,0 +1,66 @@
+"""Decides which member should lead, and when an unhealthy leader hands over. Pure; for Raft and for external stores.
+
+Leadership moves only to a member of a better rank, so it stays where it is if all members have the same condition. This
+affects only which node leads: safety never depends on it.
+"""
+
+import math
+from typing import Final, NamedTuple
+
+from conclave.cluster.announcing import conditions_of
+from conclave.cluster.health import Check, Severity
+from conclave.cluster.transport.frames import Announce
+
+PAUSE_SECONDS_MIN: Final = 2.0
+"""Between two attempts to hand over, because no write is accepted during one."""
+PAUSE_SECONDS_MAX: Final = 600.0
+HEALTHY_SECONDS_MIN: Final = 10.0
+"""If a node has led for this long without a fault, its next fault does not come from leading."""
+
+
+class Rank(NamedTuple):
+    """A member's fitness to lead; lower is better. A sealed member can repair a failed one, so it comes first."""
+
+    has_failed: bool
+    may_be_sealed: bool
+    severity: Severity
+
+
+def rank_of(announce: Announce) -> Rank:
+    """Return a member's rank. The lack of a leader does not count: an election ends it."""
+    found = (each.severity for each in conditions_of(announce) if each.name != Check.LEADER_CONNECTION.label)
+    severity = max(found, default=Severity.WARNING)
+    return Rank(severity is Severity.FAILED, announce.is_sealed is not False, severity)
+
+
+class HandOver:
+    """Spaces the attempts of one node to hand over. Times are seconds of the monotone clock.
+
+    A fault that the leader's load causes ends with leadership, and appears on the next leader. The pause doubles with each
+    such term, so that leadership does not circle.
+    """
+
+    def __init__(self) -> None:
+        self._pause_seconds = 0.0
+        self._tried_at = -math.inf
+        self._tried_term = 0
+        self._term = 0
+        self._led_since = 0.0
+
+    def is_due(self, own: Rank, term: int, now: float) -> bool:
+        """Tell whether this node should look for a successor now. Call it regularly while the node leads."""
+        if term != self._term:
+            self._term, self._led_since = term, now
+        if own.severity is Severity.WARNING:
+            if now - self._led_since >= HEALTHY_SECONDS_MIN:
+                self._pause_seconds = 0.0
+            return own.may_be_sealed
+        if term == self._tried_term:
+            return now - self._tried_at >= PAUSE_SECONDS_MIN
+        return own.has_failed or own.may_be_sealed or now - self._led_since >= self._pause_seconds
+
+    def tried(self, own: Rank, now: float) -> None:
+        """Note an attempt, after `is_due`."""
+        if self._term != self._tried_term and own.severity is not Severity.WARNING:
+            self._pause_seconds = min(max(2 * self._pause_seconds, PAUSE_SECONDS_MIN), PAUSE_SECONDS_MAX)
+        self._tried_term, self._tried_at = self._term, now

@@ -21,7 +21,7 @@ from conclave.storage.barrier.seal import CLEAR_KEYS
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.state.store import DATA_TABLES, TABLES
 
-PAGE_BYTES: Final = 4096
+BALLAST_WRITE_BYTES: Final = 1 << 20
 ROTTEN_BYTES: Final = 24
 ROTTEN_RECORDS: Final = 200
 SMALL_DISK_BYTES: Final = 768 << 20
@@ -60,7 +60,7 @@ class SmallDisk:
         """Leave no room."""
         with contextlib.suppress(OSError), (self.directory / BALLAST).open("ab", buffering=0) as ballast:
             while True:
-                ballast.write(bytes(PAGE_BYTES))
+                ballast.write(bytes(BALLAST_WRITE_BYTES))
 
     def free(self) -> None:
         """Give the room back."""
@@ -69,6 +69,17 @@ class SmallDisk:
     def close(self) -> None:
         """Unmount it, whoever still has a file open."""
         subprocess.run(["umount", "--lazy", self.directory], check=True)
+
+
+class AuditDisk(SmallDisk):
+    """A small disk for one node's audit file.
+
+    An audit device has the same path on all nodes. `DEVICE` has a relative one, so a node that has this disk as its
+    `working_directory` writes here. After `fill`, records still fit into the rest of the file's last page.
+    """
+
+    FILE: Final = "audit.log"
+    DEVICE: Final = {"type": "file", "options": {"file_path": FILE}}
 
 
 class SickDisk:
@@ -82,9 +93,7 @@ class SickDisk:
         directory.mkdir()
         self._hang = directory / "hang"
         self._fail = directory / "fail"
-        before = os.environ.get("PYTHONPATH")
-        path = f"{SICK_DISKS}:{before}" if before else str(SICK_DISKS)
-        self.environment = {"PYTHONPATH": path, "CONCLAVE_TEST_DISK": str(directory)}
+        self.environment = {"PYTHONPATH": _python_path(), "CONCLAVE_TEST_DISK": str(directory)}
 
     def hang(self) -> None:
         """Let no sync end."""
@@ -114,6 +123,7 @@ class WallClock:
         self._file = file
         self.back()
         self.environment = {
+            "PYTHONPATH": _python_path(),
             "LD_PRELOAD": str(libfaketime()),
             "FAKETIME_TIMESTAMP_FILE": str(file),
             "FAKETIME_NO_CACHE": "1",
@@ -131,6 +141,11 @@ class WallClock:
     def back(self) -> None:
         """Let the clock be right."""
         self.jump(0)
+
+
+def _python_path() -> str:
+    before = os.environ.get("PYTHONPATH")
+    return f"{SICK_DISKS}:{before}" if before else str(SICK_DISKS)
 
 
 def libfaketime() -> Path:

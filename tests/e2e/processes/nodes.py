@@ -137,6 +137,7 @@ class Node:
         )
         self.log = directory / f"{name}.log"
         self.more_environment = more_environment or {}
+        self.working_directory: Path | None = None
         self.process: subprocess.Popen[bytes] | None = None
 
     def _storage_block(self) -> str:
@@ -163,6 +164,7 @@ class Node:
                 stdout=log,
                 stderr=log,
                 env={**os.environ, **self._variables()},
+                cwd=self.working_directory,
                 umask=umask,
                 start_new_session=True,
             )
@@ -199,6 +201,11 @@ class Node:
 
     def health(self) -> int:
         return self.request("GET", "sys/health", seconds_max=2)[0]
+
+    def conditions(self) -> dict[str, str]:
+        """Return the message of each condition that the node reports, by name."""
+        response = self.request("GET", "sys/health")[1] or {}
+        return {each["name"]: each["message"] for each in response.get("conditions", ())}
 
 
 class Cluster:

@@ -34,7 +34,7 @@ def _sleep(seconds: float) -> None:
 if "FAKETIME_TIMESTAMP_FILE" in os.environ:
     time.sleep = _sleep  # type: ignore[assignment]  # narrower: takes floats only
 
-_directory = os.environ["CONCLAVE_TEST_DISK"]
-_paths = f"{_directory}/hang", f"{_directory}/fail"
-os.fsync = _sick(os.fsync, *_paths)  # type: ignore[assignment]  # narrower: takes descriptors only, as all callers give
-os.fdatasync = _sick(os.fdatasync, *_paths)  # type: ignore[assignment]
+if _directory := os.environ.get("CONCLAVE_TEST_DISK"):
+    _paths = f"{_directory}/hang", f"{_directory}/fail"
+    os.fsync = _sick(os.fsync, *_paths)  # type: ignore[assignment]  # narrower: takes descriptors only, as all callers give
+    os.fdatasync = _sick(os.fdatasync, *_paths)  # type: ignore[assignment]

@@ -48,7 +48,9 @@ class Announcer:
 
 
 def conditions_of(announce: Announce) -> tuple[Condition, ...]:
-    """Return a member's conditions. Before protocol 6, it announces only whether its state is corrupt."""
-    if announce.is_corrupt and not announce.conditions:
+    """Return a member's conditions. Before protocol 6, it announces only two, as flags."""
+    if announce.conditions:
+        return announce.conditions
+    if announce.is_corrupt:
         return (Check.STATE.failing("the state is corrupt"),)
-    return announce.conditions
+    return (Check.SNAPSHOTS.failing("scheduled snapshots fail"),) if announce.snapshots.is_failing else ()

@@ -98,8 +98,8 @@ class Links(Receiver, Observer):
             self._transport.send(peer, Channel.CONTROL, frame)
 
     def reaches(self, peer: int) -> bool:
-        """Tell whether requests can be sent to a node."""
-        return self._transport.is_connected(peer, Channel.BULK)
+        """Tell whether requests can be sent to a node. A connection outlasts a silent network for a while."""
+        return self._roster.hears(peer) and self._transport.is_connected(peer, Channel.BULK)
 
     async def call(self, peer: int, term: int, service: Service, body: bytes, timeout_seconds: float) -> bytes:
         """Call a service of another node; raises as `Peers.call_leader`."""

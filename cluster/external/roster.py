@@ -100,13 +100,17 @@ class Roster:
             and (known.is_authentic or (known.registration is not None and known.registration.is_listening))
         }
 
+    def hears(self, raft_id: int) -> bool:
+        """Tell whether a node has just sent a frame."""
+        known = self._known.get(raft_id)
+        return known is not None and self._clock() - known.heard_at < self._timing.silence_seconds
+
     def successor_ranks(self) -> list[Rank]:
         """Return the ranks of the other nodes that could lead: they are unsealed, and were just heard."""
-        since = self._clock() - self._timing.silence_seconds
         return [
             rank_of(known.announce)
             for raft_id, known in self._known.items()
-            if raft_id != self._raft_id and known.heard_at > since and known.announce.is_sealed is False
+            if raft_id != self._raft_id and self.hears(raft_id) and known.announce.is_sealed is False
         ]
 
     # -- the store; these raise `StoreError` --

@@ -271,7 +271,11 @@ def _pod_labels(config: ServerConfig, lifecycle: Lifecycle) -> "PodLabels | None
         return None
     from conclave.server.service_registration import PodLabels
 
-    return PodLabels(config.service_registration, os.environ, lambda: lifecycle.condition)
+    def condition() -> str:
+        # An unhealthy node leads only if no other is fitter, so the Service for the active node keeps it.
+        return "active" if lifecycle.condition == "unhealthy" and lifecycle.vault.is_active else lifecycle.condition
+
+    return PodLabels(config.service_registration, os.environ, condition)
 
 
 async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> None:

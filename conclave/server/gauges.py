@@ -10,7 +10,8 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from conclave.cluster.replica import NodeState, Peer
+from conclave.cluster.health import Check
+from conclave.cluster.replica import NodeState, Peer, SnapshotStatus
 from conclave.core.leases.jobs import Jobs
 from conclave.core.state.view import TABLE_EXPIRY, area_id
 from conclave.sdk.auth.provider_health import ProviderHealth
@@ -48,6 +49,7 @@ class Gauges:
         vault.store.on_committed = self._committed
         vault.store.on_node_state = self._counting(vault.store.on_node_state)
         self._follow_consensus()
+        self._follow_health()
         self._follow_records()
         self._follow_providers()
 
@@ -74,6 +76,22 @@ class Gauges:
                 peer.node_id: max(0, vault.membership.committed_index - peer.last_index) for peer in self._others()
             }
         )
+
+    def _follow_health(self) -> None:
+        metrics, health, peers = self._metrics, self._vault.health, self._vault.membership.peers
+        metrics.healthy.follow(lambda: not health.fault)
+        metrics.conditions.follow(lambda: {check.label: bool(health.message(check)) for check in Check})
+        metrics.sealed_members.follow(lambda: sum(peer.keeps_up and peer.is_sealed is True for peer in peers()))
+        metrics.snapshot_interval.follow(lambda: self._snapshots().interval_seconds)
+        metrics.snapshot_age.follow(self._snapshot_age_seconds)
+
+    def _snapshots(self) -> SnapshotStatus:
+        own = (peer.snapshots for peer in self._vault.membership.peers() if peer.node_id == self._vault.node_id)
+        return next(own, SnapshotStatus())
+
+    def _snapshot_age_seconds(self) -> float:
+        saved_seconds = self._snapshots().scheduled_seconds
+        return max(0.0, time.time() - saved_seconds) if saved_seconds else 0.0
 
     def _others(self) -> list[Peer]:
         """Return the other members. Empty unless this node leads, because only the leader hears from all."""

@@ -376,7 +376,16 @@ class Metrics:
         self.gc_pause_ns = Summary(
             "runtime.gc_pause_ns", "Duration of a collection; it stops all requests.", "nanoseconds"
         )
-        self.failure_tolerance = Gauge("autopilot.failure_tolerance", "Voters that may fail without losing quorum.")
+        self.failure_tolerance = Gauge("autopilot.failure_tolerance", "Healthy, unsealed voters beyond a quorum.")
+        self.healthy = Gauge("core.healthy", "0 while this node has a condition that is more than a warning.")
+        self.conditions = LabelledGauge("core.condition", "1 while this node has the condition.", "condition")
+        self.sealed_members = Gauge("autopilot.sealed", "Running members that are sealed.")
+        self.snapshot_age = Gauge(
+            "autosnapshots.age_seconds", "Age of this node's newest scheduled snapshot; 0 without one."
+        )
+        self.snapshot_interval = Gauge(
+            "autosnapshots.interval_seconds", "Interval of this node's schedule; 0 without one."
+        )
 
     def take_requests(self) -> list[Samples]:
         """Return the durations of a worker's requests since the last call."""

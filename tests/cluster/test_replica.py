@@ -10,6 +10,7 @@ import pytest
 
 from conclave.cluster.errors import NoQuorum, NotLeader, Overloaded
 from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.health import Check
 from conclave.cluster.replica import NodeState
 from tests.cluster.cluster_of_nodes import Cluster, until
 from tests.cluster.external.nodes import StoreCluster, read
@@ -185,5 +186,54 @@ def test_a_leader_rejects_proposals_beyond_its_limit(with_trio):
 
         with pytest.raises(Overloaded):
             [leader.node.propose(b"entry") for _ in range(100_000)]
+
+    with_trio(story)
+
+
+async def all_know(members, unhealthy):
+    await until(lambda: all(sum(bool(peer.conditions) for peer in each.node.peers()) == unhealthy for each in members))
+
+
+def test_an_unhealthy_leader_hands_over_to_the_healthy_member_and_can_lead_again(with_trio):
+    async def story(_setup, members):
+        first = await commit(members, [b"one"])
+        second, healthy = (member for member in members if member is not first)
+
+        second.node.health.report(Check.AUDIT, "full")
+        first.node.health.report(Check.AUDIT, "full")
+        await commit([healthy], [b"two"])
+        first.node.health.report(Check.AUDIT, "")
+        healthy.node.health.report(Check.DATA_DISK, "full")
+        await commit([first], [b"three"])
+
+        assert first.machine.datas == [b"one", b"two", b"three"]
+
+    with_trio(story)
+
+
+def test_members_with_the_same_condition_keep_serving_and_replace_a_lost_leader(with_trio):
+    async def story(setup, members):
+        for member in members:
+            member.node.health.report(Check.DATA_DISK, "full")
+        await all_know(members, 3)
+        first = await commit(members, [b"one"])
+
+        setup.isolate(first)
+        second = await commit([member for member in members if member is not first], [b"two"])
+
+        assert second.machine.datas == [b"one", b"two"]
+
+    with_trio(story)
+
+
+def test_a_member_without_a_way_to_the_leader_says_so_until_it_has_one(with_trio):
+    async def story(setup, members):
+        await commit(members, [b"one"])
+
+        setup.cluster.network.isolate(members[0].raft_id)
+        await until(lambda: any(member.node.health.message(Check.LEADER_CONNECTION) for member in members))
+        setup.heal()
+
+        await all_know(members, 0)
 
     with_trio(story)

@@ -94,6 +94,8 @@ def state_text(shown: dict[str, Any]) -> str:
     for node in sorted(servers):
         lines.append(f"   {node}")
         lines += [f"      {title + ':':<19}{cell(servers[node].get(name))}" for title, name in _SERVER_ROWS]
+        for each in servers[node].get("conditions") or ():
+            lines.append(f"      {'Condition:':<19}{cell(each.get('name'))}: {cell(each.get('message'))}")
     return "\n".join(lines) + "\n"
 
 

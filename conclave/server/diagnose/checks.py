@@ -10,7 +10,7 @@ from conclave.config.display import sanitized
 from conclave.config.reader import ConfigError, load
 from conclave.config.schema import ServerConfig
 from conclave.plugins import PluginError, add, find
-from conclave.server.diagnose import listeners, machine, plugins, seals, storage
+from conclave.server.diagnose import listeners, machine, plugins, running_node, seals, storage
 from conclave.server.diagnose.results import Result, Status, group
 from conclave.server.options import StartFailed
 from conclave.server.sockets import node_addresses
@@ -41,6 +41,7 @@ _CHECKS: Final[Mapping[str, Mapping[str, Check]]] = {
         "Check Listener TLS": listeners.tls,
         "Create Listeners": listeners.sockets,
     },
+    "Check Running Node": {"Check Conditions": running_node.conditions},
     "Check Plugins": {"Import Plugins": plugins.imports},
     "Check Seal": {"Check Autounseal Encryption": seals.encryption, "Check Initialize Blocks": seals.initialization},
 }
@@ -48,6 +49,7 @@ _SHORT_NAMES: Final = {
     "listener": "Start Listeners",
     "listeners": "Start Listeners",
     "storage": "Check Storage",
+    "health": "Check Running Node",
     "autounseal": "Check Seal",
 }
 _NAMES: Final = {name.lower(): name for title, checks in _CHECKS.items() for name in (title, *checks)} | _SHORT_NAMES

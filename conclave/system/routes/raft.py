@@ -286,7 +286,7 @@ class RaftOperations(Engine):
 
     @operation("storage/raft/members", read=True, is_local=True)
     def members(self, ctx: Context) -> Response:
-        """List the members as this node sees them, with their seal state, lag, version and snapshots."""
+        """List the members as this node sees them, with their seal state, conditions, lag, version and snapshots."""
         del ctx
         members = [self._member(peer) for peer in self.lifecycle.vault.membership.peers()]
         return Response({"node_id": self.lifecycle.node.node_id, "members": members})
@@ -304,6 +304,7 @@ class RaftOperations(Engine):
             "lag": peer.lag,
             "lagging": peer.lag > self.lifecycle.autopilot.max_trailing_logs,
             "version": peer.version,
+            "conditions": [each.document() for each in peer.conditions],
             "snapshots": {
                 "last_downloaded": _time(saved.downloaded_seconds),
                 "last_scheduled": _time(saved.scheduled_seconds),
@@ -373,7 +374,7 @@ class RaftOperations(Engine):
             "status": status,
             "version": peer.version,
             "node_type": "voter" if peer.may_vote else "non-voter",
-        }
+        } | ({"conditions": [each.document() for each in peer.conditions]} if peer.conditions else {})
 
     def _is_heard(self, peer: Peer) -> bool:
         contact = peer.last_contact_seconds
@@ -444,11 +445,7 @@ def _no_server(body: ServerId) -> InternalError:
 
 
 def failure_tolerance(peers: Sequence[Peer], *, has_votes: bool = True) -> int:
-    """Return the number of voters that may fail before the cluster loses its quorum, as far as this node knows.
-
-    Without votes, one unsealed node is enough.
-    """
-    if not has_votes:
-        return max(0, sum(peer.is_healthy and peer.is_sealed is False for peer in peers) - 1)
+    """Return how many voters that could lead there are beyond a quorum. Without votes, one node is enough."""
     voters = [peer for peer in peers if peer.is_voter]
-    return max(0, sum(peer.is_healthy for peer in voters) - (len(voters) // 2 + 1))
+    quorum = len(voters) // 2 + 1 if has_votes else 1
+    return max(0, sum(peer.is_healthy for peer in voters) - quorum)

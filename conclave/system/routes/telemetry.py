@@ -2,6 +2,8 @@
 
 The listener's configuration determines the format, and whether a token is needed at all. This operation exists so that the
 permission is checked like any other. Source: Vault's API page "sys/metrics".
+
+A node without a quorum checks the token in its last known state, because alerts matter most then.
 """
 
 from typing import Annotated
@@ -22,7 +24,7 @@ class TelemetryOperations(Engine):
 
     type = "system-telemetry"
 
-    @operation("metrics", read=MetricsParameters, is_local=True)
+    @operation("metrics", read=MetricsParameters, is_local=True, needs_quorum=False)
     def metrics(self, ctx: Context, body: MetricsParameters) -> Response:
         """Return this node's metrics."""
         del ctx, body

@@ -28,8 +28,29 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node_id }} does not keep up with the leader."
+          summary: "{{ $labels.node_id }} is sealed, unhealthy, or does not keep up with the leader."
           runbook: docs/guides/operate/troubleshooting.md#conclavememberunhealthy
+      - alert: ConclaveNodeUnhealthy
+        expr: vault_core_condition == 1 and ignoring (condition) vault_core_healthy == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is unhealthy: {{ $labels.condition }}."
+          runbook: docs/guides/operate/troubleshooting.md#conclavenodeunhealthy
+      - alert: ConclaveNodeWarning
+        expr: vault_core_condition == 1 and ignoring (condition) vault_core_healthy == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a warning: {{ $labels.condition }}."
+          runbook: docs/guides/operate/troubleshooting.md#conclavenodewarning
+      - alert: ConclaveSnapshotOverdue
+        expr: vault_autosnapshots_age_seconds > 2 * vault_autosnapshots_interval_seconds
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has missed a scheduled snapshot."
+          runbook: docs/guides/operate/troubleshooting.md#conclavesnapshotoverdue
       - alert: ConclaveStoreUnavailable
         expr: vault_store_available == 0
         for: 1m

@@ -117,8 +117,8 @@ server:
   livenessProbe:
     <<: *probe
     enabled: false
-    # Add &sealedcode=204&uninitcode=204, or sealed pods are restarted. On an external store the chart adds these, and
-    # haunhealthycode=204, so that an outage restarts no pod.
+    # Add &sealedcode=204&uninitcode=204, or sealed pods are restarted. On an external store the chart adds these.
+    # It always adds haunhealthycode=204, so that an outage restarts no pod.
     path: /v1/sys/health?standbyok=true
     port: 8200
     execCommand: [] # overrides path

@@ -113,7 +113,7 @@ def test_scheduled_snapshots_and_their_failures_are_shown(tmp_path):
 
         directory.rename(tmp_path / "elsewhere")
 
-        wait_until(lambda: "Scheduled snapshots fail on node a" in text_of(admin.get(PAGE)), "the next one fails")
+        wait_until(lambda: "Node a has a warning (snapshots)" in text_of(admin.get(PAGE)), "the next one fails")
 
 
 @pytest.mark.ui

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from conclave.api.ui.pages.cluster.problems import problems_of
-from conclave.api.ui.pages.cluster.status import Member, SavedSnapshots, Status
+from conclave.api.ui.pages.cluster.status import Condition, Member, SavedSnapshots, Status
 
 NOW = dt.datetime(2027, 1, 1, tzinfo=dt.UTC)
 HOUR, DAY = dt.timedelta(hours=1), dt.timedelta(days=1)
@@ -34,7 +34,7 @@ def kinds(status):
     [
         (cluster(), []),
         (Status(), []),
-        (cluster(changes={"b": {"is_sealed": True}}), ["sealed b"]),
+        (cluster(changes={"b": {"is_sealed": True}}), ["sealed b", "no-tolerance"]),
         (cluster(changes={"b": {"is_sealed": None, "version": ""}}), []),
         (cluster(changes={name: {"is_sealed": True} for name in "bc"}), ["sealed b", "sealed c", "no-tolerance"]),
         (cluster(changes={"c": {"is_reachable": False, "is_sealed": True}}), ["unreachable c", "no-tolerance"]),
@@ -49,7 +49,9 @@ def kinds(status):
         (cluster("a", SavedSnapshots(), is_in_memory=True), ["in-memory"]),
         (Status(has_leader=False), ["no-leader"]),
         (Status(has_leader=False, is_removed=True), ["removed"]),
-        (Status(fault="the disk is full"), ["fault"]),
+        (Status(conditions=(Condition("log", "failed", "the disk is full"),)), ["log"]),
+        (cluster(changes={"b": {"conditions": [Condition("audit", "unavailable", "x")]}}), ["audit b", "no-tolerance"]),
+        (cluster(changes={"b": {"conditions": [Condition("snapshots", "warning", "x")]}}), ["snapshots b"]),
         (Status(seal_warnings=("the key service fails",)), ["seal"]),
     ],
 )
@@ -66,7 +68,6 @@ def test_each_condition_has_its_warnings(status, expected):
         (SavedSnapshots(last_downloaded=NOW + DAY), []),
         (SavedSnapshots(last_scheduled=NOW - DAY, interval_seconds=86_400), []),
         (SavedSnapshots(last_scheduled=NOW - DAY, interval_seconds=3600), ["old-snapshot"]),
-        (SavedSnapshots(NOW - HOUR, NOW - DAY, 3600, is_failing=True), ["snapshot-failed a"]),
     ],
 )
 def test_the_age_of_the_last_snapshot_is_compared_with_the_schedule(snapshots, expected):
@@ -76,4 +77,4 @@ def test_the_age_of_the_last_snapshot_is_compared_with_the_schedule(snapshots, e
 def test_urgent_warnings_come_first():
     status = cluster("abcde", changes={"b": {"is_sealed": True}, "e": {"is_reachable": False}}, has_audit_device=False)
 
-    assert kinds(status) == ["unreachable e", "sealed b", "no-audit"]
+    assert kinds(status) == ["unreachable e", "sealed b", "no-tolerance", "no-audit"]

@@ -278,3 +278,22 @@ def test_the_age_of_an_announcement_does_not_count_as_lag() -> None:
         found.announced(raft_id, Announce("n", "", "", "", "", False, applied_index, applied_index, 3))
 
     assert {peer.raft_id: peer.lag for peer in found.peers(1, 0.0)} == {1: 0, 2: 0, 3: 1000, 4: 0}
+
+
+def test_no_member_with_the_same_condition_takes_over_or_delays_a_campaign() -> None:
+    found = roster()
+    for raft_id in (2, 3):
+        found.heard(raft_id, 10.0)
+        found.announced(raft_id, announce("n", is_corrupt=True))
+    found.assess({2: 90, 3: 90}, 90, now=10.0, wall_clock_ns=0)
+
+    assert found.fitter_successors(CORRUPT, {2: 90, 3: 90}, now=10.0, contact_seconds_max=1.0) == []
+    assert not found.has_fitter_voter(CORRUPT, 10.0)
+
+
+def test_a_fitter_voter_delays_a_campaign_only_while_it_runs() -> None:
+    found = roster()
+    found.heard(2, 10.0)
+    found.announced(2, announce("n"))
+
+    assert [found.has_fitter_voter(CORRUPT, now) for now in (11.0, 20.0)] == [True, False]

@@ -493,7 +493,7 @@ async def test_a_node_that_is_cut_off_can_still_be_sealed() -> None:
 
 
 @pytest.mark.parametrize(
-    "path", ["sys/host-info", "sys/loggers", "sys/config/state/sanitized", "sys/metrics", "sys/storage/raft/members"]
+    "path", ["sys/host-info", "sys/loggers", "sys/config/state/sanitized", "sys/storage/raft/members"]
 )
 @on_loop
 async def test_a_node_that_is_cut_off_tells_nothing_of_itself_for_the_token_may_be_revoked(path: str) -> None:
@@ -503,6 +503,16 @@ async def test_a_node_that_is_cut_off_tells_nothing_of_itself_for_the_token_may_
 
         assert rejection(await fake.read(path)) == f"Unavailable: {CUT_OFF}"
         assert rejection(await fake.write("sys/step-down")) == f"Unavailable: {CUT_OFF}"
+
+
+@on_loop
+async def test_a_node_that_is_cut_off_shows_its_metrics_to_a_token_that_it_knows() -> None:
+    async with started_vault() as fake:
+        fake.replica.follow()
+        fake.replica.has_quorum = False
+
+        assert isinstance(await fake.read("sys/metrics"), Response)
+        assert rejection(await fake.read("sys/metrics", token="hvs.unknown")).startswith("PermissionDenied")
 
 
 @on_loop

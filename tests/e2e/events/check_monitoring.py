@@ -16,7 +16,10 @@ from tests.support.servers import free_port
 RULES = {rule["alert"]: rule["expr"] for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]}
 BOARD = json.loads(DASHBOARD.read_text())
 QUERIES = {
-    f"{panel['title']} {target['refId']}": target["expr"].replace("$job", "secrets").replace("$namespace", ".*")
+    f"{panel['title']} {target['refId']}": target["expr"]
+    .replace("$job", "secrets")
+    .replace("$namespace", ".*")
+    .replace("$__rate_interval", "5m")
     for panel in BOARD["panels"]
     for target in panel.get("targets", ())
 }
@@ -136,7 +139,11 @@ def test_real_faults_raise_their_alerts(cluster, prometheus):
     leader.end()
     leader.start()
     until(
-        lambda: prometheus.raised() == {"ConclaveMemberDown", "ConclaveSealed", "ConclaveNoActiveNode"}, "all is down"
+        lambda: (
+            prometheus.raised()
+            == {"ConclaveMemberDown", "ConclaveSealed", "ConclaveNoActiveNode", "ConclaveNodeUnhealthy"}
+        ),
+        "all is down",
     )
 
 
@@ -145,6 +152,10 @@ HEALTHY = {
     "vault_core_active": "1x99",
     "vault_core_unsealed": "1x99",
     'vault_autopilot_node_healthy{node_id="b"}': "1x99",
+    'vault_core_healthy{instance="b"}': "1x99",
+    'vault_core_healthy{instance="c"}': "0x99",
+    "vault_autosnapshots_age_seconds": "0+60x60 0+60x38",
+    "vault_autosnapshots_interval_seconds": "3600x99",
     "vault_store_available": "1x99",
     "vault_raft_state_leader": "1x40 2x58",
     "vault_raft_commitTime_count": "0+10x99",
@@ -167,6 +178,9 @@ FAULTS = {
     "ConclaveSealed": ("vault_core_unsealed", "0x99"),
     "ConclaveMemberDown": ("up", "0x99"),
     "ConclaveMemberUnhealthy": ('vault_autopilot_node_healthy{node_id="b"}', "0x99"),
+    "ConclaveNodeUnhealthy": ('vault_core_condition{instance="c",condition="clock"}', "1x99"),
+    "ConclaveNodeWarning": ('vault_core_condition{instance="b",condition="snapshots"}', "1x99"),
+    "ConclaveSnapshotOverdue": ("vault_autosnapshots_age_seconds", "7200+60x99"),
     "ConclaveStoreUnavailable": ("vault_store_available", "0x99"),
     "ConclaveFrequentElections": ("vault_raft_state_leader", "0+1x99"),
     "ConclaveSlowCommits": ("vault_raft_commitTime_sum", "0+3000x99"),

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from conclave.api.ui.filters import duration, sentence
-from conclave.api.ui.pages.cluster.status import Status
+from conclave.api.ui.pages.cluster.status import Condition, Status
 
 SNAPSHOT_AGE_SECONDS_MAX: Final = 7 * 86_400
 """Without a schedule, an older snapshot is reported."""
@@ -56,16 +56,22 @@ def _of_node(status: Status) -> Iterator[Problem]:
             "lasts, start the stopped nodes, and check the network between them."
         )
         yield Problem("no-leader", "The cluster has no leader", remedy, is_urgent=True)
-    if status.fault:
-        remedy = f"{sentence(status.fault)} Its log has the details."
-        yield Problem("fault", "This node is unhealthy", remedy, is_urgent=True)
+    if not status.members and not status.is_removed:
+        yield from (_of_condition(each, "") for each in status.conditions)
     if status.seal_warnings:
         yield Problem("seal", "The automatic seal has a problem", " ".join(map(sentence, status.seal_warnings)))
+
+
+def _of_condition(condition: Condition, node_id: str) -> Problem:
+    subject = f"Node {node_id}" if node_id else "This node"
+    title = f"{subject} {'is unhealthy' if condition.is_fault else 'has a warning'} ({condition.name})"
+    return Problem(condition.name, title, sentence(condition.message), node_id, is_urgent=condition.is_fault)
 
 
 def _of_members(status: Status) -> Iterator[Problem]:
     for member in status.members:
         name = member.node_id
+        yield from (_of_condition(each, name) for each in member.conditions if member.is_reachable)
         if member.state == "unreachable":
             lost = "remove it, and let a new node join" if status.has_votes else "it leaves this list by itself"
             remedy = f"Start it, or check its network. If it is lost for good, {lost}."
@@ -99,12 +105,6 @@ def _of_tolerance(status: Status) -> Iterator[Problem]:
 
 
 def _of_snapshots(status: Status, now_seconds: float) -> Iterator[Problem]:
-    for member in status.members:
-        if member.snapshots.is_failing:
-            remedy = "Its log has the reason. Check the free space and the permissions of its snapshot directory."
-            yield Problem(
-                "snapshot-failed", f"Scheduled snapshots fail on node {member.node_id}", remedy, member.node_id
-            )
     last, interval_seconds = status.last_snapshot, status.snapshot_interval_seconds
     schedule = "check the nodes with a schedule" if interval_seconds else "add a `snapshots` block to two nodes"
     remedy = f"Only a snapshot restores a lost cluster. Download one now, and {schedule}."

@@ -9,7 +9,7 @@ from msgspec import structs
 
 from conclave.api.ui import session
 from conclave.api.ui.client import ApiClient, encode_json
-from conclave.api.ui.pages.cluster.status import Member, Requests, Status
+from conclave.api.ui.pages.cluster.status import Condition, Member, Requests, Status
 from conclave.config.schema import JOINING_STORAGES
 from conclave.sdk.errors import NotFound, PermissionDenied, TooManyRequests, Unavailable
 
@@ -51,7 +51,7 @@ async def public_status(api: ApiClient) -> Status:
         has_votes=seal["storage_type"] in JOINING_STORAGES,
         is_ha=leader.get("ha_enabled", True),
         is_removed=seal["removed_from_cluster"],
-        fault=health.get("fault", ""),
+        conditions=msgspec.convert(health.get("conditions", ()), tuple[Condition, ...]),
         seal_warnings=tuple(warning for warning in seal.get("warnings", ()) if warning != health.get("fault")),
     )
 

@@ -12,7 +12,18 @@ class SavedSnapshots(Struct, frozen=True):
     last_downloaded: dt.datetime | None = None
     last_scheduled: dt.datetime | None = None
     interval_seconds: float = field(default=0.0, name="interval")
-    is_failing: bool = field(default=False, name="failing")
+
+
+class Condition(Struct, frozen=True):
+    """A check that fails on a node."""
+
+    name: str
+    severity: str
+    message: str
+
+    @property
+    def is_fault(self) -> bool:
+        return self.severity != "warning"
 
 
 class Member(Struct, frozen=True):
@@ -29,14 +40,17 @@ class Member(Struct, frozen=True):
     is_lagging: bool = field(default=False, name="lagging")
     version: str = ""
     snapshots: SavedSnapshots = SavedSnapshots()
+    conditions: tuple[Condition, ...] = ()
 
     @property
     def state(self) -> str:
-        """The most important fact: unreachable, sealed, lagging, leader or standby."""
+        """The most important fact: unreachable, sealed, unhealthy, lagging, leader or standby."""
         if not self.is_reachable:
             return "unreachable"
         if self.is_sealed:
             return "sealed"
+        if any(each.is_fault for each in self.conditions):
+            return "unhealthy"
         if self.is_lagging:
             return "lagging"
         return "leader" if self.is_leader else "standby"
@@ -65,7 +79,7 @@ class Status(Struct, frozen=True):
     Attributes:
         node_id: of this node; empty, as are the members, if the token may not list them.
         has_audit_device: None if that is unknown.
-        fault: why this node does not work properly.
+        conditions: of this node.
         has_votes: False on storages other than Raft, where one unsealed node is enough.
         seal_warnings: problems of an automatic seal.
     """
@@ -80,7 +94,7 @@ class Status(Struct, frozen=True):
     has_votes: bool = True
     is_ha: bool = True
     is_removed: bool = False
-    fault: str = ""
+    conditions: tuple[Condition, ...] = ()
     seal_warnings: tuple[str, ...] = ()
     node_id: str = ""
     members: tuple[Member, ...] = ()
@@ -101,10 +115,8 @@ class Status(Struct, frozen=True):
 
     @property
     def failure_tolerance(self) -> int:
-        """The voters that may fail without an outage. A sealed one counts for the quorum, but cannot take over."""
-        voting = [voter for voter in self.voters if voter.is_reachable and not voter.is_lagging]
-        serving = [voter for voter in voting if not voter.is_sealed]
-        return max(0, min(len(voting) - self.quorum, len(serving) - 1))
+        """The voters that could lead, beyond a quorum; as in autopilot."""
+        return max(0, sum(voter.state in ("leader", "standby") for voter in self.voters) - self.quorum)
 
     @property
     def has_successor(self) -> bool:

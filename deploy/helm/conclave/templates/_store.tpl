@@ -55,12 +55,12 @@
 {{- end }}
 {{- end }}
 
-{{/* The path of the liveness probe. A restart does not bring a store back, and seals the pod. A pod that starts during an
-     outage can be neither initialised nor unsealed. */}}
+{{/* The path of the liveness probe. A restart brings back neither a store nor a quorum, and seals the pod. A pod that
+     starts during a store's outage can be neither initialised nor unsealed. */}}
 {{- define "conclave.livenessPath" -}}
 {{- $path := .Values.server.livenessProbe.path }}
-{{- if and (include "conclave.usesStore" .) (contains "sys/health" $path) }}
-  {{- range list "haunhealthycode" "sealedcode" "uninitcode" }}
+{{- if contains "sys/health" $path }}
+  {{- range ternary (list "haunhealthycode") (list "haunhealthycode" "sealedcode" "uninitcode") (empty (include "conclave.usesStore" .)) }}
     {{- if not (contains (print . "=") $path) }}{{ $path = printf "%s%s%s=204" $path (ternary "&" "?" (contains "?" $path)) . }}{{ end }}
   {{- end }}
 {{- end }}

@@ -212,3 +212,4 @@ nav:
           - "0032: small writes share a log entry": internals/adr/0032-shared-entries.md
           - "0033: standbys prepare writes": internals/adr/0033-standbys-prepare-writes.md
           - "0034: tokens of one second are stored together": internals/adr/0034-bucketed-tokens.md
+          - "0035: conditions rank the members for leadership": internals/adr/0035-node-health.md

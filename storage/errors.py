@@ -25,7 +25,7 @@ def is_corruption(error: Exception) -> TypeGuard[Corrupt]:
 
 
 class Full(StorageError):
-    """The disk or the LMDB map is full. Nothing of the transaction was written; it can be retried."""
+    """The disk or the LMDB map is full, or no file descriptor is free. Nothing was written; it can be retried."""
 
 
 class Fenced(StorageError):

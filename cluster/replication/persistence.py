@@ -5,8 +5,8 @@ of a batch follows the load without a timer. A job's `done` is called on the eve
 durable.
 
 * A failed sync is never retried: the writer is fenced for good and reports it once (`on_fault`).
-* A full disk is different, because nothing was written: the writer reports it, and retries the same batch every second until
-  it fits.
+* A full disk or a lack of file descriptors is different, because nothing was written: the writer reports it, and retries
+  the same batch every second.
 * `oldest_pending_seconds` tells how long a write has been pending, so that the leader can detect a hanging disk.
 
 `storage.wal` uses plain tuples and knows no Raft rules; only this module connects the two.

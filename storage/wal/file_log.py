@@ -14,6 +14,7 @@
 * At the start, the log is synced before it is used, because the previous process may have ended before its sync. The last
   batch is also written again, because a sync after a failed one may succeed without writing anything.
 * A failed write or sync fences the log. It is never repeated, because the content of the disk is unknown.
+* The directory and all segments stay open. So only a new segment needs a free descriptor; without one, the log is `Full`.
 
 Layout of a body (docs/internals/storage.md), integers big endian. `batches.py` has files and batches; ADR 0008 has the
 decision.
@@ -78,6 +79,12 @@ _COMPACT: Final = struct.Struct(">BQQ")
 _ENTRY: Final = struct.Struct(">IIQB")
 _ENTRY_NAME: Final = struct.Struct(">QQB")
 _POSITION_BITS: Final = 32
+_SHORTAGES: Final = {
+    errno.ENOSPC: "no space left on the device",
+    errno.EDQUOT: "no space left on the device",
+    errno.EMFILE: "too many open files",
+    errno.ENFILE: "too many open files in the system",
+}
 
 
 class _Kind(enum.IntEnum):
@@ -186,7 +193,9 @@ class FileLog(LogStore):
         self._fenced = ""
         self._contents = _Contents()
         self._segments: list[_Segment] = []
-        self._file = -1  # the last segment
+        self._descriptors: dict[int, int] = {}  # by segment number
+        self._reading = threading.Lock()  # no descriptor is closed during a read
+        self._file = -1  # of the last segment
         self._offset = 0  # the position of the next batch in it
         self._filled = 0  # the end of the zeros in it
         self._filling: _Filling | None = None  # while it runs, it owns the file from `_filled` on
@@ -304,9 +313,9 @@ class FileLog(LogStore):
     def close(self) -> None:
         if self._filling is not None:
             self._filling.join(CLOSE_SECONDS_MAX)
-        if self._file >= 0:
-            self._files.close(self._file)
-            self._file = -1
+        self._file = -1
+        for number in list(self._descriptors):
+            self._close_segment(number)
         if self._lock >= 0:
             self._files.close(self._lock)
             self._lock = -1
@@ -370,7 +379,7 @@ class FileLog(LogStore):
         """Begin a new segment, whose first batch repeats the log's whole state except the entries.
 
         Raises:
-            Full: no space; nothing has changed.
+            Full: no space, or no free descriptor; nothing has changed.
             Fenced: this or an earlier write failed.
         """
         if self._fenced:
@@ -385,8 +394,7 @@ class FileLog(LogStore):
         file = self._create(path, content)
         if self._filling is not None:
             self._end_filling(self._filling)
-        if self._file >= 0:
-            self._files.close(self._file)
+        self._descriptors[number] = file
         self._file, self._offset, self._filled = file, len(content), len(content)
         self._sequence, self._chained = self._sequence + 2, chained
         self._segments.append(_Segment(number, path))
@@ -395,20 +403,21 @@ class FileLog(LogStore):
         """Create a file atomically: with all its content, or not at all."""
         draft = path.with_suffix(".new")
         files = self._files
-        file = -1
+        file, is_named = -1, False
         try:
             file = files.create(draft)
             _write_all(files, file, content, 0)
             files.sync(file)
             files.rename(draft, path)
-            files.sync_directory(self._directory)
+            is_named = True
+            files.sync_directory(self._lock)
         except OSError as error:
             with self._failing():
                 if file >= 0:
                     files.close(file)
-                if error.errno in {errno.ENOSPC, errno.EDQUOT} and path.name not in files.names(self._directory):
+                if error.errno in _SHORTAGES and not is_named:
                     files.unlink(draft)
-                    raise Full(f"{self._directory.name}: no space left on the device") from error
+                    self._rejected(error)
             self._fence(error)
         return file
 
@@ -416,11 +425,15 @@ class FileLog(LogStore):
         """Delete the oldest segments, as long as all their entries are compacted or truncated."""
         before_index = self._contents.view.before_index
         while len(self._segments) > 1 and self._segments[0].last_index <= before_index:
-            del self._segments[0]
-        with self._failing():
-            for path in self._find("*.log"):
-                if path < self._segments[0].path:
-                    self._files.unlink(path)
+            segment = self._segments.pop(0)
+            with self._failing():
+                self._close_segment(segment.number)
+                self._files.unlink(segment.path)
+
+    def _close_segment(self, number: int) -> None:
+        with self._reading:
+            file = self._descriptors.pop(number)
+        self._files.close(file)
 
     @contextlib.contextmanager
     def _failing(self) -> Iterator[None]:
@@ -431,9 +444,9 @@ class FileLog(LogStore):
             self._fence(error)
 
     def _rejected(self, error: OSError) -> NoReturn:
-        """Raise `Full` if the disk is merely full; otherwise fence the log."""
-        if error.errno in {errno.ENOSPC, errno.EDQUOT}:
-            raise Full(f"{self._directory.name}: no space left on the device") from error
+        """Raise `Full` if only space or descriptors are lacking; otherwise fence the log."""
+        if error.errno in _SHORTAGES:
+            raise Full(f"{self._directory.name}: {_SHORTAGES[error.errno]}") from error
         self._fence(error)
 
     def _fence(self, error: OSError) -> NoReturn:
@@ -447,12 +460,11 @@ class FileLog(LogStore):
         first = max(0, low - positions.before - 1)
         entries: list[EntryTuple] = []
         total = 0
-        with contextlib.ExitStack() as opened:
-            file, number = -1, -1
+        with self._reading:
             for index, position in enumerate(positions.places[first : first + high - low], low):
-                if position >> _POSITION_BITS != number:
-                    number = position >> _POSITION_BITS
-                    file = opened.enter_context(self._opened(self._directory / f"{number:016x}.log"))
+                file = self._descriptors.get(position >> _POSITION_BITS)
+                if file is None:
+                    raise Corrupt(f"log: the segment of entry {index} is missing")
                 entry = _read_entry(self._files, file, position & (1 << _POSITION_BITS) - 1, index)
                 if entry[0] != view.term(index):
                     raise Corrupt(f"log: entry {index} is of another term")
@@ -463,18 +475,6 @@ class FileLog(LogStore):
         if not entries:
             raise Corrupt(f"log: entry {low} is missing")
         return entries
-
-    @contextlib.contextmanager
-    def _opened(self, path: Path) -> Iterator[int]:
-        """Open a segment for one read, so that compaction need not know of readers."""
-        try:
-            file = self._files.open(path)
-        except FileNotFoundError as error:
-            raise Corrupt(f"log: segment {path.stem} is missing") from error
-        try:
-            yield file
-        finally:
-            self._files.close(file)
 
     # -- recovering --
 
@@ -491,6 +491,10 @@ class FileLog(LogStore):
         if contents.positions.before > before_index:
             raise Corrupt(f"log: entry {before_index + 1} is missing: a segment is not there")
         contents.positions = contents.positions.compacted(before_index)
+        with self._failing():
+            for path in self._find("*.log"):
+                if path < self._segments[0].path:  # left by a crash during a compaction
+                    self._files.unlink(path)
         self._remove_compacted()
 
     def _find_segments(self) -> list[_Segment]:
@@ -526,18 +530,19 @@ class FileLog(LogStore):
             last, offset = offset, offset + batch_bytes(len(body))
         if offset == FILE_HEAD_BYTES or (content.count(0, offset) < len(content) - offset and not is_last):
             raise Corrupt(f"log: segment {segment.number:016x} is corrupt at {offset}")
+        self._descriptors[number] = self._files.open(segment.path, writable=is_last)
         if is_last:
             self._continue(segment, content, last, offset)
 
     def _continue(self, segment: _Segment, content: bytes, last: int, offset: int) -> None:
         """Prepare to write at `offset`: the end of the last complete batch, which begins at `last`."""
-        self._file = self._files.open(segment.path, writable=True)
+        self._file = self._descriptors[segment.number]
         self._offset, self._filled = offset, len(content)
         try:
             # The previous process may have ended before its sync, or the sync failed: then only the page cache has the data.
             _write_all(self._files, self._file, content[last:offset], last)
             self._sync()
-            self._files.sync_directory(self._directory)
+            self._files.sync_directory(self._lock)
         except OSError as error:
             self._rejected(error)
         rest = content[offset:]

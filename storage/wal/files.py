@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from typing_extensions import override
 
-from conclave.storage.environment import lock_directory, make_private_directory, sync_directory
+from conclave.storage.environment import lock_directory, make_private_directory
 
 _CREATE: Final = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
 
@@ -55,8 +55,8 @@ class Files(Protocol):
     def unlink(self, path: Path) -> None:
         """Remove a file if it exists."""
 
-    def sync_directory(self, directory: Path) -> None:
-        """Make the names in a directory durable."""
+    def sync_directory(self, directory: int) -> None:
+        """Make the names in a directory durable, by the descriptor from `own`."""
 
     def close(self, file: int) -> None:
         """Close a descriptor."""
@@ -117,8 +117,8 @@ class SystemFiles(Files):
         path.unlink(missing_ok=True)
 
     @override
-    def sync_directory(self, directory: Path) -> None:
-        sync_directory(directory)
+    def sync_directory(self, directory: int) -> None:
+        os.fsync(directory)
 
     @override
     def close(self, file: int) -> None:

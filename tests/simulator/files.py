@@ -204,7 +204,7 @@ class SimulatedFiles:
             self._step()
             self._rename(path.name, "", self._names[path.name])
 
-    def sync_directory(self, directory: Path) -> None:
+    def sync_directory(self, directory: int) -> None:
         """See `Files`."""
         del directory
         self._step()

@@ -6,7 +6,6 @@ simulator must detect every mutation within a limited number of seeds. Each docs
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
@@ -329,7 +328,7 @@ def directory_not_synced_after_a_rename() -> AbstractContextManager[None]:
     """A new segment may be gone after the power has failed, with the batches in it."""
     sync = SimulatedFiles.sync_directory
 
-    def only_once(self: SimulatedFiles, directory: Path) -> None:
+    def only_once(self: SimulatedFiles, directory: int) -> None:
         if not self._durable_names:
             sync(self, directory)
 

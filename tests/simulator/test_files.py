@@ -18,7 +18,7 @@ def with_a_file(seed: int) -> tuple[SimulatedFiles, int]:
     file = files.create(DIRECTORY / "x")
     files.pwrite(file, OLD, 0)
     files.sync(file)
-    files.sync_directory(DIRECTORY)
+    files.sync_directory(0)
     return files, file
 
 

@@ -1,7 +1,9 @@
 """The append-only log: what a crash, corruption, or a full or failing disk may leave, and what becomes of it."""
 
+import contextlib
 import errno
 import os
+import resource
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from random import Random
@@ -78,7 +80,9 @@ def test_what_is_found_at_the_start_is_on_the_disk_before_it_is_used(
     pwrite_really = os.pwrite
     monkeypatch.setattr(os, "pwrite", pwrite)
     monkeypatch.setattr(os, "fdatasync", lambda _: done.append("sync"))
-    monkeypatch.setattr(SystemFiles, "sync_directory", lambda _, which: done.append(which))
+    monkeypatch.setattr(
+        SystemFiles, "sync_directory", lambda _, which: done.append(Path(f"/proc/self/fd/{which}").resolve())
+    )
 
     assert reopen().last_index == 5
 
@@ -339,8 +343,7 @@ def test_a_new_segment_of_which_nobody_can_tell_whether_it_is_there_fences_the_l
     log.append(None, entries(1, 300))
 
     with monkeypatch.context() as patch:
-        patch.setattr(os, "pwrite", failing(errno.ENOSPC))
-        patch.setattr(Path, "iterdir", failing(errno.EIO))
+        patch.setattr(SystemFiles, "sync_directory", failing(errno.ENOSPC))
         with pytest.raises(Fenced):
             log.append(None, entries(301, 301))
 
@@ -454,3 +457,41 @@ def test_zeros_that_could_not_be_written_ahead_are_written_with_the_batch(
 
     assert log.read(2, 3, LIMITLESS) == entries(2, 2, size=2 * file_log.FILL_BYTES)
     log.close()
+
+
+@contextlib.contextmanager
+def no_free_descriptor() -> Iterator[None]:
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+
+
+def test_a_new_segment_waits_for_a_free_descriptor(reopen: Open) -> None:
+    store = reopen()
+    store.append(None, entries(1, 300))
+
+    with no_free_descriptor():
+        with pytest.raises(Full, match="too many open files"):
+            store.append(None, entries(301, 301))
+        with pytest.raises(Full, match="too many open files"):
+            store.reset(1000, 2)
+    store.append(None, entries(301, 301))
+
+    assert reopen().read(1, 302, LIMITLESS) == entries(1, 301)
+
+
+def test_old_segments_are_read_and_deleted_without_a_free_descriptor(reopen: Open, directory: Path) -> None:
+    store = reopen()
+    store.append(None, entries(1, 5000))  # more than stay in memory
+    store.append(None, entries(5001, 5001))
+
+    with no_free_descriptor():
+        read = store.read(1, 3, LIMITLESS)
+        store.compact(5000)
+
+    assert read == entries(1, 2)
+    assert len(segments(directory)) == 1
+    assert not [each for each in Path("/proc/self/fd").iterdir() if each.resolve().match(f"{directory}/*(deleted)")]

@@ -16,6 +16,7 @@ The two formats and the names of the JSON fields are Vault's, as log collectors 
 import contextlib
 import json
 import logging
+import os
 import sys
 import threading
 import time
@@ -23,6 +24,7 @@ from collections.abc import Callable
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Final, Protocol, TextIO
+from weakref import WeakValueDictionary
 
 from typing_extensions import override
 
@@ -48,6 +50,7 @@ LEVELS: Final = {
 }
 _NAMES: Final = {logging.DEBUG: "debug", logging.INFO: "info", logging.WARNING: "warn", logging.ERROR: "error"}
 _STANDARD_ATTRIBUTES: Final = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
+_line_locks: Final["WeakValueDictionary[tuple[int, int], threading.Lock]"] = WeakValueDictionary()
 
 
 class TextFormatter(logging.Formatter):
@@ -107,15 +110,26 @@ class Stream(Destination):
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
+        try:
+            self._lock = line_lock(stream.fileno())
+        except OSError:  # a stream in memory
+            self._lock = threading.Lock()
 
     @override
     def write(self, text: str) -> None:
-        self._stream.write(text)
-        self._stream.flush()
+        with self._lock:
+            self._stream.write(text)
+            self._stream.flush()
 
     @override
     def reopen(self) -> None:
         pass
+
+
+def line_lock(descriptor: int) -> threading.Lock:
+    """Return the lock for writing a line. The log and audit devices may share a pipe, which mixes long writes."""
+    status = os.fstat(descriptor)
+    return _line_locks.setdefault((status.st_dev, status.st_ino), threading.Lock())
 
 
 class Output(logging.Handler):

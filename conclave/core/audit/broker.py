@@ -2,33 +2,35 @@
 
 The devices are replicated records. Each node opens them itself, so a standby that serves a read records it, too. A request
 is recorded before it is served, and its response before it is sent. If there are devices, but none accepts a record, the
-request is rejected: an unrecorded response would be worse than none.
+request is rejected: an unrecorded response would be worse than none. Only `ESSENTIAL_OPERATIONS` continue while all fail.
 
 Area `audit`: `<path>`, one record per device. Source: Vault's page "Audit devices".
 """
 
 import asyncio
-import contextlib
 import logging
-import os
 import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final, TypeAlias
 from urllib.parse import quote
 
-from msgspec import Struct, structs
+from msgspec import Struct
 
-from conclave.core.audit.devices import Chain, Device, DeviceFailed
-from conclave.core.audit.file_device import FileDevice
+from conclave.cluster.health import Health
+from conclave.core.audit.devices import Chain, Device, DeviceBusy, DeviceFailed
+from conclave.core.audit.file_device import DISCARD, FileDevice
 from conclave.core.audit.hashing import hasher
 from conclave.core.audit.large_records import HashedRequests
+from conclave.core.audit.monitor import ORDINARY_BYTES_MAX, DeviceMonitor, outage_start, report
 from conclave.core.audit.options import destination, file_mode, is_jsonx, is_switched_on, write_seconds_max
 from conclave.core.audit.records import Style, Subject, request_record, response_record
 from conclave.core.audit.socket_device import PATIENCE_SECONDS, SocketDevice
 from conclave.core.audit.syslog_device import SyslogDevice
-from conclave.sdk.engine import Request, Response, Storage
+from conclave.core.audit.threaded_file import ThreadedFile
+from conclave.sdk.engine import Operation, Request, Response, Storage
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.telemetry.metrics import Counter, Metrics, Summary
 
@@ -40,14 +42,16 @@ Lines: TypeAlias = Mapping[Style, bytes]
 KEY_BYTES: Final = 32
 DEVICES_MAX: Final = 16
 """Limit of devices, because each record is written to all of them while its client waits."""
-LOG_SECONDS: Final = 10.0
-"""How often a permanently failing device is logged."""
-REOPEN_SECONDS: Final = 5.0
-"""How often an unavailable device is opened again: its directory may be mounted later, or its daemon started."""
+CHECK_SECONDS: Final = 1.0
+"""How often each device is checked, so that a node without clients notices a failure and its end."""
+HAND_OVER_SECONDS: Final = 3.0
+"""How long after the failure of a leader's last device a new leader is expected."""
 PROBE_SECONDS_MAX: Final = 5.0
 """Time limit for the first connection to a new device."""
 TEST_PATH: Final = "sys/audit/test"
 VERIFICATION_PATHS: Final = frozenset({"sys/audit-chain", "sys/audit-chain/verify"})
+ESSENTIAL_OPERATIONS: Final = {"sys/metrics": Operation.READ, "sys/step-down": Operation.UPDATE}
+"""An operator needs these to see a failure and to act on it. They touch no secret."""
 NOT_RECORDED: Final = "no audit device has recorded this request, so it was rejected"
 UNKNOWN_DEVICES: Final = "this node cannot read the list of audit devices, so it rejects requests that it cannot record"
 
@@ -110,13 +114,28 @@ class AuditTable:
         return self._storage.delete(quote(path, safe=""))
 
 
-class _Open(Struct, frozen=True):
-    """A device in use by this node; without a writer it could not be opened, and counts as failing."""
+class NotRecordedYet(InternalError):
+    """No device has accepted a record, but one may catch up, or another node may be about to lead."""
+
+
+class _Open(Struct):
+    """A device in use by this node."""
 
     record: AuditDevice
     style: Style
-    device: Device | None
     chain: Chain | None
+    monitor: DeviceMonitor
+    forbidden: Sequence[Path]
+    device: Device | None = None
+
+    def opened(self) -> Device:
+        """Return the device; raise `DeviceFailed` if it still cannot be opened."""
+        if self.device is None:
+            try:
+                self.device = open_device(self.record.type, self.record.options, self.forbidden)
+            except InvalidRequest as error:
+                raise DeviceFailed(str(error)) from None
+        return self.device
 
     def take(self, line: bytes, *, is_verification: bool) -> None:
         """Write a line.
@@ -124,12 +143,10 @@ class _Open(Struct, frozen=True):
         Raises:
             DeviceFailed: it was not accepted.
         """
-        if self.device is None:
-            raise DeviceFailed("it could not be opened")
         if self.chain is None:
-            self.device.write(line)
+            self.opened().write(line)
         else:
-            self.chain.write(self.device, line, is_verification=is_verification)
+            self.chain.write(self.opened(), line, is_verification=is_verification)
 
 
 class AuditBroker:
@@ -137,6 +154,7 @@ class AuditBroker:
 
     Args:
         forbidden: directories where audit logs are not allowed.
+        health: gets the conditions of the devices.
         seconds: a clock that never goes back.
 
     Attributes:
@@ -146,7 +164,11 @@ class AuditBroker:
     new_chain: Callable[[AuditDevice], Chain]
 
     def __init__(
-        self, forbidden: Sequence[Path], now_ns: Callable[[], int], seconds: Callable[[], float] = time.monotonic
+        self,
+        forbidden: Sequence[Path],
+        now_ns: Callable[[], int],
+        health: Health,
+        seconds: Callable[[], float] = time.monotonic,
     ) -> None:
         self.forbidden = forbidden
         self.metrics = Metrics()
@@ -156,8 +178,8 @@ class AuditBroker:
         self._hashed = HashedRequests()
         self._is_list_unknown = False
         self.has_devices = False  # True also while their list is unknown
-        self._failure_logged_seconds: dict[str, float] = {}
-        self._tried_seconds: dict[str, float] = {}  # when devices that could not be opened were last tried
+        self._health = health
+        self._next_check: asyncio.TimerHandle | None = None
 
     @property
     def devices(self) -> list[AuditDevice] | None:
@@ -187,42 +209,23 @@ class AuditBroker:
         for path, record in wanted.items():
             if path not in self._open:
                 chain = self.new_chain(record) if record.is_chained else None
-                self._open[path] = _Open(record, record.style(), self._try_open(record), chain)
+                self._open[path] = _Open(record, record.style(), chain, DeviceMonitor(path), self.forbidden)
         self.has_devices = bool(self._open)
-
-    def _opened(self, path: str) -> _Open:
-        """Return a device. If it is not open, try again to open it, unless that was just tried."""
-        opened = self._open[path]
-        if opened.device is None and self._seconds() - self._tried_seconds.get(path, 0) >= REOPEN_SECONDS:
-            opened = self._open[path] = structs.replace(opened, device=self._try_open(opened.record))
-        return opened
-
-    def _try_open(self, record: AuditDevice) -> Device | None:
-        self._tried_seconds[record.path] = self._seconds()
-        try:
-            return open_device(record.type, record.options, self.forbidden)
-        except InvalidRequest as error:
-            log.error("cannot open an audit device", extra={"device": record.path, "reason": str(error)})  # noqa: TRY400
-            return None
+        if self._open or self._next_check is not None:
+            self.check()
 
     async def reopen(self) -> None:
-        """Reopen every device, because its file may have been moved. One that cannot be opened stays as it was."""
-        for path, before in list(self._open.items()):
-            if before.record.type == "file":
-                # A hanging disk blocks here, in a thread. Otherwise, the file would be created on the event loop at the next
-                # write.
-                await asyncio.to_thread(_look_at_directory, before.record)
-                device = self._try_open(before.record)
-            else:
-                device = await asyncio.to_thread(self._try_open, before.record)
-            if device is None:
-                continue
-            surplus: Device | None = device
-            if self._open.get(path) is before:  # otherwise it was removed or replaced in the meantime
-                self._open[path] = structs.replace(before, device=device)
-                surplus = before.device
-            if surplus is not None:
-                surplus.close()
+        """Reopen every device, because its file may have been moved. A file that cannot be opened stays as it was."""
+        for path, opened in self._open.items():
+            if isinstance(opened.device, ThreadedFile):
+                try:
+                    opened.device.reopen()
+                except DeviceFailed as error:
+                    log.error("cannot open an audit device", extra={"device": path, "reason": str(error)})  # noqa: TRY400
+            elif opened.device is not None:
+                opened.device.close()
+                opened.device = None
+        self.check()
 
     def end_runs(self) -> None:
         """End the run of each chained device, so that its last record gets a checkpoint."""
@@ -233,6 +236,31 @@ class AuditBroker:
     def close(self) -> None:
         """Close every device."""
         self.use([])
+
+    # -- health (`monitor.py`) --
+
+    def check(self) -> None:
+        """Check the devices now, and then regularly while there are any."""
+        if self._next_check is not None:
+            self._next_check.cancel()
+        self._next_check = asyncio.get_running_loop().call_later(CHECK_SECONDS, self.check) if self._open else None
+        for opened in self._open.values():
+            try:
+                opened.opened().check(has_failed=opened.monitor.is_failing)
+            except DeviceBusy:
+                continue
+            except DeviceFailed as error:
+                opened.monitor.failed(error, self._seconds())
+            else:
+                opened.monitor.passed(self._seconds())
+        self._report_soon()
+
+    def _monitors(self) -> list[DeviceMonitor]:
+        return [opened.monitor for opened in self._open.values()]
+
+    def _report_soon(self) -> None:
+        """Report after the present request or entry, because a condition may end leadership."""
+        asyncio.get_running_loop().call_soon(lambda: report(self._monitors(), self._health))
 
     # -- slow hashes (`large_records.py`) --
 
@@ -279,7 +307,7 @@ class AuditBroker:
             ),
             metrics.audit_request,
             metrics.audit_request_failure,
-            subject.request.path,
+            subject,
         )
 
     def response(
@@ -303,7 +331,7 @@ class AuditBroker:
             ),
             metrics.audit_response,
             metrics.audit_response_failure,
-            subject.request.path,
+            subject,
         )
 
     def request_lines(self, lines: Mapping[str, bytes]) -> None:
@@ -315,44 +343,63 @@ class AuditBroker:
 
         def line(path: str, _style: Style) -> bytes:
             if path not in lines:
-                raise DeviceFailed("it was declared while the request was being committed")
+                raise DeviceBusy("it was declared while the request was being committed")
             return lines[path]
 
         self._write(line, self.metrics.audit_response, self.metrics.audit_response_failure)
 
     def _write(
-        self, line: Callable[[str, Style], bytes], times: Summary, failures: Counter, request_path: str = ""
+        self, line_for: Callable[[str, Style], bytes], times: Summary, failures: Counter, subject: Subject | None = None
     ) -> None:
-        if self._is_list_unknown:
+        if self._is_list_unknown and not _serves_unrecorded(subject):
             raise Unavailable(UNKNOWN_DEVICES)
         if not self._open:
             return
         began_seconds = time.perf_counter()
-        has_been_taken = False
-        for path in self._open:
-            opened = self._opened(path)
+        has_been_taken = is_busy = False
+        is_verification = subject is not None and subject.request.path in VERIFICATION_PATHS
+        for path, opened in self._open.items():
+            line = b""
             try:
-                opened.take(line(path, opened.style) + b"\n", is_verification=request_path in VERIFICATION_PATHS)
+                line = line_for(path, opened.style) + b"\n"
+                opened.take(line, is_verification=is_verification)
                 has_been_taken = True
             except DeviceFailed as error:
                 failures.add()
-                self._log_failure(path, error)
+                is_busy |= isinstance(error, DeviceBusy) and len(line) <= ORDINARY_BYTES_MAX
+                opened.monitor.failed(error, self._seconds(), len(line))
+                self._report_soon()
         times.observe((time.perf_counter() - began_seconds) * 1e3)
         if not has_been_taken:
-            raise InternalError(NOT_RECORDED)
+            self._reject(subject, is_busy=is_busy)
 
-    def _log_failure(self, path: str, error: DeviceFailed) -> None:
-        """Log a failing device, but not for every request, because the log may be on the same full disk."""
-        now_seconds = self._seconds()
-        if now_seconds - self._failure_logged_seconds.get(path, -LOG_SECONDS) >= LOG_SECONDS:
-            self._failure_logged_seconds[path] = now_seconds
-            log.error("an audit device failed", extra={"device": path, "reason": str(error)})
+    def _reject(self, subject: Subject | None, *, is_busy: bool) -> None:
+        """Raise the error for a record that no device has accepted, unless its operation is essential."""
+        since_seconds = outage_start(self._monitors())
+        if since_seconds is None and not is_busy:  # The record itself is the cause.
+            raise InternalError(NOT_RECORDED)
+        if not _serves_unrecorded(subject):
+            is_recent = since_seconds is None or self._seconds() - since_seconds < HAND_OVER_SECONDS
+            raise (NotRecordedYet if is_recent else InternalError)(NOT_RECORDED)
+
+
+def _serves_unrecorded(subject: Subject | None) -> bool:
+    """Tell whether a request continues although no device works, and log it if so. Wrapping would create a token."""
+    if subject is None or subject.namespace.id or subject.request.wrap_ttl_seconds:
+        return False
+    request = subject.request
+    if ESSENTIAL_OPERATIONS.get(request.path) is not request.operation:
+        return False
+    if subject.token is not None:  # Other clients are denied, and must not fill the log.
+        fields = {"path": request.path, "request_id": request.id, "display_name": subject.token.display_name}
+        log.warning("a request was not audited", extra=fields)
+    return True
 
 
 def open_device(
     kind: str, options: Mapping[str, str], forbidden: Sequence[Path], patience_seconds: float = PATIENCE_SECONDS
 ) -> Device:
-    """Open a device with these options; a socket connects at its first record.
+    """Open a device with these options; a file is opened, and a socket connects, at its first use.
 
     Raises:
         InvalidRequest: an option is wrong, or the device cannot be opened.
@@ -362,7 +409,8 @@ def open_device(
         path = destination(kind, options)
         if not path:
             raise InvalidRequest("file_path is required")
-        return FileDevice(path, mode=file_mode(options), prefix=prefix, forbidden=forbidden)
+        open_file = partial(FileDevice, path, mode=file_mode(options), prefix=prefix, forbidden=forbidden)
+        return open_file() if path == DISCARD else ThreadedFile(open_file, write_seconds_max(options))
     if kind == "socket":
         address = options.get("address", "")
         if not address:
@@ -372,11 +420,6 @@ def open_device(
     if kind == "syslog":
         return SyslogDevice(options.get("facility", "AUTH"), options.get("tag", "vault"), prefix)
     raise InvalidRequest(f'unknown backend type: "{kind}"')
-
-
-def _look_at_directory(record: AuditDevice) -> None:
-    with contextlib.suppress(OSError):
-        os.listdir(Path(record.options.get("file_path", "")).parent)  # noqa: PTH208  (its names do not matter)
 
 
 def probe(

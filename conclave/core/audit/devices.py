@@ -11,6 +11,14 @@ class LineTorn(DeviceFailed):
     """A part of the record stays in the log."""
 
 
+class DeviceBusy(DeviceFailed):
+    """The device is connecting, or its reader is behind. That is no fault yet, because clients can cause it."""
+
+
+class WriteTimedOut(DeviceBusy):
+    """The record may still reach the log."""
+
+
 class Device(Protocol):
     """Receives records, one line each."""
 
@@ -19,6 +27,14 @@ class Device(Protocol):
 
         Raises:
             DeviceFailed: the line may not have been written completely.
+        """
+
+    def check(self, *, has_failed: bool) -> None:
+        """Check that a record could be written, without writing one. After a failure, the check may be stricter.
+
+        Raises:
+            DeviceBusy: the result is not known yet.
+            DeviceFailed: it could not.
         """
 
     def close(self) -> None:

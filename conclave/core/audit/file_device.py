@@ -2,10 +2,17 @@
 
 It never writes into the server's own data directory, nor to a file that is not an audit log. So the permission to enable
 audit devices does not include overwriting the server's files.
+
+Every call here may block, so the broker uses it through `threaded_file.py`.
 """
 
+import contextlib
+import errno
 import os
+import resource
+import select
 import stat
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -14,26 +21,38 @@ from typing_extensions import override
 
 from conclave.core.audit.devices import Device, DeviceFailed, LineTorn
 from conclave.core.audit.options import FILE_MODE
+from conclave.core.audit.stream import poll
 from conclave.sdk.errors import InvalidRequest
+from conclave.telemetry.logs import line_lock
 
 RECORD_STARTS: Final = (b'{"time":', b'{"request":', b'{"auth":', b"<json:")
 """The first bytes of each line of an audit log."""
-STANDARD_OUTPUT: Final = "stdout"
+STANDARD_STREAMS: Final = {"stdout": 1, "/dev/stdout": 1, "/dev/stderr": 2}
 DISCARD: Final = "discard"
-_OPEN_FLAGS: Final = os.O_RDWR | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
+RESUME_BYTES: Final = 1 << 20
+"""Free space that a failed device needs to count as working, so that a nearly full disk does not fail again at once."""
+RESUME_PARTS: Final = 16
+"""On a small disk, one of this many parts is enough."""
+PIECE_BYTES: Final = 1 << 16
+"""A pipe gets a long record in pieces, so that a slow reader can be told from a paused one."""
+_OPEN_FLAGS: Final = os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
 
 
 class FileDevice(Device):
     """Appends to a file.
 
     Args:
-        path: of the file; "stdout" and "discard" are special, as in Vault.
+        path: of the file; or of a FIFO, one of `STANDARD_STREAMS`, or "discard".
         mode: permissions of a new file.
         prefix: the text before each record.
         forbidden: directories where audit logs are not allowed.
 
     Raises:
         InvalidRequest: the file is forbidden or unusable.
+
+    Attributes:
+        is_pipe: whether it has a reader: a pipe, socket or terminal.
+        write_count: rises with each piece that is written.
     """
 
     def __init__(
@@ -43,6 +62,7 @@ class FileDevice(Device):
         self._mode = mode
         self._prefix = prefix
         self._forbidden = forbidden
+        self.write_count = 0
         self._descriptor = -1
         self._is_torn = False  # the last line is incomplete
         self.reopen()
@@ -50,7 +70,11 @@ class FileDevice(Device):
     def reopen(self) -> None:
         """Open the file again, after it was moved."""
         before = self._descriptor
-        self._descriptor, self._is_torn = self._open()
+        self._descriptor, is_torn = self._open()
+        self.is_pipe = not stat.S_ISREG(os.fstat(self._descriptor).st_mode)
+        self._is_shared = self.is_pipe or self._path in STANDARD_STREAMS
+        self._is_torn = self._is_torn if self._is_shared else is_torn
+        self._lock = line_lock(self._descriptor) if self._is_shared else contextlib.nullcontext()
         if before >= 0:
             os.close(before)
 
@@ -63,8 +87,10 @@ class FileDevice(Device):
             data = b"\n" + data
         written = 0
         try:
-            while written < len(data):
-                written += os.write(self._descriptor, data[written:])
+            with self._lock:
+                while written < len(data):
+                    written += self._write(data[written : written + PIECE_BYTES if self.is_pipe else None])
+                    self.write_count += 1
         except OSError as error:
             if written:
                 self._take_back(written)
@@ -72,8 +98,49 @@ class FileDevice(Device):
             raise failure(f"cannot write the audit log: {error.strerror}") from error
         self._is_torn = False
 
+    def _write(self, data: bytes) -> int:
+        while True:
+            try:
+                return os.write(self._descriptor, data)
+            except BlockingIOError:
+                poll(self._descriptor, select.POLLOUT, timeout_seconds=60)
+
+    @override
+    def check(self, *, has_failed: bool) -> None:
+        if has_failed:
+            with contextlib.suppress(InvalidRequest):
+                self.reopen()  # A deleted file keeps its space while it is open.
+        if self.is_pipe:
+            events = poll(self._descriptor, select.POLLOUT)
+            if events & ~select.POLLOUT or (has_failed and not events):
+                raise DeviceFailed("the reader of the audit log is gone, or accepts no data")
+            return
+        try:
+            os.write(self._descriptor, b"")  # This fails or hangs with the file system.
+            self._check_space(has_failed=has_failed)
+        except OSError as error:
+            raise DeviceFailed(f"cannot write the audit log: {error.strerror}") from error
+
+    def _check_space(self, *, has_failed: bool) -> None:
+        disk, size_max = os.fstatvfs(self._descriptor), resource.getrlimit(resource.RLIMIT_FSIZE)[0]
+        needed = min(RESUME_BYTES, disk.f_blocks * disk.f_frsize // RESUME_PARTS)  # 0 if the size is unknown
+        needed = needed if has_failed else min(needed, disk.f_frsize)
+        if size_max != resource.RLIM_INFINITY and os.fstat(self._descriptor).st_size + needed > size_max:
+            raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
+        has_space = disk.f_bavail * disk.f_frsize >= needed
+        if (has_failed or not has_space) and disk.f_bfree * disk.f_frsize >= needed and not self._is_shared:
+            # Only a write shows the effect of quotas and reserved blocks. The directory may forbid new files, though.
+            with contextlib.suppress(OSError), tempfile.TemporaryFile(buffering=0, dir=Path(self._path).parent) as file:
+                has_space = False
+                has_space = file.write(bytes(needed)) == needed
+        if not has_space:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
     def _take_back(self, written: int) -> None:
         """Remove the partial line after a full disk; if that fails, start the next record on a new line."""
+        if self._is_shared:
+            self._is_torn = True
+            return
         try:
             status = os.fstat(self._descriptor)
             os.ftruncate(self._descriptor, status.st_size - written)
@@ -88,22 +155,22 @@ class FileDevice(Device):
 
     def _open(self) -> tuple[int, bool]:
         """Return a descriptor, and whether the last line is incomplete."""
-        if self._path == DISCARD:
-            return os.open(os.devnull, os.O_WRONLY), False
-        if self._path == STANDARD_OUTPUT:
-            return os.dup(1), False
         path = Path(self._path)
-        _check_place(path, self._forbidden)
         try:
+            if self._path == DISCARD:
+                return os.open(os.devnull, os.O_WRONLY), False
+            if self._path in STANDARD_STREAMS:
+                return os.dup(STANDARD_STREAMS[self._path]), False
+            _check_place(path, self._forbidden)
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            descriptor = os.open(path, _OPEN_FLAGS | os.O_CREAT, self._mode)
+            descriptor = os.open(path, _flags(path) | os.O_CREAT, self._mode)
         except OSError as error:
             raise InvalidRequest(
                 f"sanity check failed; unable to open {self._path!r} for writing: {error.strerror}"
             ) from None
         try:
             return descriptor, _is_torn_log(descriptor, self._path, self._prefix)
-        except InvalidRequest:
+        except (InvalidRequest, OSError):
             os.close(descriptor)
             raise
 
@@ -114,12 +181,12 @@ def check_file(name: str, prefix: bytes, forbidden: Sequence[Path]) -> None:
     Raises:
         InvalidRequest: it could not.
     """
-    if name in (DISCARD, STANDARD_OUTPUT):
+    if name in (DISCARD, *STANDARD_STREAMS):
         return
     path = Path(name)
     _check_place(path, forbidden)
     try:
-        descriptor = os.open(path, _OPEN_FLAGS)
+        descriptor = os.open(path, _flags(path))
     except FileNotFoundError:
         existing = next(each for each in path.absolute().parents if each.exists())
         if not os.access(existing, os.W_OK | os.X_OK):
@@ -131,6 +198,11 @@ def check_file(name: str, prefix: bytes, forbidden: Sequence[Path]) -> None:
         _is_torn_log(descriptor, name, prefix)
     finally:
         os.close(descriptor)
+
+
+def _flags(path: Path) -> int:
+    """Return how to open a file. A FIFO that this process could read would accept records without another reader."""
+    return _OPEN_FLAGS | (os.O_WRONLY if path.is_fifo() else os.O_RDWR)
 
 
 def _check_place(path: Path, forbidden: Sequence[Path]) -> None:
@@ -147,6 +219,8 @@ def _is_torn_log(descriptor: int, name: str, prefix: bytes) -> bool:
         InvalidRequest: the file is not an audit log.
     """
     status = os.fstat(descriptor)
+    if stat.S_ISFIFO(status.st_mode):
+        return False
     if not stat.S_ISREG(status.st_mode):
         raise InvalidRequest(f"{name!r} is not a regular file")
     if status.st_size == 0:

@@ -11,10 +11,10 @@ from conclave.sdk.errors import InvalidRequest
 
 FILE_MODE: Final = 0o600
 WRITE_SECONDS_MAX: Final = 2.0
-"""How long the reader of a socket may accept nothing, unless `write_timeout` sets another limit."""
+"""How long a device may accept nothing, unless `write_timeout` sets another limit."""
 _COMMON: Final = frozenset({"chain", "elide_list_responses", "format", "hmac_accessor", "log_raw", "prefix"})
 _BY_TYPE: Final = {
-    "file": frozenset({"file_path", "mode", "path"}),
+    "file": frozenset({"file_path", "mode", "path", "write_timeout"}),
     "socket": frozenset({"address", "socket_type", "write_timeout"}),
     "syslog": frozenset({"facility", "tag"}),
 }
@@ -83,7 +83,7 @@ def file_mode(options: Mapping[str, str]) -> int:
 
 
 def write_seconds_max(options: Mapping[str, str]) -> float:
-    """Return how long the reader of a socket may accept nothing.
+    """Return how long a device may accept nothing.
 
     Raises:
         InvalidRequest: `write_timeout` is not a duration above 0.

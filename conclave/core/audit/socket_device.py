@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 
 from typing_extensions import override
 
-from conclave.core.audit.devices import Device, DeviceFailed
+from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed
 from conclave.core.audit.options import WRITE_SECONDS_MAX
 from conclave.core.audit.stream import LineStream
 from conclave.sdk.errors import InvalidRequest
@@ -24,6 +24,8 @@ CONNECT_SECONDS_MAX: Final = 5.0
 """Time limit for connecting, in a thread."""
 RECONNECT_SECONDS: Final = 1.0
 """Pause before an unreachable address is tried again."""
+STREAMS_MAX: Final = 16
+"""Limit of connections with waiting data. A new one is opened if the last one's buffer is full."""
 PORT_MAX: Final = 65_535
 
 
@@ -74,14 +76,17 @@ class SocketDevice(Device):
         self._clock = clock
         self._left_alone_until = 0.0
         self._line: Line | None = None
+        self._streams: list[LineStream] = []  # also closed ones whose data is still waiting
         self._attempt: Future[Line] | None = None
+        self._attempt_seconds = 0.0  # when it began
 
     @override
     def write(self, line: bytes) -> None:
+        self._check_reader()
         data = self._prefix + line
         for is_last in (False, True):
             if self._line is None:
-                self._line = self._connected()
+                self._line = self._connected(may_wait=True)
             try:
                 self._line.send(data)
             except OSError as error:
@@ -91,24 +96,44 @@ class SocketDevice(Device):
             else:
                 return
 
-    def _connected(self) -> Line:
+    @override
+    def check(self, *, has_failed: bool) -> None:
+        self._check_reader()
+        if isinstance(self._line, LineStream) and self._line.is_broken:
+            self.close()
+        if self._line is None:
+            self._line = self._connected(may_wait=False)
+
+    def _check_reader(self) -> None:
+        """Fail while the reader is paused. Its kernel would accept a new connection, and records that nobody reads."""
+        if any(each.stall_count and each.is_behind for each in self._streams):
+            raise DeviceFailed("the reader of the audit socket accepts no data")
+
+    def _connected(self, *, may_wait: bool) -> Line:
         """Return a new connection if it is ready soon enough; otherwise the next record may use it."""
-        patience_seconds = 0.0
         if self._attempt is None:
             if self._clock() < self._left_alone_until:
                 raise DeviceFailed("the audit socket was unreachable a moment ago")
+            self._streams = [each for each in self._streams if each.is_behind]
+            if len(self._streams) >= STREAMS_MAX:
+                raise DeviceBusy("the reader of the audit socket is too slow")
             self._attempt = _begin_to_connect(self._address, self._kind, self._write_seconds)
-            patience_seconds = self._patience_seconds
-        attempt = self._attempt
-        wait([attempt], patience_seconds)
+            self._attempt_seconds = self._clock()
+        attempt, age_seconds = self._attempt, self._clock() - self._attempt_seconds
+        if may_wait:
+            wait([attempt], self._patience_seconds - age_seconds)
         if not attempt.done():
-            raise DeviceFailed("the audit socket is still being connected")
+            failure = DeviceFailed if age_seconds > self._write_seconds else DeviceBusy
+            raise failure("the audit socket is still being connected")
         self._attempt = None
         try:
-            return attempt.result()
+            line = attempt.result()
         except OSError as error:
             self._left_alone_until = self._clock() + RECONNECT_SECONDS
             raise DeviceFailed(f"cannot connect to the audit socket: {error.strerror or error}") from error
+        if isinstance(line, LineStream):
+            self._streams.append(line)
+        return line
 
     @override
     def close(self) -> None:
@@ -130,6 +155,8 @@ def _begin_to_connect(address: str, kind: str, write_seconds: float) -> Future[L
             future.set_result(_connect(address, kind, write_seconds))
         except OSError as error:
             future.set_exception(error)
+        except ValueError:
+            future.set_exception(OSError("the address is invalid"))
 
     threading.Thread(target=connect, name="audit socket", daemon=True).start()
     return future

@@ -3,8 +3,8 @@
 The kernel's buffer holds a few hundred KiB, and much less on a new connection. The rest waits here, and a thread sends it. So
 a long record neither fails nor delays its request.
 
-A reader that accepts nothing for too long, or is too far behind, counts as failed; it loses the unread data, as after any
-broken connection.
+A reader that accepts nothing for too long has stalled. If it does not resume, it loses the unread data, as after any broken
+connection.
 """
 
 import errno
@@ -16,6 +16,8 @@ from typing import Final
 
 WAITING_BYTES_MAX: Final = 1 << 20
 """If more than this is waiting, no further line is accepted."""
+STALLS_MAX: Final = 15
+"""How many time limits in a row a reader may miss before its connection is given up."""
 
 
 class LineStream:
@@ -23,10 +25,14 @@ class LineStream:
 
     Args:
         connection: connected and non-blocking; closed with this object.
-        seconds_max: how long the reader may accept nothing, and how long sending continues after `close`.
+        seconds_max: how long the reader may accept nothing, and how long sending continues after the process's end.
+
+    Attributes:
+        stall_count: the time limits that the reader has missed in a row, while data is waiting.
     """
 
     def __init__(self, connection: socket.socket, seconds_max: float) -> None:
+        self.stall_count = 0
         self._socket = connection
         self._seconds_max = seconds_max
         self._lock = threading.Lock()  # protects everything below, and sending
@@ -54,6 +60,17 @@ class LineStream:
                 threading.Thread(target=self._send_rest, name="audit stream").start()
             return len(data)
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether data is waiting."""
+        return bool(self._waiting)
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether sending has failed, or the reader has closed the connection."""
+        with self._lock:
+            return self._failure is not None or bool(poll(self._socket.fileno(), select.POLLRDHUP))
+
     def close(self) -> None:
         """Accept nothing more, and close after the waiting data has been sent."""
         with self._lock:
@@ -69,16 +86,15 @@ class LineStream:
 
     def _send_rest(self) -> None:
         """Send the waiting data, in a thread."""
-        writable = select.poll()
-        writable.register(self._socket, select.POLLOUT)
-        deadline_seconds = None  # after `close`
+        deadline_seconds = None
         while True:
-            is_writable = writable.poll(self._seconds_max * 1000)
+            is_writable = poll(self._socket.fileno(), select.POLLOUT, self._seconds_max)
             with self._lock:
-                if self._is_closed and deadline_seconds is None:
-                    deadline_seconds = time.monotonic() + self._seconds_max
+                self.stall_count = 0 if is_writable else self.stall_count + 1
+                if deadline_seconds is None and not threading.main_thread().is_alive():
+                    deadline_seconds = time.monotonic() + (self._seconds_max if is_writable else 0)
                 try:
-                    if not is_writable or (deadline_seconds is not None and time.monotonic() > deadline_seconds):
+                    if self.stall_count >= STALLS_MAX or (deadline_seconds and time.monotonic() >= deadline_seconds):
                         raise TimeoutError(errno.ETIMEDOUT, "the reader accepts no data")
                     del self._waiting[: self._sent(self._waiting)]
                 except OSError as error:
@@ -88,3 +104,10 @@ class LineStream:
                     if self._is_closed or self._failure is not None:
                         self._socket.close()
                     return
+
+
+def poll(descriptor: int, events: int, timeout_seconds: float = 0) -> int:
+    """Return which of these events, and which errors, a descriptor has; 0 if there are none in time."""
+    watched = select.poll()
+    watched.register(descriptor, events)
+    return sum(found for _, found in watched.poll(timeout_seconds * 1000))

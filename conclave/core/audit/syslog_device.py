@@ -10,13 +10,15 @@ Sources: RFC 3164, section 4.1; syslog(3).
 
 import os
 import re
+import select
 import socket
 import time
 from typing import Final
 
 from typing_extensions import override
 
-from conclave.core.audit.devices import Device, DeviceFailed
+from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed
+from conclave.core.audit.stream import poll
 from conclave.sdk.errors import InvalidRequest
 
 SOCKET: Final = "/dev/log"
@@ -53,6 +55,7 @@ class SyslogDevice(Device):
         self._tag = f"{tag}[{os.getpid()}]: ".encode() + prefix
         self._address = address
         self._socket: socket.socket | None = None
+        self._is_stalled = False  # its queue was full at the last check, and has accepted nothing since
         try:
             self.reopen()
         except OSError as error:
@@ -85,13 +88,28 @@ class SyslogDevice(Device):
                 assert self._socket is not None, "reopen() sets it"
                 self._socket.send(message)
             except BlockingIOError as error:
-                raise DeviceFailed("the syslog daemon is too slow") from error
+                raise DeviceBusy("the syslog daemon is too slow") from error
             except OSError as error:
                 self.close()
                 if is_last:
                     raise DeviceFailed(f"cannot send to the syslog daemon: {error.strerror}") from error
             else:
+                self._is_stalled = False
                 return
+
+    @override
+    def check(self, *, has_failed: bool) -> None:
+        try:
+            if self._socket is None:
+                self.reopen()
+            assert self._socket is not None, "reopen() sets it"
+            self._socket.connect(self._address)
+        except OSError as error:
+            self.close()
+            raise DeviceFailed(f"cannot connect to the syslog daemon: {error.strerror}") from error
+        was_stalled, self._is_stalled = self._is_stalled, not poll(self._socket.fileno(), select.POLLOUT)
+        if self._is_stalled:
+            raise (DeviceFailed if was_stalled else DeviceBusy)("the syslog daemon accepts no messages")
 
     @override
     def close(self) -> None:

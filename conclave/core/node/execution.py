@@ -21,6 +21,7 @@ from typing import Final, TypeVar
 from typing_extensions import override
 
 from conclave.cluster.errors import ClusterError, NoQuorum, NotLeader, Overloaded
+from conclave.core.audit.broker import NotRecordedYet
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.request_context import LeaderServices, RequestContext, Runtime, core_context
@@ -94,6 +95,9 @@ class Execution(Executor, Runtime):
         try:
             result = pipeline.serve(plan, request, view, audit, attempt)
         except Exception as error:  # noqa: BLE001  # Any failure drops the changes, but counts as a use of the token.
+            if isinstance(error, NotRecordedYet) and request_id:
+                done(Reply.NOT_HAPPENED)  # The standby sends it again, soon to the next leader.
+                return
             result, transaction = self._runner.error_of(error, request.id), node.store.writing()
             pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))
         if isinstance(result, NotLoaded):

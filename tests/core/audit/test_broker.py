@@ -1,41 +1,158 @@
-"""Which devices a record goes to."""
+"""Failing devices: which records they reject, the node's conditions, and how they resume."""
 
-from pathlib import Path
+import asyncio
+import contextlib
+import json
+import os
+import socket
 
 import pytest
 
-from conclave.core.audit.broker import REOPEN_SECONDS, AuditBroker, AuditDevice
+from conclave.cluster.health import Health
+from conclave.core.audit.broker import HAND_OVER_SECONDS, AuditBroker, AuditDevice, NotRecordedYet
 from conclave.core.audit.records import Subject
+from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InternalError
-from tests.support.fakes import Clock
-
-SUBJECT = Subject(Request("id", Operation.READ, "secret/a"), Operation.READ)
+from tests.support.fakes import Clock, on_loop
 
 
-def test_a_device_whose_directory_comes_later_is_opened_then(tmp_path: Path) -> None:
-    clock, directory = Clock(), tmp_path / "mounted later"
-    directory.write_bytes(b"")
-    audit_broker = AuditBroker([], clock.wall_ns, clock.monotonic_seconds)
-    audit_broker.use([AuditDevice("file/", "file", "", {"file_path": f"{directory}/audit.log"}, b"k" * 32)])
-    with pytest.raises(InternalError):
-        audit_broker.request(SUBJECT)
-
-    directory.unlink()
-    clock.advance(REOPEN_SECONDS)
-    audit_broker.request(SUBJECT)
-    audit_broker.close()
-
-    assert (directory / "audit.log").read_bytes().count(b"\n") == 1
+def subject(key_bytes=1, path="secret/a"):
+    body = json.dumps({"k" * key_bytes: 1}).encode()
+    return Subject(Request("id", Operation.UPDATE, path, body=body), Operation.UPDATE)
 
 
-def test_a_device_that_cannot_be_opened_is_tried_now_and_then(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    clock = Clock()
-    audit_broker = AuditBroker([tmp_path], clock.wall_ns, clock.monotonic_seconds)
-    audit_broker.use([AuditDevice("file/", "file", "", {"file_path": f"{tmp_path}/audit.log"}, b"k" * 32)])
+class Node(contextlib.AbstractContextManager["Node"]):
+    def __init__(self, kind, *options):
+        self.clock, self.health = Clock(), Health()
+        self.broker = AuditBroker([], self.clock.wall_ns, self.health, self.clock.monotonic_seconds)
+        self.broker.use([AuditDevice(f"{n}/", kind, "", each, b"k" * 32) for n, each in enumerate(options)])
 
-    for _ in range(10):
-        with pytest.raises(InternalError):
-            audit_broker.request(SUBJECT)
+    def __exit__(self, *_):
+        self.broker.close()
 
-    assert caplog.text.count("cannot open") == 1
+    async def conditions(self):
+        await asyncio.sleep(0)
+        return [each.name for each in self.health.conditions]
+
+    async def reaches(self, *names, meanwhile=lambda: None):
+        async with asyncio.timeout(30):
+            while await self.conditions() != list(names):
+                await asyncio.sleep(0.01)
+                meanwhile()
+                self.clock.advance(1)
+                self.broker.check()
+
+    def fill(self):
+        """Write records until one is rejected; return how many were accepted."""
+        count = 0
+        with contextlib.suppress(InternalError):
+            while True:
+                self.broker.request(subject(10_000))
+                count += 1
+        return count
+
+
+def drain(descriptor, read):
+    with contextlib.suppress(BlockingIOError):
+        while piece := os.read(descriptor, 1 << 20):
+            read += piece
+
+
+@pytest.fixture
+def blocked(tmp_path):
+    (tmp_path / "later").touch()
+    return {"file_path": f"{tmp_path}/later/audit.log"}
+
+
+@on_loop
+async def test_a_file_that_cannot_be_opened_resumes_without_a_record(tmp_path, blocked):
+    with Node("file", blocked) as node:
+        assert await node.conditions() == ["audit"]
+        assert "later" not in node.health.fault
+
+        (tmp_path / "later").unlink()
+        await node.reaches()
+
+        assert (tmp_path / "later/audit.log").read_bytes() == b""
+
+
+@on_loop
+async def test_one_failing_device_of_two_is_a_warning_until_sealing(tmp_path, blocked, caplog):
+    with Node("file", blocked, {"file_path": f"{tmp_path}/audit.log"}) as node:
+        for _ in range(10):
+            node.broker.request(subject())
+
+        assert await node.conditions() == ["audit_device"]
+    assert await node.conditions() == []
+    assert caplog.text.count("an audit device failed") == 1
+
+
+@on_loop
+async def test_a_request_is_worth_repeating_only_while_a_hand_over_is_expected(blocked):
+    with Node("file", blocked) as node:
+        with pytest.raises(NotRecordedYet):
+            node.broker.request(subject())
+        node.clock.advance(HAND_OVER_SECONDS)
+        with pytest.raises(InternalError) as rejected:
+            node.broker.request(subject())
+
+        assert rejected.type is InternalError
+
+
+@on_loop
+async def test_a_record_that_is_too_large_is_no_condition_and_no_way_around_the_log():
+    with socket.socket(type=socket.SOCK_DGRAM) as collector:
+        collector.bind(("127.0.0.1", 0))
+        with Node("socket", {"address": f"127.0.0.1:{collector.getsockname()[1]}", "socket_type": "udp"}) as node:
+            with pytest.raises(InternalError):
+                node.broker.request(subject(100_000, "sys/step-down"))
+
+            assert await node.conditions() == []
+
+
+@on_loop
+async def test_a_paused_reader_of_a_fifo_gets_whole_lines_later(tmp_path):
+    os.mkfifo(tmp_path / "fifo")
+    reader, read = os.open(tmp_path / "fifo", os.O_RDONLY | os.O_NONBLOCK), bytearray()
+    with Node("file", {"file_path": f"{tmp_path}/fifo", "write_timeout": "500ms"}) as node:
+        accepted = node.fill()
+        await node.reaches("audit")
+        await node.reaches(meanwhile=lambda: drain(reader, read))
+        drain(reader, read)
+        os.close(reader)
+        await node.reaches("audit")
+
+    assert len([json.loads(line) for line in read.splitlines()]) == accepted + 1
+
+
+@on_loop
+async def test_a_collector_that_pauses_or_ends_is_noticed_without_requests(tmp_path):
+    address = f"{tmp_path}/socket"
+    with Node("socket", {"address": address, "socket_type": "unix", "write_timeout": "300ms"}) as node:
+        await node.reaches("audit")
+        with socket.create_server(address, family=socket.AF_UNIX) as listener:
+            await node.reaches()
+            node.broker.request(subject(900_000))
+            await node.reaches("audit")
+            with listener.accept()[0] as reader, reader.makefile("rb") as lines:
+                read = lines.readline()
+                await node.reaches()
+        await node.reaches("audit")
+
+    assert json.loads(read)
+
+
+@on_loop
+async def test_a_syslog_daemon_fails_if_it_pauses_or_ends_but_not_for_a_burst(tmp_path, monkeypatch):
+    monkeypatch.setattr(SyslogDevice.__init__, "__defaults__", (b"", f"{tmp_path}/log"))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as daemon:
+        daemon.bind(f"{tmp_path}/log")
+        with Node("syslog", {}) as node:
+            node.fill()
+            assert await node.conditions() == []
+
+            await node.reaches("audit")
+            await node.reaches(meanwhile=lambda: drain(daemon.fileno(), bytearray()))
+            daemon.close()
+            await node.reaches("audit")

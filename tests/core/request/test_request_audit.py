@@ -8,8 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
+from conclave.core.audit.devices import DeviceFailed
+from conclave.core.audit.file_device import FileDevice
 from conclave.sdk.engine import Response
-from conclave.sdk.errors import InternalError, InvalidRequest, RequestError
+from conclave.sdk.errors import InternalError, InvalidRequest, PermissionDenied, RequestError
 from conclave.system.lifecycle import UnsafeOptions
 from tests.clients import INVALID_TOKEN
 from tests.core.node.test_vault import Slow
@@ -96,15 +98,28 @@ async def test_both_records_of_what_was_not_admitted_have_the_reason(tmp_path: P
         ]
 
 
+def disk_full(*_: object) -> None:
+    raise DeviceFailed("the disk is full")
+
+
 @on_loop
-async def test_what_no_device_records_does_not_happen(tmp_path: Path) -> None:
+async def test_metrics_are_authorized_and_served_while_no_device_works(tmp_path, monkeypatch, caplog):
     async with started_vault() as fake:
-        log = Log(tmp_path)
-        await log.enable(fake)
-        opened = fake.vault.audit_broker._open["file/"]
-        assert opened.device is not None
-        opened.device.close()
-        fake.vault.audit_broker._open["file/"] = msgspec.structs.replace(opened, device=None)
+        await Log(tmp_path).enable(fake)
+        monkeypatch.setattr(FileDevice, "write", disk_full)
+
+        assert isinstance(await fake.read("sys/metrics"), Response)
+        assert "a request was not audited" in caplog.text
+        assert isinstance(await fake.read("sys/metrics", token="hvs.nobody"), PermissionDenied)
+        assert isinstance(await fake.read("sys/metrics", wrap_ttl_seconds=60), InternalError)
+        assert isinstance(await fake.write("sys/seal", {}), InternalError)
+
+
+@on_loop
+async def test_what_no_device_records_does_not_happen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with started_vault() as fake:
+        await Log(tmp_path).enable(fake)
+        monkeypatch.setattr(FileDevice, "write", disk_full)
 
         written = await fake.write("secret/data/a", {"data": {}})
         read = await fake.read("sys/mounts")

@@ -12,7 +12,7 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.core.audit.chain.links import Checkpoint, keyed_hash, link_to, node_tag
-from conclave.core.audit.devices import Chain, Device, LineTorn
+from conclave.core.audit.devices import Chain, Device, LineTorn, WriteTimedOut
 
 
 class Run:
@@ -82,8 +82,8 @@ class Writer(Chain):
             run = self._run = self._new_run()
         try:
             run.write(device, line, is_verification=is_verification)
-        except LineTorn:
-            self.end_run()  # A verifier accepts a torn line only before the start of a run.
+        except (LineTorn, WriteTimedOut):
+            self.end_run()  # A verifier accepts a torn or uncounted line only before the start of a run.
             raise
         if not self._keeper.is_awake and not is_verification:
             self._keeper.wake()

@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import socket
+import threading
 
 import pytest
 
@@ -11,6 +12,7 @@ from conclave.core.audit.chain import checkpointer, table
 from conclave.core.audit.chain.links import CLAIMS_MAX, Checkpoint, link_of
 from conclave.core.audit.chain.table import CheckpointTable
 from conclave.core.audit.chain.writer import Run
+from conclave.core.audit.file_device import FileDevice
 from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.sdk.errors import InternalError, InvalidRequest
 from tests.core.audit.chain.logs import Proof, enable, invalid, proof_of, restart, work
@@ -228,3 +230,23 @@ async def test_the_server_only_says_which_claims_are_wrong(file):
         for wrong in (b"", claim[:-1], claim * (CLAIMS_MAX + 1)):
             assert isinstance(await invalid(fake, wrong), InvalidRequest)
         assert isinstance(await fake.write("sys/audit-chain/verify", {"claims": "ä"}), InvalidRequest)
+
+
+@pytest.mark.parametrize("earlier_requests", [0, 1])
+@on_loop
+async def test_a_record_that_a_hanging_disk_writes_late_keeps_the_chain_intact(file, monkeypatch, earlier_requests):
+    thawed, write = threading.Event(), FileDevice.write
+    async with started_vault() as fake:
+        options = {"file_path": str(file), "chain": "true", "write_timeout": "500ms"}
+        await fake.write("sys/audit/file", {"type": "file", "options": options})
+        fake.vault.audit_broker.end_runs()
+        await work(fake, earlier_requests)
+        monkeypatch.setattr(FileDevice, "write", lambda *given: thawed.wait(30) and write(*given))
+
+        assert isinstance(await fake.read("secret/data/late"), InternalError)
+        thawed.set()
+        while isinstance(await fake.read("sys/mounts"), InternalError):
+            os.sched_yield()
+
+        assert b"secret/data/late" in file.read_bytes()
+        assert (await proof_of(fake)).first(file.read_bytes()) is None

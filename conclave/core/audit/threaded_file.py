@@ -1,0 +1,128 @@
+"""A time limit for a file device, whose disk may hang and whose reader may pause.
+
+A write to a file cannot be interrupted or made non-blocking. So a thread makes every system call, and the caller waits:
+an accepted record is in the kernel, and survives the process. After the time limit the caller gives up, and later calls fail
+at once. The thread finishes its line when it can, so no line is torn.
+"""
+
+import contextlib
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from queue import Empty, SimpleQueue
+from typing import Final
+
+from typing_extensions import override
+
+from conclave.core.audit.devices import Device, DeviceBusy, DeviceFailed, WriteTimedOut
+from conclave.core.audit.file_device import FileDevice
+
+STEP_SECONDS: Final = 0.025
+"""Waiting is counted in steps, so that a pause of the whole process is no timeout."""
+PIPE_SHARE: Final = 0.25
+"""The part of the time limit that callers wait for a pipe. Readers pause more often than disks hang."""
+NO_RESPONSE: Final = "the disk or the reader of the audit log accepts no data"
+
+
+class ThreadedFile(Device):
+    """A `FileDevice` in a thread of its own, for one caller at a time. It is opened at its first use.
+
+    Args:
+        seconds_max: how long the file may accept nothing.
+    """
+
+    def __init__(self, open_file: Callable[[], FileDevice], seconds_max: float) -> None:
+        self._open_file = open_file
+        self._seconds_max = seconds_max
+        self._file: FileDevice | None = None
+        self._calls: SimpleQueue[Callable[[FileDevice], None] | None] = SimpleQueue()
+        self._results: SimpleQueue[DeviceFailed | None] = SimpleQueue()
+        self._is_moved = False
+        self._is_pending = False  # the result of the last call was not taken
+        self._progress = (0, 0.0)  # while it is: the file's `write_count`, and when that last changed
+        self._steps: deque[float] = deque()  # the times of the recent steps of waiting
+        threading.Thread(target=self._work, name="audit file", daemon=True).start()
+
+    @override
+    def write(self, line: bytes) -> None:
+        self._call(lambda file: file.write(line))
+
+    @override
+    def check(self, *, has_failed: bool) -> None:
+        if self._is_moved:
+            with contextlib.suppress(DeviceFailed):  # The old file stays in use.
+                self.reopen()
+        self._call(partial(FileDevice.check, has_failed=has_failed))
+
+    def reopen(self) -> None:
+        """Open the file again, after it was moved. If that raises like `write`, each check tries again."""
+        self._is_moved = True
+        self._call(FileDevice.reopen)
+        self._is_moved = False
+
+    @override
+    def close(self) -> None:
+        self._calls.put(None)
+
+    def _call(self, call: Callable[[FileDevice], None]) -> None:
+        if self._is_pending:
+            self._take_late_result()
+        self._calls.put(call)
+        try:
+            failure = self._results.get(timeout=STEP_SECONDS)
+        except Empty:
+            failure = self._wait()
+        if failure is not None:
+            raise type(failure)(*failure.args)  # The same object would form a cycle with this frame.
+
+    def _wait(self) -> DeviceFailed | None:
+        """Wait for a slow call. The recent waits for a pipe add up, or a slow reader could stall the caller for ever."""
+        steps, limit_seconds, began_seconds = self._steps, self._seconds_max, time.monotonic()
+        if self._file is not None and self._file.is_pipe:
+            limit_seconds *= PIPE_SHARE
+        else:
+            steps.clear()
+        while steps and steps[0] < began_seconds - 2 * limit_seconds:
+            steps.popleft()
+        steps.append(began_seconds)
+        self._progress = (self._write_count(), began_seconds)
+        while len(steps) * STEP_SECONDS < limit_seconds:
+            with contextlib.suppress(Empty):
+                return self._results.get(timeout=STEP_SECONDS)
+            steps.append(time.monotonic())
+        self._is_pending = True
+        return WriteTimedOut(NO_RESPONSE)
+
+    def _take_late_result(self) -> None:
+        if self._results.empty():
+            if (count := self._write_count()) != self._progress[0]:
+                self._progress = (count, time.monotonic())
+            is_stalled = time.monotonic() - self._progress[1] >= self._seconds_max
+            raise (DeviceFailed if is_stalled else DeviceBusy)(NO_RESPONSE)
+        self._results.get()
+        self._is_pending = False
+
+    def _write_count(self) -> int:
+        return 0 if self._file is None else self._file.write_count
+
+    # -- on the thread --
+
+    def _work(self) -> None:
+        while (call := self._calls.get()) is not None:
+            self._results.put(self._perform(call))
+        if self._file is not None:
+            with contextlib.suppress(OSError):
+                self._file.close()
+
+    def _perform(self, call: Callable[[FileDevice], None]) -> DeviceFailed | None:
+        try:
+            if self._file is None:
+                self._file = self._open_file()
+            call(self._file)
+        except DeviceFailed as error:
+            return error
+        except Exception as error:  # noqa: BLE001  # the edge of this thread; the broker logs it
+            return DeviceFailed(str(error))
+        return None

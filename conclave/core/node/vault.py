@@ -121,7 +121,7 @@ class Vault(LocalNode):
         self.own_headers = OWN_HEADERS
         self.http_rules = HttpRules()
         self.pacer = Pacer(self.http_rules.send_responses)
-        self.audit_broker = AuditBroker(forbidden_directories, store.now_ns)
+        self.audit_broker = AuditBroker(forbidden_directories, store.now_ns, self.health)
         self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()
         self.threads = Threads()

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from conclave.config.schema import ExternalStorage, ServerConfig
+from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
 from conclave.server.declared_audit import check
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.directories import cache_parent
@@ -19,7 +20,7 @@ FREE_BYTES_MIN: Final = 1 << 30
 FREE_PERCENT_MIN: Final = 5
 FULL_BYTES: Final = 16 << 20
 """With less free space, the log cannot grow."""
-_STREAMS: Final = ("stdout", "discard")
+_STREAMS: Final = (*STANDARD_STREAMS, DISCARD)
 
 
 def open_files(_config: ServerConfig, name: str) -> Iterator[Result]:

@@ -124,6 +124,12 @@ class _MemoryReader:
         for key in islice(self._keys, bisect.bisect_right(self._keys, after), None):
             yield key, self._data[key]
 
+    def keys(self) -> Iterator[bytes]:
+        return iter(self._keys)
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._data.get(key)
+
     def close(self) -> None:
         """Do nothing: a reader holds no resources."""
 

@@ -102,6 +102,12 @@ class StateReader(Protocol):
     def pairs(self, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the records whose keys come after `after`, in order."""
 
+    def keys(self) -> Iterator[bytes]:
+        """Iterate over all keys, in order. Reads no values."""
+
+    def get(self, key: bytes) -> bytes | None:
+        """Look up a value."""
+
     def close(self) -> None:
         """End the read."""
 
@@ -370,6 +376,18 @@ class _LmdbReader:
                 while found:
                     yield cursor.item()
                     found = cursor.next()
+        except lmdb.Error as error:
+            raise self._owner._env.meaning(error) from error  # noqa: SLF001  # as in close()
+
+    def keys(self) -> Iterator[bytes]:
+        try:
+            yield from self._transaction.cursor(self._data).iternext(keys=True, values=False)
+        except lmdb.Error as error:
+            raise self._owner._env.meaning(error) from error  # noqa: SLF001  # as in close()
+
+    def get(self, key: bytes) -> bytes | None:
+        try:
+            return self._transaction.get(key, db=self._data)
         except lmdb.Error as error:
             raise self._owner._env.meaning(error) from error  # noqa: SLF001  # as in close()
 

@@ -342,6 +342,12 @@ class EndlessReader:
         for number in range(first, self.count):
             yield number.to_bytes(32, "big"), self.value
 
+    def keys(self) -> Iterator[bytes]:
+        return (key for key, _ in self.pairs())
+
+    def get(self, key: bytes) -> bytes | None:
+        return self.value if int.from_bytes(key, "big") < self.count else None
+
     def close(self) -> None:
         """Nothing is held."""
 

@@ -31,6 +31,7 @@ class Check(Enum):
     STORE = "store", Severity.FAILED
     LOG = "log", Severity.FAILED
     STATE = "state", Severity.FAILED
+    STATE_AGREEMENT = "state_agreement", Severity.FAILED
     CLOCK = "clock", Severity.FAILED
     AUDIT = "audit", Severity.UNAVAILABLE
     CLUSTER_PORT = "cluster_port", Severity.DEGRADED

@@ -26,6 +26,7 @@ class Event(Enum):
     SEAL_CHANGED = auto()
     RULES_CHANGED = auto()  # keys, audit devices, rate limits or settings of HTTP
     STATE_REPLACED = auto()  # by a snapshot
+    STATE_FAILED = auto()  # it is corrupt, or in dispute
 
 
 class LocalNode(Protocol):

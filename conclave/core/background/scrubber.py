@@ -1,102 +1,190 @@
-"""Reads every record of the state in turn, so that disk corruption is detected before a client needs the data.
+"""Checks every record of the state in turn, so that disk corruption is detected before a client needs the data.
 
-LMDB has no checksums, and unread records could be corrupt on two disks of three without notice. A record opens only if every
-bit of it, and of its storage key, is unchanged.
+LMDB has no checksums. So a round checks that
+
+* the records for unsealing are valid;
+* the keys are in order, and as many as the table says;
+* a lookup finds each record, and the record decrypts: every bit of it, and of its storage key, is unchanged.
+
+A damaged key makes its record look absent, which no request can notice. So the round after unsealing runs without pauses, and
+the node does not serve from its state meanwhile (`core/state/gate.py`). See docs/guides/operate/integrity.md.
 """
 
 import asyncio
-import logging
-from collections.abc import Iterable
+import contextlib
+import time
+from collections.abc import Generator, Iterable, Iterator
+from itertools import islice
 from typing import Final
 
 from conclave.core.local_node import LocalNode
-from conclave.storage.barrier.seal import CLEAR_KEYS
-from conclave.storage.errors import Corrupt, is_corruption
+from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, check_clear_records
+from conclave.storage.errors import Corrupt, WrongKey
+from conclave.storage.state.ranges import check_count, check_order, first_records
 
-log = logging.getLogger(__name__)
-
-STEP_RECORDS: Final = 64
-"""Records opened between two requests: well under a millisecond."""
-STEP_SECONDS: Final = 0.05
-"""Pause between two steps: a million records take a quarter of an hour, and one percent of a core."""
+STEP_RECORDS: Final = 128
+"""Records checked between two requests: under a millisecond."""
 STEP_BYTES: Final = 256 * 1024
 """Or this many bytes: a record may have a megabyte."""
-RETRY_SECONDS: Final = 60.0
-"""Pause after a step that failed for another reason, such as too many readers."""
-ROUND_SECONDS: Final = 24 * 3600.0
-"""Pause between two rounds."""
+STEP_SECONDS: Final = 0.125
+"""Pause between two steps: a million records take 16 minutes, and under one percent of a core."""
+COUNTED_KEYS: Final = 4096
+"""Keys counted in one step."""
+COUNT_STEP_SECONDS: Final = 0.01
+"""Counting needs one reader, which keeps pages from being reused. So it is fast: three seconds for a million records."""
+AT_ONCE_SECONDS: Final = 0.05
+"""So much of the first round is part of unsealing: all of it for some thousand records."""
+HOLD_SECONDS_MAX: Final = 8.0
+"""A leader serves this long after unsealing, even if its first round is not over. Forwarded requests wait longer."""
+REST_SECONDS_MIN: Final = 60.0
+REST_SECONDS_PER_RECORD: Final = 0.01
+"""The pause between two rounds: ten times as long as a round."""
 
 
 class Scrubber:
-    """Reads the durable state of one node while it is unsealed."""
+    """Checks the durable state of one node while it is unsealed.
+
+    Attributes:
+        rounds: the complete rounds since the node was unsealed, or its state was replaced.
+        completed_seconds: the end of the last one, by the wall clock; 0 before the first.
+    """
 
     def __init__(self, node: LocalNode) -> None:
+        self.rounds = 0
+        self.completed_seconds = 0.0
         self._node = node
         self._task: asyncio.Task[None] | None = None
-        self._after = b""
-        self.rounds = 0  # number of complete rounds since the node was unsealed
+        self._steps = self._round()
+        self._count = 0
 
-    def start(self) -> None:
-        """Start with the first record, after this node was unsealed."""
+    def start(self, *, is_urgent: bool = False) -> None:
+        """Start with the first record. During an urgent round, the node does not serve from its state."""
         self.stop()
-        self._after, self.rounds = b"", 0
-        self._task = self._node.spawn(self._run())
+        self.rounds = 0
+        store = self._node.store
+        is_urgent = is_urgent and not self._must_wait
+        deadline = store.monotonic_seconds() + AT_ONCE_SECONDS
+        while is_urgent and store.monotonic_seconds() < deadline:
+            is_urgent = self._try_step() > 0
+        store.gate.set_checking(is_checking=is_urgent)
+        self._task = self._node.spawn(self._run(is_urgent=is_urgent))
 
     def stop(self) -> None:
         """Stop at once: this node is sealed."""
         if self._task is not None:
             self._task.cancel()
             self._task = None
+        self._steps.close()
+        self._steps = self._round()
 
-    def step(self) -> bool:
-        """Open the next records; return False if the round is complete, and the next step starts a new one.
+    def step(self) -> float:
+        """Check the next records; return the pause before the next step, or 0 if that starts a new round.
 
         Raises:
-            Corrupt: a record cannot be decrypted, or LMDB's structure is corrupt.
+            Corrupt: a check has failed.
         """
-        node = self._node
-        assert node.keys is not None, "only an unsealed node can open records"
-        overlay = node.store.overlay
-        if node.store.is_frozen or overlay.durable_index < overlay.swapped_at:
-            return True  # the durable state is being replaced, perhaps by one with other keys
-        looked_at = size_bytes = 0
-        reader = overlay.open_reader()
+        pause_seconds = 0.0
         try:
-            for key, encrypted in reader.pairs(self._after):
-                if key not in CLEAR_KEYS:
-                    node.keys.barrier.decrypt_record(key, encrypted)
-                self._after = key
-                looked_at += 1
-                size_bytes += len(encrypted)
-                if looked_at == STEP_RECORDS or size_bytes >= STEP_BYTES:
-                    return True
+            pause_seconds = next(self._steps, 0.0)
         finally:
-            reader.close()
-        self._after = b""
-        self.rounds += 1
-        return False
+            if not pause_seconds:
+                self._steps = self._round()
+        return pause_seconds
 
     def is_authentic(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> bool:
         """Open records of the state at an index; return False if one is corrupt, or this node cannot know."""
         node = self._node
-        if node.keys is None or node.store.is_corrupt or node.store.overlay.swapped_at > index:
+        if node.keys is None or node.store.gate.fault or node.store.overlay.swapped_at > index:
             return False
         try:
-            for key, encrypted in records:
-                if key not in CLEAR_KEYS:
-                    node.keys.barrier.decrypt_record(key, encrypted)
+            authenticate(node.keys.barrier, records)
         except Corrupt as error:
             node.failure(error)
             return False
         return True
 
-    async def _run(self) -> None:
+    async def _run(self, *, is_urgent: bool) -> None:
+        if is_urgent:
+            await self._hurry()
+        pause_seconds = 0.0 if self.rounds else self._try_step()
         while True:
-            try:
-                pause_seconds = STEP_SECONDS if self.step() else ROUND_SECONDS
-            except Exception as error:  # noqa: BLE001  # the loop's edge: what it cannot look at now it looks at later
-                self._node.failure(error)
-                if is_corruption(error):
-                    return  # one is enough: the advice in the fault replaces the whole state
-                pause_seconds = RETRY_SECONDS
-            await asyncio.sleep(pause_seconds)
+            await asyncio.sleep(pause_seconds or max(REST_SECONDS_MIN, self._count * REST_SECONDS_PER_RECORD))
+            pause_seconds = self._try_step()
+
+    async def _hurry(self) -> None:
+        """Finish the round without pauses, and let the node serve."""
+        store = self._node.store
+        deadline = store.monotonic_seconds() + HOLD_SECONDS_MAX
+        while self._try_step():
+            if self._node.is_active and store.monotonic_seconds() > deadline:
+                store.gate.set_checking(is_checking=False)
+            await asyncio.sleep(0)
+        store.gate.set_checking(is_checking=False)
+
+    def _try_step(self) -> float:
+        """Like `step`, but a failure is reported, and ends the round."""
+        if self._node.store.is_corrupt:  # One fault is enough: the whole state gets replaced.
+            self._steps.close()
+            self._steps = self._round()
+            return 0.0
+        try:
+            return self.step()
+        except Exception as error:  # noqa: BLE001  # the loop's edge: what it cannot look at now it looks at later
+            self._node.failure(error)
+            return 0.0
+
+    @property
+    def _must_wait(self) -> bool:
+        """Whether the durable state is about to be replaced by a restored one, which may have other keys."""
+        overlay = self._node.store.overlay
+        return overlay.durable_index < overlay.swapped_at
+
+    def _round(self) -> Generator[float, None, None]:
+        """Check the whole state, and yield the pause after each step. A new state needs a new round."""
+        while self._must_wait:
+            yield STEP_SECONDS
+        self._check_clear_records()
+        yield from self._count_keys()
+        after = b""
+        while after := self._check_records(after):
+            yield STEP_SECONDS
+        self.rounds += 1
+        self.completed_seconds = time.time()
+
+    def _check_clear_records(self) -> None:
+        assert self._node.keys is not None, "only an unsealed node can open records"
+        records = {key: self._node.store.overlay.get(key, uncommitted=False) or b"" for key in CLEAR_KEYS}
+        check_clear_records(records)
+        try:
+            self._node.keys.open_keyring(records[KEYRING_KEY])
+        except WrongKey as error:
+            raise Corrupt("the keyring was changed") from error
+
+    def _count_keys(self) -> Iterator[float]:
+        with contextlib.closing(self._node.store.overlay.open_reader()) as reader:
+            keys, after, self._count = reader.keys(), b"", 0
+            while found := list(islice(keys, COUNTED_KEYS)):
+                check_order(after, found)
+                after, self._count = found[-1], self._count + len(found)
+                if len(found) == COUNTED_KEYS:
+                    yield COUNT_STEP_SECONDS
+            check_count(reader, self._count)
+
+    def _check_records(self, after: bytes) -> bytes:
+        """Check the records behind a key; return the last one's key, or nothing at the end of the state."""
+        assert self._node.keys is not None, "only an unsealed node can open records"
+        with contextlib.closing(self._node.store.overlay.open_reader()) as reader:
+            records, is_cut = first_records(reader.pairs(after), after, STEP_RECORDS, STEP_BYTES)
+            for key, value in records:
+                if reader.get(key) != value:
+                    raise Corrupt("a lookup does not find a record")
+        authenticate(self._node.keys.barrier, records)
+        return records[-1][0] if is_cut else b""
+
+
+def authenticate(barrier: Barrier, records: Iterable[tuple[bytes, bytes]]) -> None:
+    """Decrypt records by their storage keys; raise `Corrupt` if one was changed or moved."""
+    for key, encrypted in records:
+        if key not in CLEAR_KEYS:
+            barrier.decrypt_record(key, encrypted)

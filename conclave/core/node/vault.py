@@ -40,6 +40,7 @@ from conclave.core.routing.mounts import Mount
 from conclave.core.seal.keys import Keys
 from conclave.core.search.indexes import Indexes
 from conclave.core.state.cluster_settings import Settings
+from conclave.core.state.gate import CORRUPT
 from conclave.core.state.http_settings import OWN_HEADERS, HttpRules
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import (
@@ -69,7 +70,6 @@ REMOVED: Final = (
     f"{VAULT_IS_SEALED}: this node has been removed from the cluster; wipe its data directory and join again"
 )
 """Starts with the words by which clients recognize a sealed node."""
-CORRUPT: Final = "the state of this node is corrupt; if there are other nodes, try again: they have the same data"
 
 
 class Vault(LocalNode):
@@ -143,6 +143,7 @@ class Vault(LocalNode):
         self.handle = self.dispatcher.handle
         self.uploads = self.forwarder.uploads = Uploads(peers, self.handle)
         store.on_node_state = self._node_state_changed
+        store.gate.on_changed = self._gate_changed
         store.on_replaced = self._state_replaced
         peers.serve(self.forwarder.serve)
 
@@ -195,7 +196,7 @@ class Vault(LocalNode):
         unsealed = area_id(keys.barrier, AREA_UNSEALED)
         self._unsubscribe.append(self.store.overlay.subscribe(unsealed, self.namespace_keys.record_changed))
         self.namespace_keys.fetch()
-        self.scrubber.start()
+        self.scrubber.start(is_urgent=True)
         keys.on_changed = partial(self.publish, Event.RULES_CHANGED)
         self.publish(Event.RULES_CHANGED)
         log.info("unsealed")
@@ -222,6 +223,7 @@ class Vault(LocalNode):
             unsubscribe()
         self._unsubscribe = []
         self.audit_broker.close()
+        self.store.gate.set_checking(is_checking=False)
         self.publish(Event.RULES_CHANGED)
         log.info("sealed")
         self.publish(Event.SEAL_CHANGED)
@@ -334,15 +336,24 @@ class Vault(LocalNode):
             self.jobs.start()
         self.publish(Event.STATE_REPLACED)
 
+    def _gate_changed(self) -> None:
+        self.publish(Event.RULES_CHANGED)
+        if self.store.gate.is_open:
+            self._consider_activity()
+        elif self.store.gate.fault:  # Later, because the part that has found the fault may be among those that stop.
+            asyncio.get_running_loop().call_soon(self._consider_activity)
+            asyncio.get_running_loop().call_soon(self.publish, Event.STATE_FAILED)
+
     def _consider_activity(self) -> None:
-        if self.is_active and self.active_since_ns is None:
+        is_working = self.is_active and self.store.gate.is_open
+        if is_working and self.active_since_ns is None:
             self.active_since_ns = self.store.now_ns()
             self.background.start()
             self.jobs.start()
             self.namespace_keys.fetch()
             log.info("active")
             self.publish(Event.ACTIVE)
-        elif not self.is_active and self.active_since_ns is not None:
+        elif not is_working and self.active_since_ns is not None:
             self.active_since_ns = None
             self.background.stop()
             self.jobs.stop()

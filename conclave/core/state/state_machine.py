@@ -30,6 +30,7 @@ from conclave.cluster.errors import NotLeader
 from conclave.cluster.health import Check, Health
 from conclave.cluster.replica import LogPosition, NodeState, Replica, StateMachine
 from conclave.cluster.waiting import to_the_end
+from conclave.core.state.gate import StateGate
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier
@@ -147,6 +148,7 @@ class ReplicatedState(StateMachine):
     def connect(self, replica: Replica) -> None:
         """Set the replica that orders this store's entries; once, before the first proposal."""
         self._replica, self._health = replica, replica.health
+        self.gate = StateGate(replica.health)
 
     @property
     def replica(self) -> Replica:
@@ -209,12 +211,13 @@ class ReplicatedState(StateMachine):
             NotLeader: this node does not lead; nothing was proposed.
             Overloaded: too much is in flight; nothing was proposed.
             TooLarge: the entry exceeds its bound; nothing was proposed.
-            Unavailable: a snapshot restore is in progress, or was after the start of the transaction; nothing was proposed.
+            Unavailable: the state is corrupt, or a restore runs or has overtaken the transaction; nothing was proposed.
         """
         write_set = transaction.write_set(self.now_ns(), request_id=request_id, response=response)
         if write_set is None:
             self.settled(done)
             return
+        self.gate.require_intact()
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
         (self._share if may_share and not request_id else self._propose_with)(transaction.events, write_set, done)

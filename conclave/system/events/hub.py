@@ -25,6 +25,7 @@ from conclave.core.local_node import VAULT_IS_SEALED, Event
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.runner import STOPPING
 from conclave.core.node.vault import Vault
+from conclave.core.state.gate import CORRUPT
 from conclave.core.state.view import AREA_UNSEALED, StateView
 from conclave.sdk.errors import Gone, RequestError, Sealed, TooManyRequests, Unavailable, forget_frames, kind_of
 from conclave.storage.state.event_rows import EVENT_TABLE, TOPIC_BYTES, count_of, time_of, topic_of
@@ -160,6 +161,7 @@ class Hub(Owner):
         self._stops = [
             overlay.subscribe(EVENT_TABLE, self._row_changed),
             node.subscribe(Event.STATE_REPLACED, self._state_replaced),
+            node.subscribe(Event.STATE_FAILED, lambda: self._end(self._subscribers, Unavailable(CORRUPT))),
             node.subscribe(Event.SEAL_CHANGED, lambda: self._end(self._subscribers, Sealed(VAULT_IS_SEALED))),
         ]
         for work in (self._follow, self._catch_up, self._watch, self._keep_time):

@@ -35,7 +35,7 @@ class Webhooks:
         if self._unsubscribe is not None:
             self._unsubscribe()
             self._unsubscribe = None
-        if self._vault.is_active:
+        if self._vault.is_active and self._vault.store.gate.is_open:
             area = area_id(self._vault.serving_keys().barrier, AREA_REGISTRATIONS)
             self._unsubscribe = self._vault.store.overlay.subscribe(area, lambda _index, _key: self._follow(area))
             self._follow(area)

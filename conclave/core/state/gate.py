@@ -1,0 +1,103 @@
+"""Decides whether a node may serve from its own state.
+
+    its state                        a standby      the leader
+    is checked after unsealing       forwards       holds requests
+    is corrupt, or in dispute        forwards       rejects them
+
+The operations that show and repair a cluster always pass, as far as the records of their token can be read.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from conclave.cluster.health import Check, Health
+from conclave.sdk.engine import Request
+from conclave.sdk.errors import Unavailable
+
+CORRUPT: Final = "the state of this node is corrupt; if there are other nodes, try again: they have the same data"
+CHECKING: Final = "this node is checking its state after unsealing; try again"
+HELD_MAX: Final = 4096
+"""Requests that wait for the end of the check; further ones are rejected."""
+OPERATOR_PATHS: Final = (
+    "sys/config/reload/",
+    "sys/config/state/",
+    "sys/ha-status",
+    "sys/host-info",
+    "sys/in-flight-req",
+    "sys/leader",
+    "sys/loggers",
+    "sys/metrics",
+    "sys/monitor",
+    "sys/seal",
+    "sys/step-down",
+    "sys/storage/raft/autopilot/state",
+    "sys/storage/raft/configuration",
+    "sys/storage/raft/members",
+    "sys/storage/raft/remove-peer",
+    "sys/storage/raft/snapshot",
+)
+"""Prefixes of the paths that always pass."""
+
+
+class StateGate:
+    """The gate of one node. Every method runs on the event loop.
+
+    Attributes:
+        is_open: whether the node may serve from its state.
+        fault: why the state must not be used, and what to do; empty if nothing is known against it.
+        on_changed: called after a change of either.
+    """
+
+    def __init__(self, health: Health) -> None:
+        self.is_open = True
+        self.fault = ""
+        self.on_changed: Callable[[], None] = lambda: None
+        self._health = health
+        self._is_checking = False
+        self._held: list[Callable[[], None]] = []
+        health.subscribe(self._health_changed)
+
+    def admits(self, request: Request) -> bool:
+        """Tell whether a request may be served from the state now."""
+        return self.is_open or request.path.startswith(OPERATOR_PATHS)
+
+    def hold(self, resume: Callable[[], None]) -> None:
+        """Resume a request that was not admitted, after the check.
+
+        Raises:
+            Unavailable: the state has a fault, or too many requests wait.
+        """
+        self.require_intact()
+        if len(self._held) >= HELD_MAX:
+            raise Unavailable(CHECKING)
+        self._held.append(resume)
+
+    def require_intact(self) -> None:
+        """Raise `Unavailable` with the reason if the state has a fault."""
+        if self.fault:
+            raise Unavailable(CORRUPT, self.fault)
+
+    def set_checking(self, *, is_checking: bool) -> None:
+        """Begin or end the check after unsealing."""
+        self._is_checking = is_checking
+        self.update()
+
+    def update(self) -> None:
+        """Open or close according to the node's health."""
+        before, self.fault = (self.is_open, self.fault), self._reported_fault()
+        self.is_open = not (self.fault or self._is_checking)
+        if (self.is_open, self.fault) != before:
+            self.on_changed()
+            held, self._held = self._held, []
+            for resume in held:
+                asyncio.get_running_loop().call_soon(resume)
+
+    def _reported_fault(self) -> str:
+        return self._health.message(Check.STATE) or self._health.message(Check.STATE_AGREEMENT)
+
+    def _health_changed(self) -> None:
+        if self._reported_fault():
+            self.update()
+        elif self.fault:  # Not at once: the node has not adopted the keys of a new state yet.
+            asyncio.get_running_loop().call_soon(self.update)

@@ -33,7 +33,7 @@ from msgspec import Struct
 
 from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.storage.snapshot.stored_gzip import Packer, Unpacker
-from conclave.storage.snapshot.stream import CHUNK_BYTES_MAX, Manifest, Pairs, Progress, Stream, advance
+from conclave.storage.snapshot.stream import CHUNK_BYTES_MAX, Manifest, Pairs, Progress, RecordCheck, Stream, advance
 from conclave.storage.state.store import StateReader
 
 if TYPE_CHECKING:
@@ -119,6 +119,7 @@ def write_file(
     servers: Sequence[Server] = (),
     encrypt_sums: EncryptSums | None = None,
     version: int = META_VERSION,
+    check: RecordCheck = lambda _: None,
 ) -> Iterator[bytes]:
     """Iterate over the bytes of a snapshot file, in pieces of about a chunk. Blocks on the disk: not for the event loop.
 
@@ -130,17 +131,15 @@ def write_file(
         servers: the members, for `meta.json`.
         encrypt_sums: encrypts the sums; None leaves `SHA256SUMS.sealed` out.
         version: for `meta.json`; a program rejects a version that it does not know.
+        check: see `Stream`.
     """
     packer = Packer()
-    for piece in _tar(reader, snapshot_id, servers, encrypt_sums, version):
+    for piece in _tar(Stream(reader, snapshot_id, check), servers, encrypt_sums, version):
         yield packer.pack(piece) if piece else b""
     yield packer.end()
 
 
-def _tar(
-    reader: StateReader, snapshot_id: bytes, servers: Sequence[Server], encrypt_sums: EncryptSums | None, version: int
-) -> Iterator[bytes]:
-    stream = Stream(reader, snapshot_id)
+def _tar(stream: Stream, servers: Sequence[Server], encrypt_sums: EncryptSums | None, version: int) -> Iterator[bytes]:
     size = 0
     for chunk in stream.chunks():
         size += LENGTH_BYTES + len(chunk)

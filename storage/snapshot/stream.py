@@ -8,6 +8,7 @@ Rules it enforces:
   SHA-256 digests over all bodies, compared at the end, detects missing chunks and chunks of another snapshot. Both find
   accidents only; against attacks, the records are encrypted and the transport is authenticated.
 * Records are in strictly ascending order of their keys. The installation checks this, because it appends them.
+* A state whose records are out of order, or fewer or more than its table says, raises `Corrupt` before the end is sent.
 * `Stream` has no position. The receiver sends its `progress`, and the same progress always gives the same chunk. A progress
   that does not belong to this stream is rejected, so that the receiver restarts instead of building an invalid state.
 * `Installation` stores the progress in the same transaction as its records, and continues there after a crash. The records
@@ -18,7 +19,7 @@ form, `cluster/replication/snapshot_transfer.py` the transfer between nodes.
 """
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from enum import IntEnum
 from typing import Final
 
@@ -27,6 +28,7 @@ from msgspec import Struct, structs
 
 from conclave.storage.checksums import checksum
 from conclave.storage.errors import Corrupt, SnapshotMismatch
+from conclave.storage.state.ranges import check_count, first_records
 from conclave.storage.state.store import Applied, StateInstaller, StateReader
 
 FORMAT_VERSION: Final = 1
@@ -39,6 +41,7 @@ HEAD_BYTES: Final = 5
 DIGEST_BYTES: Final = 32
 
 Pairs = list[tuple[bytes, bytes]]
+RecordCheck = Callable[[Pairs], None]
 
 
 class ChunkKind(IntEnum):
@@ -113,12 +116,14 @@ class Stream:
     Args:
         reader: one moment of the state.
         snapshot_id: 16 bytes, unique to this stream.
+        check: gets the records of each chunk, and raises `Corrupt` if one is damaged.
     """
 
-    def __init__(self, reader: StateReader, snapshot_id: bytes) -> None:
+    def __init__(self, reader: StateReader, snapshot_id: bytes, check: RecordCheck = lambda _: None) -> None:
         assert len(snapshot_id) == SNAPSHOT_ID_BYTES, "a snapshot id has 16 bytes"
         self.manifest = Manifest(snapshot_id, reader.applied, reader.count)
         self._reader = reader
+        self._check = check
         self._digests = {Position().digest}  # after each chunk that was ever cut: 32 bytes for 256 KiB
 
     def chunk(self, progress: bytes) -> bytes:
@@ -129,6 +134,7 @@ class Stream:
 
         Raises:
             SnapshotMismatch: the progress does not belong to this stream.
+            Corrupt: the state is damaged.
         """
         position = _position(progress)
         if position.digest not in self._digests:
@@ -151,19 +157,15 @@ class Stream:
         elif pairs := self._read(position.after):
             kind, body = ChunkKind.RECORDS, _encode(pairs)
         else:
+            check_count(self._reader, position.count)
             kind, body = ChunkKind.END, _encode(End(position.digest))
         behind = _moved(position, body, pairs)
         self._digests.add(behind.digest)
         return _head(kind, position.sequence, body) + body, behind
 
     def _read(self, after: bytes) -> Pairs:
-        pairs: Pairs = []
-        size = 0
-        for pair in self._reader.pairs(after):
-            pairs.append(pair)
-            size += len(pair[0]) + len(pair[1])
-            if size >= CHUNK_BYTES:
-                break
+        pairs, _ = first_records(self._reader.pairs(after), after, CHUNK_BYTES, CHUNK_BYTES)
+        self._check(pairs)
         return pairs
 
 

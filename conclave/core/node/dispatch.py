@@ -4,10 +4,13 @@
     cannot write                     this node, from the committed state                  reads.py
     may write                        the leader, as one atomic step; standbys forward     writes.py
 
+A node that may not serve from its state (`core/state/gate.py`) treats reads like writes.
+
 This package does not know HTTP, LMDB or Raft messages.
 """
 
 from collections.abc import Mapping
+from functools import partial
 
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
@@ -50,11 +53,14 @@ class Dispatcher:
         if plan.is_loading:
             self._runner.run_when_loaded(plan, self._dispatch, request, done)
             return
+        if plan.is_local and not node.store.gate.admits(routed):
+            node.store.gate.hold(partial(self.handle, request, done))
+            return
         if self._rate_limiter.has_limits and not request.is_counted:
             done = with_headers(done, self._within_limits(plan, routed, view))
         if plan.is_local:
             self._local.serve(plan, request, view, done)
-        elif plan.writes:
+        elif plan.writes or not node.store.gate.is_open:
             self._writes.pace(plan, request, done)
         else:
             self.reads.serve(plan, routed, view, request, done)

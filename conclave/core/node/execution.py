@@ -80,6 +80,9 @@ class Execution(Executor, Runtime):
         if not node.is_active:
             done(Reply.NOT_HAPPENED)
             return
+        if not node.store.gate.admits(request):
+            node.store.gate.hold(partial(self.execute, request, request_id, done))
+            return
         keys, transaction = node.serving_keys(), node.store.writing(may_share=True)
         plan, routed, view = pipeline.planner.route(request, node.view(keys, transaction))
         if plan.is_loading:

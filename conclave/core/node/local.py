@@ -58,6 +58,8 @@ class LocalOperations:
             if plan.declaration is None or plan.declaration.needs_quorum:
                 raise Unavailable(node.membership.store_fault or CUT_OFF) from None
         plan, routed, view = self._route(request)
+        if not node.store.gate.admits(routed):
+            node.store.gate.require_intact()
         try:
             result = node.pipeline.serve(plan, routed, view, audit)
         except NeedsLeader:

@@ -67,6 +67,8 @@ class Reads:
 
     def _read(self, plan: Plan, routed: Request, view: StateView, request: Request, done: Done) -> bool:
         """Serve a request from `view`; return False if the leader must do that instead."""
+        if not self._node.store.gate.is_open:
+            return False
         runner, audit = self._runner, RequestAudit(self._runner.broker)
         result: Outcome | Later
         try:

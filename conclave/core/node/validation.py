@@ -66,7 +66,7 @@ class Validation(Validator):
             done(Reply.NOT_HAPPENED)
             return
         now_ns, batch = node.store.now_ns(), node.store.writing(may_share=True)
-        is_able = not node.store.is_frozen and node.membership.cluster_version() == PROTOCOL
+        is_able = node.store.gate.is_open and not node.store.is_frozen and node.membership.cluster_version() == PROTOCOL
         rules = self.rules_id() if is_able else b""
         verdicts = Verdicts(now_ns, [self._verdict_on(each, batch, rules, now_ns) for each in writes])
         response = _response_with(verdicts)

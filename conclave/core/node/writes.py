@@ -82,7 +82,7 @@ class Writes:
     def _prepare(self, plan: Plan, request: Request) -> Prepared | None:
         """Execute a write on this node's state; return None if the leader has to."""
         node, broker = self._node, self._runner.broker
-        if not (self.preparer.wants(plan, request) and self.submissions.is_possible):
+        if not (node.store.gate.is_open and self.preparer.wants(plan, request) and self.submissions.is_possible):
             return None
         recorder = Recorder(broker.styles) if broker.has_devices else None
         self.preparer.clock_shift_ns = self.submissions.clock_shift_ns
@@ -124,7 +124,7 @@ class Writes:
                 self._check_leader_has(Feature.FORWARDING_EXTENSIONS)
             if request.needs_token:  # An older leader with an open listener would accept any token.
                 self._check_leader_has(Feature.CEREMONY_TOKENS)
-            if len(request.body) > FIELDS_BYTES_MAX:
+            if len(request.body) > FIELDS_BYTES_MAX and node.store.gate.is_open:
                 node.pipeline.reject_long(request, node.view(node.serving_keys(), node.store.reading()))
             seconds = plan.declaration.person_seconds if plan.declaration is not None else 0
             outcome = await self._forwarder.forward(request, retry_here=lambda: node.is_active, person_seconds=seconds)

@@ -7,6 +7,7 @@
 Rules it enforces:
 
 * A saved file contains every write that was acknowledged before the request.
+* A damaged state gives no file. Its records are counted and authenticated, for a client before the response begins.
 * Nothing changes before the uploaded file was read to its last byte, its checksums were compared, and its keys were found to
   be those of this cluster. Forcing skips the last check: a snapshot with other keys also replaces keys and shares, and this
   node seals itself in the same step. Only the only member of a cluster accepts that.
@@ -31,7 +32,8 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, TypeVar
@@ -41,6 +43,7 @@ from msgspec import structs
 from conclave.cluster.errors import ClusterError, JoinRejected
 from conclave.cluster.features import Feature
 from conclave.cluster.replica import SnapshotStatus
+from conclave.core.background.scrubber import authenticate
 from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import REKEY_RESULT
@@ -51,15 +54,8 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, TooLarge, Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring, wrap_keyring
-from conclave.storage.barrier.seal import (
-    CLEAR_DIRECTORY,
-    CLEAR_KEYS,
-    KEYRING_KEY,
-    ROOT_KEY_KEY,
-    SEAL_CONFIG_KEY,
-    check_clear_records,
-)
-from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, ROOT_KEY_KEY, SEAL_CONFIG_KEY, check_clear_records
+from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey, is_corruption
 from conclave.storage.snapshot.archive import META_VERSION, Checking, Server, new_spool, write_file
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs
 from conclave.storage.state.store import StateReader
@@ -141,6 +137,11 @@ class Snapshots:
         """Like `save`, for a client; the file is reported once it has been read to its end."""
         began_seconds = self._vault.store.now_ns() // NANOSECONDS
         file = await self.save()
+        try:
+            await file.check_state()
+        except BaseException:
+            file.close()
+            raise
         file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
         return file
 
@@ -148,15 +149,14 @@ class Snapshots:
         """Return the current state as a file, to be read piece by piece and closed.
 
         Raises:
-            Unavailable: too many are being read, the state cannot be written, or it is corrupt here but intact on other
-                nodes.
+            Unavailable: too many are being read, the state cannot be written, or it is corrupt.
             ClusterError: no quorum confirms that this node has every acknowledged write.
         """
         if len(self._open_files) >= DOWNLOADS_MAX:
             raise Unavailable("too many snapshots are being saved; try again")
         vault = self._vault
         vault.serving_keys()
-        if vault.store.is_corrupt and len(vault.membership.peers()) > 1:
+        if vault.store.gate.fault:
             raise Unavailable(CORRUPT_HERE)
         index = await vault.replica.read_barrier()
         try:
@@ -181,6 +181,7 @@ class Snapshots:
             servers=servers,
             encrypt_sums=lambda sums: barrier.encrypt_record(SEAL_LOCATION, sums),
             version=_file_version(vault.membership.cluster_version()),
+            check=partial(authenticate, barrier),
         )
         file = SavedFile(vault.store, reader, content, self._open_files.discard)
         self._open_files.add(file)
@@ -361,10 +362,11 @@ def _barrier_of(reader: StateReader, keys: Keys) -> Barrier:
     """Return a barrier with the keyring of a state, because this node's own one may be newer than the file.
 
     Raises:
-        StorageError: the state has no keyring that opens.
+        StorageError: its records for unsealing are damaged, or its keyring does not open.
     """
-    wrapped = next((value for key, value in reader.pairs(after=CLEAR_DIRECTORY) if key == KEYRING_KEY), b"")
-    return Barrier(keys.open_keyring(wrapped)[1])
+    clear = {key: reader.get(key) or b"" for key in CLEAR_KEYS}
+    check_clear_records(clear)
+    return Barrier(keys.open_keyring(clear[KEYRING_KEY])[1])
 
 
 class SavedFile:
@@ -381,20 +383,39 @@ class SavedFile:
         self._reader = reader
         self._content = content
         self._closed = closed
+        self._first_piece = b""
         self.on_complete: Callable[[], None] = lambda: None
+
+    async def check_state(self) -> None:
+        """Read up to the file's first bytes, which follow a pass through the whole state; raises like the iteration."""
+        async with contextlib.aclosing(self._pieces()) as pieces:
+            while not self._first_piece:
+                self._first_piece = await anext(pieces)
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """Yield the file's bytes, in pieces of about a chunk; empty ones while the state is measured.
 
         Raises:
+            Unavailable: the state is corrupt.
             InternalError: the state cannot be read.
         """
+        if self._first_piece:
+            yield self._first_piece
+        async for piece in self._pieces():
+            yield piece
+        self.on_complete()
+
+    async def _pieces(self) -> AsyncGenerator[bytes, None]:
         try:
             async for piece in _paced(self._store, self._content):
+                if self._store.gate.fault:
+                    raise Unavailable(CORRUPT_HERE)
                 yield piece
         except StorageError as error:
+            if is_corruption(error):
+                self._store.note_corruption(error)
+                raise Unavailable(CORRUPT_HERE) from error
             raise InternalError(f"the snapshot cannot be read: {error}") from error
-        self.on_complete()
 
     def close(self) -> None:
         """Release the state, after the current read."""

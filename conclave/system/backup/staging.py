@@ -50,7 +50,7 @@ def replacing_state(
         raise Unavailable(broken_off) from error
     finally:
         vault.store.thaw(freeze)
-        if vault.is_active and not vault.is_stopping:
+        if vault.active_since_ns is not None and not vault.is_stopping:
             vault.background.start()  # it was stopped during the freeze; it also cleans up after a failure
 
 

@@ -64,7 +64,7 @@ def rules_of(vault: Vault) -> VaultRules:
     """Return a node's current keys and settings."""
     devices, pipeline = vault.audit_broker.devices, vault.pipeline
     return VaultRules(
-        None if vault.keys is None or devices is None else vault.keys.barrier.keyring,
+        None if vault.keys is None or devices is None or not vault.store.gate.is_open else vault.keys.barrier.keyring,
         dict(pipeline.namespace_keys),
         devices or (),
         vault.rate_limiter.limits,

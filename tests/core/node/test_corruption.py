@@ -12,18 +12,21 @@ from msgspec import Struct
 from conclave.cluster.health import Check
 from conclave.core.audit.broker import UNKNOWN_DEVICES
 from conclave.core.background.scrubber import STEP_RECORDS
-from conclave.core.node.vault import CORRUPT
+from conclave.core.state.gate import CORRUPT
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, result_of
 from conclave.sdk.engine import Context, Engine, Operation, Response, operation
 from conclave.sdk.errors import InternalError, Unavailable
+from conclave.sdk.messages import Stream
 from conclave.storage.barrier.seal import CLEAR_KEYS
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import schedule
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
-from tests.clients import auth_of
+from conclave.workers.ipc.config_sync import rules_of
+from tests.clients import auth_of, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault, until
+from tests.system import snapshot_files
 
 LARGE = {"data": {"value": "x" * 2000}}
 """The record that holds it is larger than any other."""
@@ -133,13 +136,51 @@ async def test_a_write_that_meets_a_corrupt_record_is_rejected() -> None:
 
 
 @on_loop
-async def test_what_is_whole_is_still_answered() -> None:
-    async with vault_with_a_secret() as fake:
-        await corruption_the_large_secret(fake)
-        await fake.read("secret/data/large")
+async def test_a_corrupt_leader_serves_nothing_from_its_state_and_says_why() -> None:
+    async with vault_with_a_secret() as fake, started_standby(fake) as standby:
+        fake.store.note_corruption(Corrupt("a bit has changed"))
+        index = fake.replica.index
 
-        assert data_of(await fake.read("secret/data/small"))["data"] == {"value": "y"}
-        assert isinstance(await fake.write("secret/data/small", {"data": {"value": "z"}}), Response)
+        outcomes = [
+            await fake.read("secret/data/small"),
+            await fake.read("secret/data/absent"),
+            await fake.read("sys/events/subscribe/*", stream=Stream()),
+            await fake.delete("secret/metadata/small"),
+            await standby.write("secret/data/small", {"data": {"value": "z"}}),
+        ]
+
+        for outcome in outcomes:
+            assert isinstance(outcome, Unavailable)
+            assert outcome.messages == (CORRUPT, fake.lifecycle.fault)
+        assert fake.replica.index == index
+        assert rules_of(fake.vault).keyring is None, "workers relay every request"
+
+
+@pytest.mark.parametrize(
+    "path", ["seal-status", "leader", "metrics", "storage/raft/configuration", "step-down", "seal"]
+)
+@on_loop
+async def test_an_operator_can_still_see_and_stop_a_corrupt_leader(path: str) -> None:
+    async with vault_with_a_secret() as fake:
+        fake.store.note_corruption(Corrupt("a bit has changed"))
+        await turns()
+
+        outcome = await fake.ask(Operation.UPDATE if path in {"step-down", "seal"} else Operation.READ, f"sys/{path}")
+
+        assert isinstance(outcome, Response)
+
+
+@on_loop
+async def test_corruption_ends_the_subscriptions_of_a_node() -> None:
+    async with vault_with_a_secret() as fake:
+        response = await fake.read("sys/events/subscribe/*", stream=Stream())
+        assert isinstance(response, Response)
+        assert response.download is not None
+
+        fake.store.note_corruption(Corrupt("a bit has changed"))
+
+        async with asyncio.timeout(30):
+            assert CORRUPT.encode() in b"".join([piece async for piece in response.download])
 
 
 @on_loop
@@ -182,16 +223,15 @@ async def test_the_peers_are_told_of_corruption_until_it_is_over() -> None:
 
 
 @on_loop
-async def test_what_is_corrupt_is_saved_by_a_lone_node_only() -> None:
-    async with vault_with_a_secret() as leader:
-        await corruption_the_large_secret(leader)
-        await leader.read("secret/data/large")
+async def test_saving_finds_a_corrupt_record_before_the_response_begins() -> None:
+    async with vault_with_a_secret() as fake:
+        await corruption_the_large_secret(fake)
 
-        (await Snapshots(leader.vault).save()).close()
+        outcome = await fake.read("sys/storage/raft/snapshot")
 
-        async with started_standby(leader):
-            with pytest.raises(Unavailable, match="corrupt"):
-                await Snapshots(leader.vault).save()
+        assert isinstance(outcome, Unavailable)
+        assert fake.store.is_corrupt
+        assert not fake.replica.snapshots.downloaded_seconds
 
 
 @on_loop
@@ -233,14 +273,19 @@ async def test_no_snapshot_is_saved_by_itself_before_the_state_has_been_looked_t
 
 
 @on_loop
-async def test_a_lone_node_goes_on_with_what_is_whole() -> None:
+async def test_a_lone_corrupt_node_does_no_background_work_until_a_snapshot_is_restored() -> None:
     async with vault_with_a_secret() as fake:
+        content = await snapshot_files.saved(fake)
         await corruption_the_large_secret(fake)
-
         await fake.read("secret/data/large")
         await turns()
+        tasks = fake.vault.background._task, fake.vault.jobs._task
 
-        assert fake.vault.is_active
+        assert await snapshot_files.restore(fake, content) == Response()
+
+        assert tasks == (None, None)
+        assert fake.lifecycle.condition == "active"
+        assert data_of(await fake.read("secret/data/large"))["data"] == LARGE["data"]
 
 
 @on_loop
@@ -296,22 +341,6 @@ async def test_the_scrubber_goes_through_a_whole_state_and_begins_anew() -> None
 
 
 @on_loop
-async def test_the_scrubber_waits_while_another_state_is_restored() -> None:
-    async with vault_with_a_secret() as fake:
-        await corruption_the_large_secret(fake)
-        await fake.store.flush()
-        scrubber = fake.vault.scrubber
-        scrubber.stop()
-        freeze = fake.store.freeze()
-
-        assert scrubber.step()
-        fake.store.thaw(freeze)
-
-        with pytest.raises(Corrupt):
-            scrubber.step()
-
-
-@on_loop
 async def test_the_scrubber_waits_until_a_state_with_other_keys_is_durable() -> None:
     async with vault_with_a_secret() as fake:
         await fake.store.flush()
@@ -360,7 +389,7 @@ async def test_a_node_leads_although_it_cannot_read_how_much_its_key_has_sealed(
         fake.replica.lead()
 
         assert fake.vault.is_active
-        assert fake.vault.background._task is not None
+        assert fake.store.is_corrupt
 
 
 @on_loop
@@ -390,4 +419,5 @@ async def test_nothing_is_answered_unrecorded_when_the_audit_devices_cannot_be_r
         outcome = await fake.read("secret/data/small")
 
         assert isinstance(outcome, Unavailable)
-        assert outcome.messages == (UNKNOWN_DEVICES,)
+        assert outcome.messages[0] == CORRUPT
+        assert UNKNOWN_DEVICES in rejection(await fake.read("sys/storage/raft/configuration"))

@@ -14,7 +14,6 @@ from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.state.state_machine import RESTORING
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, Sealed, Unavailable
-from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
 from conclave.storage.barrier.seal import ROOT_KEY_KEY
 from conclave.storage.state.writeset import Stage, WriteSet
@@ -245,7 +244,7 @@ async def test_a_file_of_this_vault_whose_seal_was_changed_is_rejected_with_forc
     async with started_vault() as fake:
         content = await saved(fake)
         with monkeypatch.context() as forging:
-            forging.setattr(snapshots, "_barrier_of", lambda *_: Barrier(Keyring.generate(0)))
+            forging.setattr(snapshots, "SEAL_LOCATION", bytes(32))
             forged = await saved(fake)
 
         assert isinstance(await restore(fake, forged, FORCE), InvalidRequest)
@@ -253,12 +252,15 @@ async def test_a_file_of_this_vault_whose_seal_was_changed_is_rejected_with_forc
 
 
 @on_loop
-async def test_a_state_that_no_shares_could_unseal_is_rejected_with_force_too() -> None:
+async def test_a_state_that_no_shares_could_unseal_is_rejected_with_force_too(monkeypatch: pytest.MonkeyPatch) -> None:
     async with started_vault() as old, started_vault() as fake:
         old.store.replica.propose(WriteSet(old.store.now_ns(), [], deletes=[ROOT_KEY_KEY]).encode())
         await until(lambda: old.overlay.get(ROOT_KEY_KEY, uncommitted=False) is None)
+        with monkeypatch.context() as unchecked:
+            unchecked.setattr(snapshots, "check_clear_records", lambda _: None)
+            content = await saved(old)
 
-        assert isinstance(await restore(fake, await saved(old), FORCE), InvalidRequest)
+        assert isinstance(await restore(fake, content, FORCE), InvalidRequest)
         assert not fake.vault.is_sealed
 
 

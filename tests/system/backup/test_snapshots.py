@@ -6,8 +6,10 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from conclave.cluster.features import PROTOCOL
+from conclave.cluster.health import Health
 from conclave.cluster.replica import NodeState
 from conclave.core.node.forwarding import UNKNOWN_OUTCOME
+from conclave.core.state.gate import StateGate
 from conclave.core.state.state_machine import RESTORING, SETTLE_SECONDS_MAX
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, RequestError, TooLarge, Unavailable
@@ -391,6 +393,8 @@ def test_a_file_is_read_with_half_of_one_core_at_most(monkeypatch: pytest.Monkey
     pauses: list[float] = []
 
     class SlowStore:
+        gate = StateGate(Health())
+
         async def in_thread(self, work: Callable[[], bytes | None]) -> bytes | None:
             nonlocal now
             now += 0.25

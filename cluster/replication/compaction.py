@@ -18,7 +18,7 @@ TRAILING_BYTES: Final = 64 << 20
 HARD_CAP_ENTRIES: Final = 500_000
 HARD_CAP_BYTES: Final = 4 << 30
 CUT_ENTRIES_MIN: Final = 512
-"""A smaller compaction is not worth a transaction."""
+"""A smaller compaction is not worth a transaction, unless the log exceeds `TRAILING_BYTES`."""
 MARK_BYTES: Final = 1 << 20
 MARKS_MAX: Final = 8192
 
@@ -51,7 +51,7 @@ def compaction_index(facts: LogFacts, *, trailing_entries: int = TRAILING_ENTRIE
     wanted = min(facts.durable, behind_retained, *facts.matches, *(() if facts.pinned is None else (facts.pinned,)))
     forced = min(facts.durable, max(facts.last - HARD_CAP_ENTRIES, facts.cap - 1))
     index = max(wanted, forced)
-    step = min(CUT_ENTRIES_MIN, max(1, trailing_entries))
+    step = 1 if facts.retained > facts.first else min(CUT_ENTRIES_MIN, max(1, trailing_entries))
     return index if index - facts.first + 1 >= step else None
 
 

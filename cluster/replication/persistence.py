@@ -90,7 +90,7 @@ class DurableLog(raft.LogStorage):
 
 
 def newest_sizes(store: LogStore, *, entries_max: int, bytes_max: int) -> Iterator[tuple[int, int]]:
-    """Yield the index and size of the newest stored entries, in order.
+    """Yield the index and size of the newest stored entries, in order, after the index before them with size 0.
 
     Args:
         entries_max: approximate limit of their number.
@@ -110,7 +110,7 @@ def newest_sizes(store: LogStore, *, entries_max: int, bytes_max: int) -> Iterat
             raise raft.CorruptLog(str(error)) from error
         pieces.append([(index, len(data)) for _, index, _, data in entries])
         first, total = low, total + sum(size for _, size in pieces[-1])
-    return chain.from_iterable(reversed(pieces))
+    return chain([(first - 1, 0)], *reversed(pieces))
 
 
 class Append(Struct, frozen=True):

@@ -136,3 +136,15 @@ def test_bug_b67_a_log_is_bounded_however_often_its_process_restarts(
         log.compact(compaction_index(facts, trailing_entries=trailing_entries) or log.first_index - 1)
 
     assert log.last_index - log.first_index < entries_max
+
+
+@pytest.mark.parametrize("kept", [63, 64, 65])
+def test_few_large_entries_are_cut_after_a_restart_without_a_new_one(kept: int) -> None:
+    log, value, retained = MemoryLog(), bytes(1 << 20), RetainedBytes(kept << 20)
+    log.append(None, [(1, number, 0, value) for number in range(1, 161)])
+
+    for number, size in newest_sizes(log, entries_max=10_000, bytes_max=kept << 20):
+        retained.appended(number, (size,))
+
+    assert compaction_index(LogFacts(first=1, last=160, durable=160, retained=retained.first)) == 160 - kept
+    assert compaction_index(LogFacts(first=161 - kept, last=160, durable=160, retained=retained.first)) is None

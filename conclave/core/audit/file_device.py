@@ -3,7 +3,7 @@
 It never writes into the server's own data directory, nor to a file that is not an audit log. So the permission to enable
 audit devices does not include overwriting the server's files.
 
-Every call here may block, so the broker uses it through `threaded_file.py`.
+Calls here may block, so the broker uses it through `threaded_file.py`.
 """
 
 import contextlib
@@ -13,6 +13,7 @@ import resource
 import select
 import stat
 import tempfile
+import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -74,7 +75,8 @@ class FileDevice(Device):
         self.is_pipe = not stat.S_ISREG(os.fstat(self._descriptor).st_mode)
         self._is_shared = self.is_pipe or self._path in STANDARD_STREAMS
         self._is_torn = self._is_torn if self._is_shared else is_torn
-        self._lock = line_lock(self._descriptor) if self._is_shared else contextlib.nullcontext()
+        self._lock = line_lock(self._descriptor) if self._is_shared else threading.Lock()
+        self._is_terminal = os.isatty(self._descriptor)
         if before >= 0:
             os.close(before)
 
@@ -97,6 +99,22 @@ class FileDevice(Device):
             failure = LineTorn if written and self._is_torn else DeviceFailed
             raise failure(f"cannot write the audit log: {error.strerror}") from error
         self._is_torn = False
+
+    def write_if_ready(self, line: bytes) -> bool:
+        """Write a line to a pipe if that needs no waiting; return whether it did. Raises like `write`."""
+        data = self._prefix + line
+        if len(data) > select.PIPE_BUF or self._is_torn or self._is_terminal or not self._lock.acquire(blocking=False):
+            return False
+        try:
+            written = os.write(self._descriptor, data) if poll(self._descriptor, select.POLLOUT) else 0
+        except OSError:
+            return False
+        finally:
+            self._lock.release()
+        if 0 < written < len(data):  # only on a socket
+            self._is_torn = True
+            raise LineTorn("the reader of the audit log has accepted a part of a record")
+        return written > 0
 
     def _write(self, data: bytes) -> int:
         while True:

@@ -1,8 +1,11 @@
 """A time limit for a file device, whose disk may hang and whose reader may pause.
 
-A write to a file cannot be interrupted or made non-blocking. So a thread makes every system call, and the caller waits:
+A write to a file cannot be interrupted or made non-blocking. So a thread makes the system calls, and the caller waits:
 an accepted record is in the kernel, and survives the process. After the time limit the caller gives up, and later calls fail
 at once. The thread finishes its line when it can, so no line is torn.
+
+Switching threads for each record would double the CPU time of a read. So beyond `THREADED_PER_SECOND`, the caller writes
+by itself: to a pipe if it has room, and to a regular file without a time limit, unless the operator has asked for one.
 """
 
 import contextlib
@@ -23,6 +26,10 @@ STEP_SECONDS: Final = 0.025
 """Waiting is counted in steps, so that a pause of the whole process is no timeout."""
 PIPE_SHARE: Final = 0.25
 """The part of the time limit that callers wait for a pipe. Readers pause more often than disks hang."""
+THREADED_PER_SECOND: Final = 200
+"""That costs about 2 % of a core."""
+BURST_SECONDS: Final = 0.25
+"""The unused part of that rate is saved for this long."""
 NO_RESPONSE: Final = "the disk or the reader of the audit log accepts no data"
 
 
@@ -31,9 +38,12 @@ class ThreadedFile(Device):
 
     Args:
         seconds_max: how long the file may accept nothing.
+        is_strict: whether that limit holds for a regular file at any load.
     """
 
-    def __init__(self, open_file: Callable[[], FileDevice], seconds_max: float) -> None:
+    def __init__(self, open_file: Callable[[], FileDevice], seconds_max: float, *, is_strict: bool) -> None:
+        self._is_strict = is_strict
+        self._due_seconds = 0.0  # when the thread gets its next record
         self._open_file = open_file
         self._seconds_max = seconds_max
         self._file: FileDevice | None = None
@@ -47,7 +57,23 @@ class ThreadedFile(Device):
 
     @override
     def write(self, line: bytes) -> None:
+        now_seconds = time.monotonic()
+        if now_seconds >= self._due_seconds:
+            self._due_seconds = max(self._due_seconds, now_seconds - BURST_SECONDS) + 1 / THREADED_PER_SECOND
+        elif self._write_directly(line):
+            return
         self._call(lambda file: file.write(line))
+
+    def _write_directly(self, line: bytes) -> bool:
+        file = self._file
+        if file is None or self._is_pending:
+            return False
+        if file.is_pipe:
+            return file.write_if_ready(line)
+        if self._is_strict:
+            return False
+        file.write(line)
+        return True
 
     @override
     def check(self, *, has_failed: bool) -> None:

@@ -5,11 +5,14 @@ import contextlib
 import json
 import os
 import socket
+import threading
 
 import pytest
 
 from conclave.cluster.health import Health
+from conclave.core.audit import threaded_file
 from conclave.core.audit.broker import HAND_OVER_SECONDS, AuditBroker, AuditDevice, NotRecordedYet
+from conclave.core.audit.file_device import FileDevice
 from conclave.core.audit.records import Subject
 from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.sdk.engine import Operation, Request
@@ -43,12 +46,12 @@ class Node(contextlib.AbstractContextManager["Node"]):
                 self.clock.advance(1)
                 self.broker.check()
 
-    def fill(self):
+    def fill(self, key_bytes=10_000):
         """Write records until one is rejected; return how many were accepted."""
         count = 0
         with contextlib.suppress(InternalError):
             while True:
-                self.broker.request(subject(10_000))
+                self.broker.request(subject(key_bytes))
                 count += 1
         return count
 
@@ -111,12 +114,28 @@ async def test_a_record_that_is_too_large_is_no_condition_and_no_way_around_the_
             assert await node.conditions() == []
 
 
+@pytest.mark.parametrize(("options", "is_limited"), [({}, False), ({"write_timeout": "9s"}, True)])
 @on_loop
-async def test_a_paused_reader_of_a_fifo_gets_whole_lines_later(tmp_path):
+async def test_a_busy_file_is_written_directly_unless_it_has_a_write_timeout(
+    tmp_path, monkeypatch, options, is_limited
+):
+    threads = []
+    monkeypatch.setattr(threaded_file, "THREADED_PER_SECOND", 0.001)
+    monkeypatch.setattr(FileDevice, "write", lambda *_: threads.append(threading.current_thread()))
+    with Node("file", {"file_path": f"{tmp_path}/log", **options}) as node:
+        node.broker.request(subject())
+        node.broker.request(subject())
+
+    assert [each is not threading.current_thread() for each in threads] == [True, is_limited]
+
+
+@pytest.mark.parametrize("key_bytes", [1, 10_000])
+@on_loop
+async def test_a_paused_reader_of_a_fifo_gets_whole_lines_later(tmp_path, key_bytes):
     os.mkfifo(tmp_path / "fifo")
     reader, read = os.open(tmp_path / "fifo", os.O_RDONLY | os.O_NONBLOCK), bytearray()
     with Node("file", {"file_path": f"{tmp_path}/fifo", "write_timeout": "500ms"}) as node:
-        accepted = node.fill()
+        accepted = node.fill(key_bytes)
         await node.reaches("audit")
         await node.reaches(meanwhile=lambda: drain(reader, read))
         drain(reader, read)

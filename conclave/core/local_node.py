@@ -37,6 +37,7 @@ class LocalNode(Protocol):
         leading_term: the term in which it leads; 0 if it does not.
     """
 
+    node_id: str
     store: ReplicatedState
     health: Health
     replica: Replica

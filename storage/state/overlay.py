@@ -29,12 +29,14 @@ import logging
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, MutableMapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import closing
 from heapq import nsmallest
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import Final, TypeAlias, overload
 from weakref import WeakValueDictionary
 
 from conclave.storage.follower import Follower
+from conclave.storage.state.ranges import KeyRange, Pairs, first_records
 from conclave.storage.state.store import Applied, Staging, StateReader, StateStore
 from conclave.storage.state.writeset import Stage, WriteSet
 
@@ -330,6 +332,41 @@ class Overlay:
         if uncommitted and prefix in self._proposed:
             changes = changes | {key: value for key, (_, value) in self._proposed[prefix].items()}
         return merged(below, changes, start, limit)
+
+    @property
+    def is_swapping(self) -> bool:
+        """Whether the durable state is still the one before the last swap, perhaps with other keys."""
+        return self.durable_index < self.swapped_at
+
+    def read_range(self, keys: KeyRange, count_max: int, bytes_max: int) -> tuple[KeyRange, Pairs]:
+        """Return the start of a range, as far as the limits allow, and all its committed records, in order.
+
+        Raises:
+            Corrupt: the state cannot be read.
+        """
+        assert not self.is_swapping, "a reader would see the other table"
+        after, last = keys
+        with closing(
+            self.open_reader()
+        ) as reader:  # It may include the running flush, whose layer has the same changes.
+            inside = takewhile(lambda pair: pair[0] <= keys.last, reader.pairs(after))
+            records, is_cut = first_records(inside, after, count_max, bytes_max)
+        last = records[-1][0] if is_cut else last
+        if changes := self._changes_in(after, last):
+            current = sorted((key, value) for key, value in (dict(records) | changes).items() if value is not None)
+            records, is_cut = first_records(current, after, count_max, bytes_max)
+        return KeyRange(after, records[-1][0] if is_cut else last), records
+
+    def _changes_in(self, after: bytes, last: bytes) -> dict[bytes, bytes | None]:
+        first_prefix = after[:PREFIX_BYTES]
+        return {
+            key: value
+            for layer in reversed(self._layers)
+            for prefix, records in layer.items()
+            if first_prefix <= prefix <= last
+            for key, value in records.items()
+            if after < key <= last
+        }
 
     def last_key(self, prefix: bytes, *, uncommitted: bool) -> bytes | None:
         """Return the greatest key of a table that grows at its end and shrinks at its front; None if it is empty.

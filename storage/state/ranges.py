@@ -3,11 +3,27 @@
 import operator
 from collections.abc import Iterable, Sequence
 from itertools import chain
+from typing import Final, NamedTuple
 
 from conclave.storage.errors import Corrupt
 from conclave.storage.state.store import StateReader
 
 Pairs = list[tuple[bytes, bytes]]
+
+
+class KeyRange(NamedTuple):
+    """The keys that are greater than `after`, up to and including `last`."""
+
+    after: bytes
+    last: bytes
+
+    @property
+    def is_empty(self) -> bool:
+        return self.after >= self.last
+
+
+ALL_KEYS: Final = KeyRange(b"", b"\xff" * 511)
+"""Up to the greatest key that LMDB can store."""
 
 
 def first_records(

@@ -63,7 +63,7 @@ class Scrubber:
         self.stop()
         self.rounds = 0
         store = self._node.store
-        is_urgent = is_urgent and not self._must_wait
+        is_urgent = is_urgent and not store.overlay.is_swapping
         deadline = store.monotonic_seconds() + AT_ONCE_SECONDS
         while is_urgent and store.monotonic_seconds() < deadline:
             is_urgent = self._try_step() > 0
@@ -134,15 +134,9 @@ class Scrubber:
             self._node.failure(error)
             return 0.0
 
-    @property
-    def _must_wait(self) -> bool:
-        """Whether the durable state is about to be replaced by a restored one, which may have other keys."""
-        overlay = self._node.store.overlay
-        return overlay.durable_index < overlay.swapped_at
-
     def _round(self) -> Generator[float, None, None]:
         """Check the whole state, and yield the pause after each step. A new state needs a new round."""
-        while self._must_wait:
+        while self._node.store.overlay.is_swapping:
             yield STEP_SECONDS
         self._check_clear_records()
         yield from self._count_keys()

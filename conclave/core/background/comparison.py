@@ -1,0 +1,289 @@
+"""Compares this node's state with those of the other members, one range of keys at a time, without log entries.
+
+    this node     hashes a range at its index i, and follows the writes to that range from then on
+    each member   hashes the same range at its own index j >= i, and responds with both
+    this node     applies the log up to j, and compares its digest at j
+
+Each node judges only itself (`digests.py`). One that is outvoted reports corruption, which starts its repair. In a tie it
+stops serving, and asks again until a majority exists. The records stay encrypted, so a sealed member takes part.
+
+A member that lags, is corrupt, or whose state is being replaced gives no digest.
+See docs/internals/adr/0036-state-digests.md.
+"""
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from msgspec import Struct, msgpack
+
+from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.cluster.features import Feature
+from conclave.cluster.health import Check
+from conclave.core.background.digests import DIGEST_BYTES, RangeDigest, Verdict, verdict_on
+from conclave.core.local_node import LocalNode
+from conclave.storage.errors import Corrupt, StorageError
+from conclave.storage.state.ranges import ALL_KEYS, KeyRange
+
+log = logging.getLogger(__name__)
+
+DIGEST_PREFIX: Final = b"state digest 1:"
+"""Starts a message between members."""
+STEP_RECORDS: Final = 1024
+STEP_BYTES: Final = 1 << 20
+"""The size of a range: about two milliseconds. A member hashes up to twice as much, because the range may have grown."""
+STEP_SECONDS: Final = 0.25
+"""Pause between two ranges, for each member: a node also hashes for the others. That takes about one percent of a core."""
+FIRST_STEP_SECONDS: Final = 0.02
+"""The same in the first round on a state."""
+REST_SECONDS: Final = 30.0
+"""Pause between two rounds; as long as the last round, if that is longer."""
+RETRY_SECONDS: Final = 1.0
+"""Pause after a tie, or if no member has responded."""
+TIES_MAX: Final = 3
+"""A node stops after so many ties in a row, which gives a slow member time to settle them."""
+APPLY_SECONDS_MAX: Final = 2.0
+"""How long a node waits until it has applied another member's index."""
+APPLY_POLL_SECONDS: Final = 0.005
+RESPONSE_SECONDS_MAX: Final = 3.0
+UNSEAL_SECONDS_MAX: Final = 1.0
+"""How long unsealing waits for the first round."""
+
+OUTVOTED: Final = "its records differ from those of the majority of the members"
+TIED: Final = (
+    "the members' states differ, and no majority says which one is right; start the members that are down; "
+    "if there are none, restore a snapshot, or remove the members whose disks you distrust"
+)
+
+
+class Query(Struct, array_like=True, frozen=True):
+    """Asks for the digest of a range, at this index or a later one. Sent: new fields go last."""
+
+    keys: KeyRange
+    index: int
+    is_suspect: bool  # the sender has found a difference, so the member should compare this range, too
+
+
+class Reply(Struct, array_like=True, frozen=True):
+    """A member's digest; empty if its state is corrupt. Sent: new fields go last."""
+
+    keys: KeyRange  # shorter than requested if that has too many records
+    index: int = 0
+    digest: bytes = b""
+
+
+Differences = dict[str, int | None]
+"""By node id; None for a corrupt member."""
+
+
+class Comparison:
+    """One node's part in comparing the states.
+
+    Attributes:
+        completed_seconds: the end of its last complete round, by the wall clock; 0 before the first.
+    """
+
+    def __init__(self, node: LocalNode) -> None:
+        self.completed_seconds = 0.0
+        self._node = node
+        self._task: asyncio.Task[None] | None = None
+        self._suspect: KeyRange | None = None  # by another member
+        self._wake = asyncio.Event()
+        self._has_tried = asyncio.Event()  # a round is over, or cannot go on
+        self._is_awaited = False
+
+    def start(self) -> None:
+        """Compare regularly, until the node stops."""
+        self._task = self._node.spawn(self._run())
+
+    def state_replaced(self) -> None:
+        """Forget all digests and verdicts of the old state."""
+        self._node.health.report(Check.STATE_AGREEMENT, "")
+        if self._task is not None and not self._node.is_stopping:
+            self._task.cancel()
+            self.start()
+
+    async def await_first_round(self) -> None:
+        """Wait briefly, and only once, so that a small state is compared before the node serves from it."""
+        if self._task is None or self.completed_seconds or self._is_awaited:
+            return
+        self._is_awaited = True
+        self._has_tried.clear()
+        self._wake.set()
+        await _wait(self._has_tried, UNSEAL_SECONDS_MAX)
+
+    # -- comparing --
+
+    async def _run(self) -> None:
+        step_seconds = FIRST_STEP_SECONDS
+        while True:
+            try:
+                range_count = await self.compare(step_seconds)
+                self.completed_seconds = time.time()
+                self._has_tried.set()
+                await self._pause(max(REST_SECONDS, range_count * step_seconds * len(self._node.membership.peers())))
+                step_seconds = STEP_SECONDS
+            except Exception as error:  # noqa: BLE001  # the loop's edge: the next round starts again
+                self._node.failure(error)
+                self._has_tried.set()
+                await asyncio.sleep(REST_SECONDS)
+
+    async def compare(self, step_seconds: float) -> int:
+        """Compare the whole state, and return the number of its ranges. This waits for members, and for the end of a tie.
+
+        Raises:
+            Corrupt: this node cannot read its state.
+        """
+        left, range_count = ALL_KEYS, 0
+        differences: Differences = {}
+        while True:
+            # A member that has not responded is left out, so that it does not delay each step.
+            keys, differences = await self._ask(left, differences.keys() or self._others())
+            verdict = self._verdict(differences)
+            if verdict is Verdict.UNKNOWN:
+                differences = {}
+                self._has_tried.set()
+                await self._pause(RETRY_SECONDS)
+                continue
+            if verdict is not Verdict.AGREES:
+                await self._settle(keys, is_suspect=True)
+            if self._node.store.is_corrupt:
+                continue  # The next round starts with the repaired state.
+            left, range_count = KeyRange(keys.last, left.last), range_count + 1
+            if left.is_empty:
+                return range_count
+            await self._pause(step_seconds * len(self._node.membership.peers()))
+
+    async def _pause(self, seconds: float) -> None:
+        """Wait; meanwhile compare a range in which another member has found a difference."""
+        await _wait(self._wake, seconds)
+        self._wake.clear()
+        suspect, self._suspect = self._suspect, None
+        if suspect is not None:
+            await self._settle(suspect, is_suspect=False)
+
+    async def _settle(self, left: KeyRange, *, is_suspect: bool) -> None:
+        """Ask all members about a range until there is no tie, and report the verdict."""
+        known: Differences = {}  # A member that falls silent still differs.
+        tie_count = 0
+        while not left.is_empty:
+            others = self._others()
+            keys, differences = await self._ask(left, others, is_suspect=is_suspect or tie_count > 0)
+            known = {node_id: each for node_id, each in (known | differences).items() if node_id in others}
+            verdict = self._verdict(known)
+            if verdict is Verdict.OUTVOTED:
+                self._node.store.note_corruption(Corrupt(OUTVOTED))
+                break
+            if verdict is Verdict.TIED and not self._node.store.is_corrupt:
+                tie_count += 1
+                if tie_count == TIES_MAX:
+                    self._report_tie(known)
+                await asyncio.sleep(RETRY_SECONDS)
+            else:
+                left, known = KeyRange(keys.last, left.last), {}
+        self._report_tie({})
+
+    def _report_tie(self, differences: Differences) -> None:
+        if differences:
+            members = ",".join(node_id for node_id, difference in differences.items() if difference)
+            log.critical("the members' states differ", extra={"differs_from": members, "what_to_do": TIED})
+        elif self._node.health.message(Check.STATE_AGREEMENT):
+            log.info("the dispute about the state is settled")
+        self._node.health.report(Check.STATE_AGREEMENT, TIED if differences else "")
+
+    def _others(self) -> dict[str, bool]:
+        """Return whether each other member votes, by node id."""
+        return {
+            peer.node_id: peer.is_voter for peer in self._node.membership.peers() if peer.node_id != self._node.node_id
+        }
+
+    def _verdict(self, differences: Differences) -> Verdict:
+        silent_count = sum(is_voter for node_id, is_voter in self._others().items() if node_id not in differences)
+        return verdict_on([each for each in differences.values() if each is not None], silent_count)
+
+    async def _ask(
+        self, keys: KeyRange, members: Collection[str], *, is_suspect: bool = False
+    ) -> tuple[KeyRange, Differences]:
+        """Compare the start of a range; return that part, and the differences to the members that have responded."""
+        node, overlay = self._node, self._node.store.overlay
+        while members and self._is_comparable and node.membership.cluster_version() >= Feature.STATE_DIGESTS.version:
+            own = self._digest(keys, scale=1)
+            query = Query(own.keys, overlay.applied_index, is_suspect)
+            unsubscribe = overlay.subscribe(None, own.follow)
+            try:
+                found = await asyncio.gather(*(self._call(node_id, query) for node_id in members))
+            finally:
+                unsubscribe()
+            replies = {node_id: reply for node_id, reply in zip(members, found, strict=True) if reply is not None}
+            keys = min((reply.keys for reply in replies.values()), default=own.keys)
+            if keys == own.keys and self._is_comparable:
+                return keys, _differences(own, replies)
+        return keys, {}
+
+    async def _call(self, node_id: str, query: Query) -> Reply | None:
+        """Return a member's reply once this node has applied its index; None if either takes too long."""
+        message = DIGEST_PREFIX + msgpack.encode(query)
+        try:
+            response = await self._node.peers.call_member(node_id, message, timeout_seconds=RESPONSE_SECONDS_MAX)
+        except ClusterError:
+            return None
+        reply = msgpack.decode(response, type=Reply)
+        return reply if await self._has_applied(reply.index) else None
+
+    # -- responding --
+
+    async def serve(self, message: bytes) -> bytes:
+        """Respond to the query of another member.
+
+        Raises:
+            NotLeader: this node has no digest at the moment.
+        """
+        query = msgpack.decode(message.removeprefix(DIGEST_PREFIX), type=Query)
+        if self._node.store.is_corrupt:
+            return msgpack.encode(Reply(query.keys))
+        if not (await self._has_applied(query.index) and self._is_comparable):
+            raise NotLeader("this node's state is not up to date")
+        try:
+            own, index = self._digest(query.keys, scale=2), self._node.store.overlay.applied_index
+        except StorageError as error:
+            self._node.failure(error)
+            raise NotLeader("this node cannot read its state") from error
+        if query.is_suspect:
+            self._suspect = query.keys
+            self._wake.set()
+        return msgpack.encode(Reply(own.keys, index, own.at(index).to_bytes(DIGEST_BYTES)))
+
+    # -- both --
+
+    @property
+    def _is_comparable(self) -> bool:
+        node = self._node
+        return not (node.store.is_corrupt or node.store.overlay.is_swapping or node.membership.store_fault)
+
+    def _digest(self, keys: KeyRange, *, scale: int) -> RangeDigest:
+        overlay = self._node.store.overlay
+        covered, records = overlay.read_range(keys, scale * STEP_RECORDS, scale * STEP_BYTES)
+        return RangeDigest(covered, overlay.applied_index, records)
+
+    async def _has_applied(self, index: int) -> bool:
+        for _ in range(round(APPLY_SECONDS_MAX / APPLY_POLL_SECONDS)):
+            if self._node.store.overlay.applied_index >= index:
+                return True
+            await asyncio.sleep(APPLY_POLL_SECONDS)
+        return False
+
+
+def _differences(own: RangeDigest, replies: Mapping[str, Reply]) -> Differences:
+    return {
+        node_id: own.at(reply.index) ^ int.from_bytes(reply.digest) if reply.digest else None
+        for node_id, reply in replies.items()
+    }
+
+
+async def _wait(event: asyncio.Event, seconds_max: float) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds_max):
+            await event.wait()

@@ -1,0 +1,75 @@
+"""The digest of a range of records, and the verdict on the members' digests. Pure.
+
+A digest is the XOR of the records' hashes, so a write changes it without another pass. The XOR of two members' digests at one
+index is their *difference*: 0 if they agree. Writes to other records leave it unchanged, so two members with the same
+difference to a third one agree with each other, even if they were compared at different indexes.
+
+This finds accidents. It is no defence against a member that lies.
+"""
+
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Collection, Iterable
+from enum import Enum, auto
+from functools import reduce
+from hashlib import sha256
+from operator import itemgetter, xor
+from typing import Final
+
+from conclave.storage.state.ranges import KeyRange
+from conclave.storage.state.writeset import WriteSet
+
+DIGEST_BYTES: Final = 32
+
+
+class RangeDigest:
+    """The digest of a range at one index, and at each later one that it has followed."""
+
+    def __init__(self, keys: KeyRange, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
+        self.keys = keys
+        self._hashes = _hashes_of(records)
+        self._history = [(index, reduce(xor, self._hashes.values(), 0))]
+
+    def follow(self, index: int, write_set: WriteSet) -> None:
+        """Take the changes of the next entry."""
+        after, last = self.keys
+        changed = _hashes_of(pair for pair in write_set.puts if after < pair[0] <= last)
+        changed.update((key, 0) for key in write_set.deletes if key in self._hashes)
+        if changed:
+            steps = (self._hashes.get(key, 0) ^ new for key, new in changed.items())
+            self._history.append((index, reduce(xor, steps, self._history[-1][1])))
+            self._hashes.update(changed)
+
+    def at(self, index: int) -> int:
+        """Return the digest after the entry with this index."""
+        assert index >= self._history[0][0], "earlier states are unknown"
+        return self._history[bisect_right(self._history, index, key=itemgetter(0)) - 1][1]
+
+
+def _hashes_of(records: Iterable[tuple[bytes, bytes]]) -> dict[bytes, int]:
+    return {key: int.from_bytes(sha256(len(key).to_bytes(2) + key + value).digest()) for key, value in records}
+
+
+class Verdict(Enum):
+    """What a comparison says about the node that has made it."""
+
+    UNKNOWN = auto()  # no member has responded
+    AGREES = auto()
+    OUTVOTED = auto()
+    TIED = auto()
+
+
+def verdict_on(differences: Collection[int], silent_count: int) -> Verdict:
+    """Judge a node by its differences to the other members.
+
+    To go on, a node needs a majority of those who have responded. To be replaced, it needs a majority of all against it.
+
+    Args:
+        silent_count: the voters that have not responded, without those that are known to be corrupt.
+    """
+    if not differences:
+        return Verdict.UNKNOWN
+    groups = Counter([0, *differences])
+    if 2 * groups[0] > groups.total():
+        return Verdict.AGREES
+    return Verdict.OUTVOTED if 2 * max(groups.values()) > groups.total() + silent_count else Verdict.TIED

@@ -172,6 +172,7 @@ class Server:
             require_complete(self.config, self.lifecycle)
             self.lifecycle.announce()
             self.lifecycle.start()
+            self.vault.comparison.start()
             if self.scheduled_snapshots is not None:
                 self.scheduled_snapshots.start()
             await self.listeners.start()

@@ -58,6 +58,8 @@ class Gauges:
         peers = vault.membership.peers
         metrics.active.follow(lambda: vault.is_active)
         metrics.unsealed.follow(lambda: not vault.is_sealed)
+        metrics.last_scrub.follow(lambda: int(vault.scrubber.completed_seconds))
+        metrics.last_comparison.follow(lambda: int(vault.comparison.completed_seconds))
         metrics.raft_peers.follow(lambda: len(peers()))
         metrics.raft_applied_index.follow(lambda: vault.store.applied[0])
         metrics.raft_commit_index.follow(lambda: vault.membership.committed_index)

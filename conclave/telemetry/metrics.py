@@ -275,6 +275,14 @@ class Metrics:
         self.in_flight = Gauge("core.in_flight_requests", "Requests in progress.")
         self.active = Gauge("core.active", "1 on the active node.")
         self.unsealed = Gauge("core.unsealed", "1 while this node is unsealed.")
+        self.last_scrub = Gauge(
+            "state.last_scrub_time",
+            "When this node last finished checking all its records, in seconds since 1970; 0: never.",
+        )
+        self.last_comparison = Gauge(
+            "state.last_comparison_time",
+            "When this node last finished comparing its state with other members, in seconds since 1970; 0: never.",
+        )
         self.lease_expiration = Counter("expire.lease_expiration", "Leases that have expired.")
         self.num_leases = Gauge(
             "expire.num_leases", "Number of leases, including those of tokens; counted by the leader."

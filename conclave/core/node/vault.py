@@ -19,6 +19,7 @@ from typing_extensions import override
 
 from conclave.cluster.replica import Membership, NodeState, Peers, Replica
 from conclave.core.audit.broker import AuditBroker, AuditTable
+from conclave.core.background.comparison import Comparison
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.background.scheduler import Background
 from conclave.core.background.scrubber import Scrubber
@@ -128,6 +129,7 @@ class Vault(LocalNode):
         self.background = Background(self)
         self.jobs = JobRunner(self)
         self.scrubber = Scrubber(self)
+        self.comparison = Comparison(self)
         self.search_indexes = Indexes(self)
         self.runner = Runner(self, self.audit_broker, self.threads)
         self.execution = Execution(self, self.runner, self.jobs, self.threads)
@@ -315,6 +317,7 @@ class Vault(LocalNode):
         self._consider_activity()
 
     def _state_replaced(self) -> None:
+        self.comparison.state_replaced()
         self.pipeline.caches.clear()
         self.validation.read_sets.forget()
         self.search_indexes.clear()

@@ -70,6 +70,7 @@ class Opening:
             async with asyncio.timeout(CAUGHT_UP_SECONDS_MAX):
                 await replica.read_barrier()
             self.is_behind = False
+            await self._vault.comparison.await_first_round()
 
     async def open(self, unseal_key: bytes) -> None:
         """Unseal this node, at once or when its state arrives; wait for that only briefly.

@@ -34,6 +34,7 @@ from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.replica import NodeState, Peer
+from conclave.core.background.comparison import DIGEST_PREFIX
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.node.namespace_keys import MESSAGE_PREFIX
 from conclave.core.seal import rotation
@@ -306,6 +307,8 @@ class RootKeyRotation:
     async def _serve(self, body: bytes, requester: str) -> bytes:
         if body.startswith(MESSAGE_PREFIX):
             return await self._vault.namespace_keys.serve(body)
+        if body.startswith(DIGEST_PREFIX):
+            return await self._vault.comparison.serve(body)
         try:
             message = _message.decode(body)
         except msgspec.MsgspecError as error:

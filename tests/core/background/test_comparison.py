@@ -1,0 +1,193 @@
+"""Three nodes in memory compare their states: a planted difference is found, and nothing else is."""
+
+import asyncio
+import contextlib
+import copy
+from collections.abc import AsyncIterator, Callable
+
+import pytest
+
+from conclave.cluster.features import Feature
+from conclave.core.background import comparison
+from conclave.sdk.engine import Response
+from conclave.storage.errors import Corrupt
+from tests.clients import rejection
+from tests.core.node.test_corruption import LARGE, flipped, records, vault_with_a_secret
+from tests.support.fakes import FakeVault, data_of, on_loop, started_standby
+from tests.system.snapshot_files import restore, saved
+
+Trio = tuple[FakeVault, FakeVault, FakeVault]
+TIED = "state_agreement"
+
+
+@pytest.fixture(autouse=True)
+def _short_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("STEP_SECONDS", "FIRST_STEP_SECONDS", "REST_SECONDS", "RETRY_SECONDS"):
+        monkeypatch.setattr(comparison, name, 0)
+    monkeypatch.setattr(comparison, "STEP_RECORDS", 4)
+    monkeypatch.setattr(comparison, "APPLY_SECONDS_MAX", 0.01)
+
+
+@contextlib.asynccontextmanager
+async def comparing() -> AsyncIterator[Trio]:
+    async with vault_with_a_secret() as a, started_standby(a) as b, started_standby(a, "n3") as c:
+        for fake in a, b, c:
+            fake.overlay._state = copy.copy(a.overlay._state)
+            fake.vault.comparison.start()
+        yield a, b, c
+
+
+def plant(fake: FakeVault, kind: str) -> None:
+    """Change the durable state so that each record stays authentic."""
+    key, encrypted = max(records(fake), key=lambda pair: len(pair[1]))
+    barrier, state = fake.vault.serving_keys().barrier, fake.overlay._state
+    many = [key + bytes([number]) for number in range(30)]
+    changes: dict[str, dict[bytes, bytes | None]] = {
+        "missing": {key: None},
+        "extra": {flipped(key): barrier.encrypt_record(flipped(key), b"")},
+        "many": {each: barrier.encrypt_record(each, b"") for each in many},
+        "stale": {key: barrier.encrypt_record(key, barrier.decrypt_record(key, encrypted))},
+    }
+    state.flush(changes[kind], state.applied_record)
+    state.refresh()
+
+
+def conditions(trio: Trio) -> list[str]:
+    return [",".join(each.name for each in fake.vault.health.conditions) for fake in trio]
+
+
+async def eventually(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(30):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0)
+
+
+async def whole_rounds(*fakes: FakeVault) -> None:
+    for _ in range(2):
+        for fake in fakes:
+            fake.vault.comparison.completed_seconds = 0
+        await eventually(lambda: all(fake.vault.comparison.completed_seconds for fake in fakes))
+
+
+async def tie(trio: Trio) -> None:
+    trio[2].replica.is_reachable = False
+    plant(trio[1], "missing")
+    await eventually(lambda: conditions(trio) == [TIED, TIED, ""])
+
+
+@pytest.mark.parametrize("kind", ["missing", "extra", "many", "stale"])
+@pytest.mark.parametrize("damaged", [0, 1], ids=["leader", "standby"])
+@on_loop
+async def test_only_the_member_that_differs_reports_corruption(kind: str, damaged: int) -> None:
+    async with comparing() as trio:
+        index = trio[0].replica.index
+        plant(trio[damaged], kind)
+
+        await eventually(lambda: trio[damaged].store.is_corrupt)
+        await whole_rounds(trio[1 - damaged], trio[2])
+
+        assert sorted(conditions(trio)) == ["", "", "state"]
+        assert trio[0].replica.index == index, "comparing needs no entries"
+
+
+@on_loop
+async def test_a_member_is_compared_before_it_is_unsealed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(comparison, "UNSEAL_SECONDS_MAX", 30)
+    async with comparing() as (_, standby, _):
+        plant(standby, "missing")
+        standby.vault.seal()
+
+        await standby.unseal()
+
+        assert standby.store.is_corrupt
+        assert data_of(await standby.read("secret/data/large"))["data"] == LARGE["data"]
+
+
+@on_loop
+async def test_a_tie_stops_both_members_until_the_third_returns() -> None:
+    async with comparing() as trio:
+        await tie(trio)
+        assert comparison.TIED in rejection(await trio[1].read("secret/data/large"))
+
+        trio[1].replica.is_reachable = False
+        await asyncio.sleep(0.01)
+        assert conditions(trio) == [TIED, TIED, ""], "silence settles nothing"
+        trio[1].replica.is_reachable = trio[2].replica.is_reachable = True
+
+        await eventually(lambda: conditions(trio) == ["", "state", ""] and trio[0].lifecycle.condition == "active")
+        assert data_of(await trio[1].read("secret/data/large"))["data"] == LARGE["data"]
+
+
+@on_loop
+async def test_a_tie_ends_when_one_member_finds_its_own_damage() -> None:
+    async with comparing() as trio:
+        await tie(trio)
+
+        trio[1].store.note_corruption(Corrupt("a bit has changed"))
+
+        await eventually(lambda: conditions(trio) == ["", "state", ""])
+
+
+@on_loop
+async def test_a_tie_ends_when_the_operator_removes_a_member() -> None:
+    async with comparing() as trio:
+        await tie(trio)
+
+        assert isinstance(await trio[0].write("sys/storage/raft/remove-peer", {"server_id": "n2"}), Response)
+
+        await eventually(lambda: trio[0].lifecycle.condition == "active")
+
+
+@on_loop
+async def test_members_that_all_differ_stop_until_a_snapshot_is_restored() -> None:
+    async with comparing() as trio:
+        content = await saved(trio[0])
+        plant(trio[1], "stale")
+        plant(trio[2], "stale")
+        await eventually(lambda: conditions(trio) == [TIED] * 3)
+
+        assert await restore(trio[1], content) == Response()
+
+        assert conditions(trio) == [""] * 3
+        assert data_of(await trio[2].read("secret/data/large"))["data"] == LARGE["data"]
+
+
+@on_loop
+async def test_writes_flushes_and_restores_raise_no_alarm() -> None:
+    async with comparing() as trio:
+        leader, alarms = trio[0], list[list[str]]()
+        for fake in trio:
+            fake.vault.health.subscribe(lambda: alarms.append(conditions(trio)))
+        content = await saved(leader)
+
+        for number in range(60):
+            await leader.write(f"secret/data/{number % 7}", {"data": {}})
+            await leader.delete(f"secret/metadata/{number % 5}")
+            await trio[number % 3].store.flush()
+            if number % 20 == 10:
+                assert await restore(leader, content) == Response()
+        await whole_rounds(*trio)
+
+        assert alarms == []
+
+
+@on_loop
+async def test_a_member_that_lags_is_not_compared(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with comparing() as trio:
+        monkeypatch.setattr(trio[2].store, "apply", lambda *_: None)
+
+        await trio[0].write("secret/data/new", {"data": {}})
+        await whole_rounds(*trio[:2])
+
+        assert conditions(trio) == [""] * 3
+
+
+@on_loop
+async def test_nothing_is_compared_while_a_member_has_an_older_version() -> None:
+    async with comparing() as trio:
+        trio[2].replica.protocol = Feature.STATE_DIGESTS.version - 1
+        plant(trio[1], "missing")
+
+        await trio[1].vault.comparison.await_first_round()
+
+        assert conditions(trio) == [""] * 3

@@ -6,6 +6,8 @@ import pytest
 
 from tests.simulator.stores.mutations import judge
 from tests.simulator.stores.play import play
+from tests.simulator.stores.server import BEGIN
+from tests.simulator.stores.world import StoreWorld
 
 SEEDS_MAX = 30
 SITUATIONS = {
@@ -32,6 +34,24 @@ def test_nodes_on_a_store_keep_their_promises_in_every_situation():
         missing.difference_update(outcome.happened)
 
     assert not missing
+
+
+def test_an_interrupted_restore_is_abandoned_even_if_nobody_led_at_the_first_attempt(monkeypatch):
+    heal, settle = StoreWorld.heal, StoreWorld.settle
+
+    async def find_no_leader(_world):
+        monkeypatch.setattr(StoreWorld, "settle", settle)
+
+    async def interrupt_a_restore(world):
+        await heal(world)
+        world.end_clients()
+        await world.wait(10)
+        await world.call(world.leader, world._propose(world.leader, [BEGIN]))
+        monkeypatch.setattr(StoreWorld, "settle", find_no_leader)
+
+    monkeypatch.setattr(StoreWorld, "heal", interrupt_a_restore)
+
+    assert [play(seed).failure for seed in (100, 107, 120, 139)] == [""] * 4
 
 
 def test_a_seed_on_a_store_can_be_replayed():

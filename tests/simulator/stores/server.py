@@ -55,6 +55,10 @@ class RestoredRegister(Register):
     _staged_count = 0
 
     @property
+    def is_staging(self) -> bool:
+        return self._staging_since > 0
+
+    @property
     @override
     def durable_index(self) -> int:
         return min(self._state.applied[0], self._staging_since - 1) if self._staging_since else self._state.applied[0]

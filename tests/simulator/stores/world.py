@@ -16,7 +16,7 @@ from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.server import Server
 from tests.simulator.nodes.world import FOUNDING_SECONDS_MAX, Broken, World
 from tests.simulator.stores.database import NAME, Database
-from tests.simulator.stores.server import ABANDON, BEGIN, STAGE, SWAP, StoreCheckers, StoreServer
+from tests.simulator.stores.server import ABANDON, BEGIN, STAGE, SWAP, RestoredRegister, StoreCheckers, StoreServer
 
 
 class StoreWorld(World):
@@ -114,13 +114,14 @@ class StoreWorld(World):
     @override
     async def settle(self) -> None:
         """Drop the staged records of an interrupted restore, as a leader does."""
-        if (leader := self.leader) is not None and leader.machine.durable_index < self.database.durable_head.index:
+        if (leader := self.leader) is not None and _is_staging(leader):
             await self.call(leader, self._propose(leader, [ABANDON]))
 
     @override
     def has_converged(self) -> bool:
         held = {(server.machine.applied, server.machine.digest, server.node.health.fault) for server in self.servers}
-        return len(held) == 1 and self.leader is not None and not self.leader.node.health.fault
+        leader = self.leader  # It may have been elected after `settle`.
+        return len(held) == 1 and leader is not None and not leader.node.health.fault and not _is_staging(leader)
 
     def is_compact(self) -> bool:
         """Tell whether the store holds one checkpoint, and no batch or other chunk."""
@@ -132,3 +133,7 @@ class StoreWorld(World):
         for task in self._tasks:
             if task.get_name().startswith("client"):
                 task.cancel()
+
+
+def _is_staging(server: Server) -> bool:
+    return cast("RestoredRegister", server.machine).is_staging

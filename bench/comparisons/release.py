@@ -1,4 +1,4 @@
-"""The last release as a program to compare with: the `git archive` of its commit that the upgrade tests run."""
+"""The release that the goals of the benchmarks refer to: the `git archive` of its commit that the upgrade tests run."""
 
 import argparse
 import contextlib

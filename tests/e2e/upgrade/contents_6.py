@@ -29,7 +29,7 @@ def fill(do: Do, tokens: dict[str, str]) -> list[Question]:
     ]
 
 
-def _written(do: Do, records: dict[str, Any]) -> list[Question]:
+def written(do: Do, records: dict[str, Any]) -> list[Question]:
     """Write records, and return a question that reads each."""
     for path, fields in records.items():
         do("POST", path, fields)
@@ -45,7 +45,7 @@ def _pki(do: Do) -> list[Question]:
     signing = {"csr": request["csr"], "ttl": "42000h", "format": "pem_bundle", "permitted_dns_domains": "shop.example"}
     signed = do("POST", "root-ca/root/sign-intermediate", signing)["data"]
     do("POST", "ca/intermediate/set-signed", {"certificate": signed["certificate"]})
-    questions = _written(
+    questions = written(
         do,
         {
             "ca/roles/web": {"allowed_domains": "shop.example", "allow_subdomains": True, "key_type": "ec"},
@@ -69,7 +69,7 @@ def _pki(do: Do) -> list[Question]:
 def _keys(do: Do) -> list[Question]:
     for kind in ("ssh", "totp"):
         do("POST", f"sys/mounts/{kind}", {"type": kind})
-    questions = _written(
+    questions = written(
         do,
         {
             "ssh/config/ca": {"key_type": "ssh-ed25519"},
@@ -88,7 +88,7 @@ def _accounts(do: Do) -> list[Question]:
         do("POST", f"sys/mounts/{kind}", {"type": kind})
     login = {"username": "admin", "password": "admin-password", "verify_connection": False}
     do("POST", "rabbitmq/config/connection", {**login, "connection_uri": f"http://{NOWHERE}"})
-    return _written(
+    return written(
         do,
         {
             "database/config/shop": {
@@ -113,7 +113,7 @@ def _jwt(do: Do, tokens: dict[str, str]) -> list[Question]:
     do("POST", "sys/auth/jwt", {"type": "jwt"})
     key = ec.generate_private_key(ec.SECP256R1())
     role = {"role_type": "jwt", "user_claim": "sub", "groups_claim": "groups", "bound_audiences": ["vault"]}
-    questions = _written(
+    questions = written(
         do,
         {
             "auth/jwt/config": {"jwt_validation_pubkeys": [pem(key)], "jwt_supported_algs": ["ES256"]},
@@ -140,7 +140,7 @@ def _other_logins(do: Do) -> list[Question]:
     for kind in ("cert", "ldap", "radius", "kubernetes"):
         do("POST", f"sys/auth/{kind}", {"type": kind})
     authority = do("GET", "root-ca/cert/ca")["data"]["certificate"]
-    return _written(
+    return written(
         do,
         {
             "auth/cert/certs/web": {"certificate": authority, "allowed_common_names": "*.shop.example"},
@@ -160,7 +160,7 @@ def _other_logins(do: Do) -> list[Question]:
 def _identity(do: Do) -> list[Question]:
     method = do("POST", "identity/mfa/method/totp", {"issuer": "Shop"})["data"]["method_id"]
     signing = {"algorithm": "ES256", "allowed_client_ids": "*", "rotation_period": LIFE, "verification_ttl": LIFE}
-    questions = _written(
+    questions = written(
         do,
         {
             "identity/mfa/login-enforcement/radius": {"mfa_method_ids": [method], "auth_method_types": ["radius"]},

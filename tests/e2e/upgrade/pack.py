@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -13,10 +14,14 @@ from typing import Any, Final
 import msgspec
 
 from tests.e2e.processes.nodes import Cluster
-from tests.e2e.upgrade import contents, contents_6
+from tests.e2e.upgrade import contents, contents_6, contents_7
 from tests.e2e.upgrade.released import HERE, PROGRAM, QUESTIONS, SNAPSHOT, Pack, ask, cluster_in, extract
 
 PACKAGES: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage", "system")
+CONTENTS: Final = {1: contents.fill, 6: contents_6.fill, 7: contents_7.fill}
+"""By the first format that has them."""
+FLUSH_SECONDS: Final = 65
+"""Until the nodes have stored what they collect in memory: client counts, read times and audit checkpoints."""
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -58,18 +63,21 @@ def _filled(cluster: Cluster, commit: str, number: int, directory: Path) -> Pack
         assert status in (200, 204), (method, path, status, response)
         return response
 
-    questions = contents.fill(do, tokens) + (contents_6.fill(do, tokens) if number >= 6 else [])
+    questions = [question for since, fill in CONTENTS.items() if since <= number for question in fill(do, tokens)]
     for question in questions:
         if not question.is_asked_once:
             token = tokens[question.token]
             question.status, question.response = ask(first, question.method, question.path, question.fields, token)
+    time.sleep(FLUSH_SECONDS)
     status, snapshot = ask(first, "GET", "sys/storage/raft/snapshot", token=cluster.token)
     assert status == 200, snapshot
     (directory / SNAPSHOT).write_bytes(snapshot)
     return Pack(commit, cluster.key, tokens, questions)
 
 
-def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
+def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    if member.name.endswith("__pycache__"):
+        return None
     member.uid = member.gid = 0
     member.uname = member.gname = ""
     member.mtime = 0

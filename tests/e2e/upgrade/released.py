@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from tests.e2e.processes.nodes import Cluster, Node
 from tests.e2e.upgrade.contents import LIFE, Question
+from tests.e2e.upgrade.contents_6 import NOWHERE
 
 HERE: Final = Path(__file__).parent
 NAMES: Final = ("a", "b", "c")
@@ -76,6 +77,8 @@ def cluster_in(directory: Path) -> Cluster:
     blocks = "".join(f'  retry_join {{ leader_api_addr = "{node.address}" }}\n' for node in cluster.nodes)
     for node in cluster.nodes:
         text = node.config.read_text().replace("node_id", f"{blocks}  node_id", 1)
+        if (directory / PROGRAM / "conclave" / "system" / "webhooks").exists():
+            text += f'webhooks {{ allowed_addresses = ["{NOWHERE}"] }}\n'
         node.config.write_text(f'{text}max_lease_ttl = "{LIFE}"\ndefault_lease_ttl = "{LIFE}"\n')
     return cluster
 

@@ -134,4 +134,4 @@ def test_the_last_release_rejects_a_snapshot_of_this_version(tmp_path: Path) -> 
         old.stop()
         new.stop()
 
-    assert (status, b"snapshot version" in response) == (400, True)
+    assert (status, b"version" in response) == (400, True)

@@ -4,6 +4,7 @@ import http.client
 import random
 import signal
 import subprocess
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import pytest
 from tests.e2e.processes.chaos import VERSIONS_MAX, NodeRuntime, Run
 from tests.e2e.processes.load import MOUNT, Load, places_of
 from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
+from tests.e2e.upgrade.alarms import no_alarm
 from tests.e2e.upgrade.released import SNAPSHOT, Pack, ask, cluster_in, differences, packs, program_of, unpacked
 
 CLIENTS = 4
@@ -76,8 +78,18 @@ def start_the_release(node: Node, directory: Path) -> subprocess.CompletedProces
     return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
 
 
-@pytest.mark.parametrize("packed", packs(), ids=lambda path: path.name.partition(".")[0])
-def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("packed", "watched_seconds"),
+    [
+        *((packed, 0) for packed in packs()[:-1]),
+        (packs()[-1], 5),
+        pytest.param(packs()[-1], 70, marks=[pytest.mark.long, pytest.mark.timeout(600)]),
+    ],
+    ids=lambda value: Path(str(value)).name.partition(".")[0],
+)
+def test_a_released_cluster_is_upgraded_node_by_node_under_load(
+    packed: Path, watched_seconds: int, tmp_path: Path
+) -> None:
     pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)
     cluster.key, cluster.token = pack.key, pack.tokens["root"]
     try:
@@ -89,7 +101,7 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
         keep_all = {"max_versions": VERSIONS_MAX}  # of what the load writes, to be judged
         assert cluster.leader().request("POST", f"{MOUNT}/config", keep_all, cluster.token)[0] in (200, 204)
         load = Load(places_of(cluster.nodes), cluster.token, canary="canary-of-an-upgrade", seed=1, clients=CLIENTS)
-        with load:
+        with load, no_alarm(cluster.nodes):
             run = Run(cluster, load, None, NodeRuntime({}, {}, {}), random.Random(1))
             run.cluster.wait_whole()
             assert differing(pack, cluster.leader()) == []
@@ -105,6 +117,7 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(packed: Path, tm
             assert token.startswith("hvs.B")  # a bucketed token; the old nodes would have rejected one
             with run.fault("first namespace", cluster.leader()):
                 use_a_namespace(cluster)
+            time.sleep(watched_seconds)  # There is no event to wait for: nothing may happen.
             verdict = run.finish()
         assert differing(pack, cluster.leader(), last=True) == []
         lose_a_node_and_restart_the_others(cluster)

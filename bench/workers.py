@@ -119,7 +119,7 @@ def _entry_microseconds() -> tuple[float, float]:
     """Return the time to publish the entry of a small secret, and the time for one worker to apply it."""
     entries = [WriteSet(0, [(bytes(16) + os.urandom(16), os.urandom(400))]).encode() for _ in range(ENTRIES)]
     memory = mmap.mmap(-1, MEMORY_BYTES)
-    feed, mirror = Feed(memory, Overlay(MemoryState()), lambda: 0), Mirror(memory, MemoryState)
+    feed, mirror = Feed(memory, Overlay(MemoryState()), lambda: (0, 0)), Mirror(memory, MemoryState)
     began = time.process_time()
     for index, data in enumerate(entries, start=1):
         feed.applied(index, data)

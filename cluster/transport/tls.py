@@ -54,6 +54,7 @@ log = logging.getLogger(__name__)
 CONTROL_BUFFER_BYTES_MAX: Final = 1024 * 1024
 BULK_BUFFER_BYTES_MAX: Final = 64 * 1024 * 1024
 """Larger than one forwarded request of the maximum size; Raft's own window holds back entries much earlier."""
+_DATE_ERRORS: Final = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
 RECONNECT_SECONDS_MIN: Final = 0.02
 RECONNECT_SECONDS_MAX: Final = 1.0
 HANDSHAKE_SECONDS_MAX: Final = 5.0
@@ -102,6 +103,9 @@ class Receiver(Protocol):
 
     def peer_connected(self, peer: int, channel: Channel) -> None:
         """Handle a new connection: this node can send to a peer on a channel."""
+
+    def certificate_rejected(self, peer: int) -> None:
+        """Handle a peer whose certificate has expired or is not valid yet, by this node's clock."""
 
     def peer_disconnected(self, peer: int, channel: Channel) -> None:
         """Handle a lost connection, or one that the peer's machine has rejected."""
@@ -523,6 +527,8 @@ class TlsTransport(Transport):
                 log.debug("cannot connect", extra={"peer": peer, "reason": str(error)})
                 if isinstance(error, ConnectionRefusedError):
                     self.receiver.peer_disconnected(peer, channel)
+                elif isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _DATE_ERRORS:
+                    self.receiver.certificate_rejected(peer)
             finally:
                 self._forget(connection, peer, channel)
             pause = RECONNECT_SECONDS_MIN if was_open else min(RECONNECT_SECONDS_MAX, 2 * pause)

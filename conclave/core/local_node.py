@@ -27,6 +27,7 @@ class Event(Enum):
     RULES_CHANGED = auto()  # keys, audit devices, rate limits or settings of HTTP
     STATE_REPLACED = auto()  # by a snapshot
     STATE_FAILED = auto()  # it is corrupt, or in dispute
+    CLOCK_STEERED = auto()  # the cluster's time, or its difference to the wall clock, may have changed
 
 
 class LocalNode(Protocol):

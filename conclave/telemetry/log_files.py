@@ -79,16 +79,18 @@ class LogFile:
 
     def _is_due(self) -> bool:
         bytes_max, seconds_max = self._rotation.bytes_max, self._rotation.seconds_max
-        if seconds_max and self._clock() - self._opened_seconds >= seconds_max:
+        if (
+            seconds_max and abs(self._clock() - self._opened_seconds) >= seconds_max
+        ):  # The clock may have been set back.
             return True
         return bool(bytes_max) and os.fstat(self._descriptor).st_size >= bytes_max
 
     def _rotate(self) -> None:
         """Rename the file and start a new one; if that fails, continue with the old one."""
         try:
-            self._path.rename(self._aside(str(int(self._clock() * 1e9))))
+            newest = self._path.rename(self._aside(str(int(self._clock() * 1e9))))
             self.reopen()
-            self._remove_oldest()
+            self._remove_oldest(newest)
         except OSError:
             self._opened_seconds = (
                 self._clock()
@@ -97,7 +99,8 @@ class LogFile:
     def _aside(self, stamp: str) -> Path:
         return self._path.with_name(f"{self._path.stem}-{stamp}{self._path.suffix}")
 
-    def _remove_oldest(self) -> None:
+    def _remove_oldest(self, newest: Path) -> None:
+        """Files with a later date than the newest one are from a wrong clock: they neither count nor are removed."""
         kept_max = self._rotation.kept_max
         if kept_max == 0:
             return
@@ -105,7 +108,8 @@ class LogFile:
         older = sorted(
             file
             for file in self._path.parent.iterdir()
-            if file.name.startswith(start)
+            if file <= newest
+            and file.name.startswith(start)
             and file.name.endswith(end)
             and file.name[len(start) :].removesuffix(end).isdecimal()
         )

@@ -8,6 +8,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
+from conclave.cluster.clocks import Clocks
 from conclave.cluster.entry_queue import EntryQueue
 from conclave.cluster.errors import NoQuorum, NotAlone, NotLeader, Overloaded, Unreachable
 from conclave.cluster.features import PROTOCOL
@@ -25,6 +26,7 @@ from conclave.cluster.replica import (
     SnapshotStatus,
     StateMachine,
 )
+from conclave.cluster.runtime import REAL
 
 JOINED_RAFT_ID: Final = 7
 _unsealings = itertools.count(1)
@@ -59,6 +61,7 @@ class FakeReplica:
         self.admitted: list[str] = []
         self.non_voters: set[str] = set()
         self.health = Health()
+        self.clocks = Clocks(node_id, REAL.clock, REAL.utc_now)
         self.store_fault = ""
         self.rules = AutopilotRules()
         self.authority_key: Callable[[], bytes | None] = lambda: None

@@ -19,7 +19,7 @@ from conclave.core.node.execution import Settled
 from conclave.core.node.forwarding import Reply
 from conclave.core.prepared.messages import Verdict, Verdicts
 from conclave.core.request.outcomes import Outcome
-from conclave.core.state.clock import SlewedClock
+from conclave.core.state.clock import ClusterClock
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, PermissionDenied, TooManyRequests
 from tests.simulator.contests import CONTESTS, SETUP, Client, Contest, Unsettled
@@ -59,11 +59,10 @@ class StandbyServer(VaultServer):
         vars(self.vault.execution)["outcome"] = outcome
 
     def _new_clock(self) -> Callable[[], int]:
-        return SlewedClock(
-            lambda: int(self._utc_now().timestamp() * 1e9),
-            lambda: int(self.process.boot_seconds() * 1e9),
-            lambda: self.store.overlay.now_ns,
-        ).now_ns
+        """Let each node keep its own time: that is the worst case for prepared writes."""
+        clock = ClusterClock(lambda: int(self.process.boot_seconds() * 1e9), lambda: 0)
+        clock.steer(int(self._utc_now().timestamp() * 1e9), None, is_agreed=True, is_active=True)
+        return clock.now_ns
 
 
 class StandbyWorld(VaultWorld):

@@ -16,6 +16,7 @@ from conclave.cluster.replica import NodeState
 from conclave.core.policy.acl import Acl
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Engine, MountInfo, Operation, Request, Response, TokenView
+from conclave.sdk.engine.times import Times
 from conclave.sdk.feature_gates import FeatureGates
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
@@ -100,8 +101,11 @@ async def until(condition: Callable[[], bool], turns_max: int = 10_000) -> None:
     raise AssertionError("what was waited for has not come about")
 
 
-class FakeContext(FeatureGates):
+class FakeContext(FeatureGates, Times):
     """The context of an engine's test: storage in memory, a clock and random bytes that the test sets."""
+
+    now_ns: int = 0
+    ahead_ns: int = 0
 
     def __init__(
         self,

@@ -75,3 +75,15 @@ def test_a_file_that_cannot_be_moved_goes_on(tmp_path: Path, monkeypatch: pytest
     log.close()
 
     assert lines_by_file(tmp_path) == ["one\ntwo\n"]
+
+
+def test_a_clock_that_is_set_back_neither_stops_rotation_nor_deletes_the_newest_file(tmp_path: Path) -> None:
+    clock = Clock()
+    log = LogFile(tmp_path / "a.log", Rotation(seconds_max=10, kept_max=1), clock)
+
+    for line, seconds in (("1", 0), ("2", 100), ("3", -50)):
+        clock.seconds += seconds
+        log.write(line)
+    log.close()
+
+    assert sorted(lines_by_file(tmp_path)) == ["1", "2", "3"]

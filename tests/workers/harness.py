@@ -66,7 +66,7 @@ class Worker(Client):
         self.main = Client(fake, loop)
         self._rules = None
         memory = mmap.mmap(-1, MEMORY_BYTES)
-        self.feed = Feed(memory, fake.overlay, lambda: 0)
+        self.feed = Feed(memory, fake.overlay, lambda: (0, 0))
         self.channel, theirs = Channel(), Channel()
         runtime = WorkerRuntime()
         pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods, runtime)

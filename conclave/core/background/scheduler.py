@@ -4,6 +4,7 @@
 * expired records of engines are removed (`core/background/sweeper.py`)
 * namespaces with such work are visited, and deleted ones are emptied (`core/background/namespace_cleanup.py`)
 * the members of external groups are indexed after an upgrade (`core/background/member_indexing.py`)
+* engines learn that the wall clock was set (`core/background/clock_tasks.py`)
 * leases are counted after a change of the lease-count quotas
 * old rows of the event log are deleted (`core/events/trimming.py`)
 * the keyring is rotated before a key has encrypted too many records
@@ -26,6 +27,7 @@ from typing import Final, TypeAlias
 import conclave
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
+from conclave.core.background.clock_tasks import CHANGE_NS_MIN, NOTIFIED_MAX, ClockTasks
 from conclave.core.background.member_indexing import INDEXED_MAX, MemberIndexing
 from conclave.core.background.namespace_cleanup import NamespaceCleanup
 from conclave.core.background.sweeper import SWEPT_MAX, Sweeper
@@ -133,6 +135,7 @@ class Background:
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
         self._trimming = Trimming()
+        self._clock_tasks = ClockTasks(self._node.store.ahead_ns)
         self._steps = self._new_steps()
 
     def _new_steps(self) -> tuple[_CleanupStep, ...]:
@@ -148,6 +151,7 @@ class Background:
             _CleanupStep(self._sweep, SWEPT_MAX),
             _CleanupStep(self._clean_namespaces, EMPTIED_MAX),
             _CleanupStep(self._index_members, INDEXED_MAX),
+            _CleanupStep(self._schedule_clock_tasks, NOTIFIED_MAX),
         )
 
     def start(self) -> None:
@@ -157,6 +161,7 @@ class Background:
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
         self._trimming = Trimming()
+        self._clock_tasks = ClockTasks(self._node.store.ahead_ns)
         self._steps = self._new_steps()
         keys = self._node.keys
         assert keys is not None, "an active node is unsealed"
@@ -195,6 +200,15 @@ class Background:
     def wake(self) -> None:
         """Look for work that the feed does not report."""
         self._wake.set()
+
+    def clock_steered(self) -> None:
+        """Start a round of clock tasks if the wall clock was set."""
+        ahead_ns = self._node.store.ahead_ns
+        if abs(ahead_ns - self._clock_tasks.ahead_ns) >= CHANGE_NS_MIN:
+            self._clock_tasks = ClockTasks(ahead_ns)
+            self.wake()
+        elif self._clock_tasks.is_waiting:
+            self.wake()
 
     def _lease_changed(self, _index: int, key: bytes) -> None:
         if int.from_bytes(key[_TIME_BYTES], "big") < self._sleeps_until_ns:
@@ -299,6 +313,10 @@ class Background:
             self._indexing = MemberIndexing()  # until the upgrade ends, any namespace can get such groups
             return 0
         return 0 if skip else self._indexing.step(view, size)
+
+    def _schedule_clock_tasks(self, view: StateView, _keys: Keys, size: int, skip: int) -> int:
+        is_possible = not skip and self._node.membership.cluster_version() >= Feature.TIME_RESET.version
+        return self._clock_tasks.step(view, size) if is_possible else 0
 
     def _pause_seconds(self) -> float:
         """Return the time until something is due."""

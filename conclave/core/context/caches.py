@@ -167,23 +167,23 @@ class Caches:
         policies = self.policies(view, record)
         entity_id = record.entity_id
         if not self.usable(view, AREA_POLICIES) or (entity_id and not self.usable(view, AREA_IDENTITY)):
-            return self._compile(acl_inputs_of(view, policies, entity_id), view.now_ns)
+            return self._compile(acl_inputs_of(view, policies, entity_id), view)
         acls = self._personal_acls if entity_id else self._acls
         key = (policies, entity_id)
         found = acls.get(key)
-        if found is None or 0 < found.expires_ns <= view.now_ns:
-            found = self._compile(acl_inputs_of(view, policies, entity_id), view.now_ns)
+        if found is None or found.is_outdated(view.now_ns, view.ahead_ns):
+            found = self._compile(acl_inputs_of(view, policies, entity_id), view)
             bounded_put(acls, key, found, CACHED_ACLS_MAX)
         return found
 
-    def _compile(self, acl_inputs: AclInputs, now_ns: int) -> Acl:
+    def _compile(self, acl_inputs: AclInputs, view: StateView) -> Acl:
         """Return the permissions for this input, compiled only once."""
         found = self._compiled.get(acl_inputs)
-        if found is not None and 0 < found.expires_ns <= now_ns:
+        if found is not None and found.is_outdated(view.now_ns, view.ahead_ns):
             self._compiled_rules -= self._compiled.pop(acl_inputs).size
             found = None
         if found is None:
-            found = acl_inputs.compile(now_ns)
+            found = acl_inputs.compile(view)
             if len(self._compiled) >= CACHED_ACLS_MAX or self._compiled_rules + found.size > CACHED_RULES_MAX:
                 self._compiled.clear()
                 self._compiled_rules = 0

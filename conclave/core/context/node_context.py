@@ -17,14 +17,16 @@ T = TypeVar("T")
 class NodeContext(FeatureGates, Context):
     """The part of a context that needs no keys."""
 
-    __slots__ = ("now_ns", "request")  # These replace the read-only properties of the protocol.
+    __slots__ = ("ahead_ns", "now_ns", "request")  # These replace the read-only properties of the protocol.
     request: Request
     now_ns: int
+    ahead_ns: int
     token = None
 
-    def __init__(self, request: Request, now_ns: int, runtime: Runtime) -> None:
+    def __init__(self, request: Request, now_ns: int, ahead_ns: int, runtime: Runtime) -> None:
         self.request = request
         self.now_ns = now_ns
+        self.ahead_ns = ahead_ns
         self.warnings: list[str] = []
         self._runtime = runtime
 

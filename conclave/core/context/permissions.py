@@ -63,9 +63,14 @@ class AclInputs(Struct, frozen=True):
     policies: tuple[Policy, ...]
     filled: tuple[str | None, ...] = ()
 
-    def compile(self, now_ns: int) -> Acl:
+    def compile(self, view: StateView) -> Acl:
         """Return the current permissions."""
-        return Acl.compile(self.policies, dict(zip(_templates(self.policies), self.filled, strict=True)).get, now_ns)
+        return Acl.compile(
+            self.policies,
+            dict(zip(_templates(self.policies), self.filled, strict=True)).get,
+            view.now_ns,
+            view.ahead_ns,
+        )
 
 
 def _templates(policies: Iterable[Policy]) -> list[str]:
@@ -94,7 +99,7 @@ def acl_inputs_of(view: StateView, policies: tuple[str, ...], entity_id: str) ->
 def acl_of(view: StateView, record: TokenRecord, rights: EntityRights) -> Acl:
     """Return the current permissions of a token in the namespace of `view`, for this state of its entity."""
     owner = view.above(record.namespace_id)
-    acl = acl_inputs_of(owner, policies_of(record, rights), record.entity_id).compile(view.now_ns)
+    acl = acl_inputs_of(owner, policies_of(record, rights), record.entity_id).compile(view)
     return acl_within(acl, owner.namespace, view.namespace)
 
 

@@ -120,9 +120,10 @@ class RequestContext(FeatureGates, MountContext):
         failure_event: of a job, from `emit_on_failure`; that of a request is in its attempt.
     """
 
-    __slots__ = ("now_ns", "request")  # These replace the read-only properties of the protocol.
+    __slots__ = ("ahead_ns", "now_ns", "request")  # These replace the read-only properties of the protocol.
     request: Request
     now_ns: int
+    ahead_ns: int
     run_step: Callable[[Step], Awaitable[Response]] | None = None
     earliest_task_ns = 0
     failure_event = b""
@@ -145,6 +146,7 @@ class RequestContext(FeatureGates, MountContext):
         self.view = view
         self.token_record = token_record
         self.now_ns = view.now_ns
+        self.ahead_ns = view.ahead_ns
         self.attempt = attempt
         self.runtime = runtime
         self.warnings: list[str] = []
@@ -258,7 +260,7 @@ class RequestContext(FeatureGates, MountContext):
     def note_use(self, stored: Stored, name: str) -> None:
         uses = self.runtime.uses
         if uses is not None:
-            uses.add(self.mount.uuid, stored, name, self.now_ns)
+            uses.add(self.mount.uuid, stored, name, self.wall_ns)
 
     @override
     def last_use_ns(self, stored: Stored, name: str) -> int:

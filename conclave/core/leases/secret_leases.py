@@ -155,7 +155,13 @@ def _emit(view: StateView, event_type: str, record: LeaseRecord) -> None:
     """Name the lease by a hash, because the default policy lets everybody who knows its id renew it."""
     if is_recording(view):
         lease_hash = sha256(record.id.encode()).hexdigest()
-        emit(view, event_type, record.path, lease_id_sha256=lease_hash, expire_time=rfc3339(record.expires_ns))
+        emit(
+            view,
+            event_type,
+            record.path,
+            lease_id_sha256=lease_hash,
+            expire_time=rfc3339(view.to_wall(record.expires_ns)),
+        )
 
 
 def add_imported(view: StateView, record: LeaseRecord) -> None:

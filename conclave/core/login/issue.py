@@ -149,7 +149,7 @@ def entity_of(
     known = _known_logins(storage)
     if key in known:
         return known[key]
-    identities = Identities(storage, view.random, view.now_ns)
+    identities = Identities(storage, view.random, view.wall_ns)
     entity = identities.logged_in(mount_accessor, login.alias_name, told, login.parameters.alias_metadata)
     names = login.groups if is_resumed else identities.follow_groups(mount_accessor, entity.id, login.groups or ())
     rights = rights_of(entity.id)

@@ -159,14 +159,15 @@ class SecondFactors:
         if now_ns < paused_until_ns:
             seconds = -((now_ns - paused_until_ns) // NANOSECONDS)
             raise _BadCode(f"maximum TOTP validation attempts exceeded; try again in {seconds} seconds")
-        step = key.matching_step(one_word(given[0]).removeprefix("passcode="), now_ns, method.skew)
+        step = key.matching_step(one_word(given[0]).removeprefix("passcode="), view.wall_ns, method.skew)
         if step is None:
             self._count_failure(view, counter, method)
             raise _BadCode("failed to validate TOTP passcode")
         if step in authenticator.used_steps:
             raise _BadCode("code already used; wait for the next one")
         self._failures.remove(view.namespace.id, counter)
-        used_steps = sorted([*authenticator.used_steps, step])[-_VALID_STEPS_MAX:]
+        # In the order of their use: steps from a clock that was ahead must not displace the present ones.
+        used_steps = [*authenticator.used_steps, step][-2 * _VALID_STEPS_MAX :]
         records.set_authenticator(entity_id, method.id, Authenticator(key, used_steps))
 
     def _count_failure(self, view: StateView, counter: bytes, method: Method) -> None:

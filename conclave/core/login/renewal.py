@@ -125,7 +125,7 @@ def _follow_groups(
     ctx: RequestContext, mount: MountInfo, parameters: TokenParameters, record: TokenRecord
 ) -> list[str] | None:
     """Set the external groups of a token's entity at its mount again, and return the names for the next renewal."""
-    identities = Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+    identities = Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.wall_ns)
     entity = identities.resolve_entity(record.entity_id)
     if entity is None:
         return record.groups

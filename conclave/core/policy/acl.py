@@ -91,6 +91,7 @@ class Acl:
         "_segmented",
         "_subscribed",
         "_tree",
+        "ahead_ns",
         "expires_ns",
         "is_root",
     )
@@ -116,9 +117,12 @@ class Acl:
         self._subscribed: list[str] | None = None
         self.is_root = is_root
         self.expires_ns = expires_ns
+        self.ahead_ns: int | None = None  # that of `compile`, if any policy or rule has an expiry
 
     @staticmethod
-    def compile(policies: Sequence[Policy], fill: Callable[[str], str | None] | None = None, now_ns: int = 0) -> "Acl":
+    def compile(
+        policies: Sequence[Policy], fill: Callable[[str], str | None] | None = None, now_ns: int = 0, ahead_ns: int = 0
+    ) -> "Acl":
         """Compile policies. The result is valid until `expires_ns`, unless that is 0.
 
         Args:
@@ -126,16 +130,17 @@ class Acl:
             fill: resolves the templates in a rule's path for the token's entity; if it returns None, or is None itself, the
                 rule is omitted.
             now_ns: the time; expired rules are omitted.
+            ahead_ns: `now_ns` minus the wall clock, because the expiry of a rule is a date.
         """
         merged: dict[str, Permissions] = {}
         expiries = {policy.expires_ns for policy in policies} | {
-            rule.expires_ns for policy in policies for rule in policy.rules
+            rule.expires_ns + ahead_ns for policy in policies for rule in policy.rules if rule.expires_ns
         }
         for policy in policies:
             if 0 < policy.expires_ns <= now_ns:
                 continue
             for rule in policy.rules:
-                if 0 < rule.expires_ns <= now_ns:
+                if 0 < rule.expires_ns <= now_ns - ahead_ns:
                     continue
                 path = rule.path if not rule.is_templated else fill(rule.path) if fill is not None else None
                 if path is not None:
@@ -143,7 +148,13 @@ class Acl:
         exact = {path: permissions for path, permissions in merged.items() if not is_pattern(path)}
         patterns = {path: merged[path] for path in sorted(filter(is_pattern, merged), key=_precedence, reverse=True)}
         expires_ns = min((each for each in expiries if each > now_ns), default=0)
-        return Acl(exact, patterns, is_root=any(policy.name == ROOT for policy in policies), expires_ns=expires_ns)
+        acl = Acl(exact, patterns, is_root=any(policy.name == ROOT for policy in policies), expires_ns=expires_ns)
+        acl.ahead_ns = ahead_ns if any(expiries) else None
+        return acl
+
+    def is_outdated(self, now_ns: int, ahead_ns: int) -> bool:
+        """Tell whether a rule has expired since `compile`, or the wall clock was set."""
+        return 0 < self.expires_ns <= now_ns or self.ahead_ns not in (None, ahead_ns)
 
     def check(
         self,

@@ -57,6 +57,7 @@ class Query(Struct, frozen=True):
     operation: Operation
     fill: Callable[[str], str | None] | None = None
     now_ns: int = 0
+    ahead_ns: int = 0
     sudo_needed: bool = False
     parameters: dict[str, Any] = {}
     is_granted: bool = False  # the operation needs no capability
@@ -99,7 +100,7 @@ def _for_any_entity(path: str) -> str:
 
 
 def _compiled(query: Query, more: Sequence[Policy]) -> Acl:
-    return Acl.compile([*query.policies, *more], query.fill, query.now_ns)
+    return Acl.compile([*query.policies, *more], query.fill, query.now_ns, query.ahead_ns)
 
 
 def _is_allowed(acl: Acl, query: Query) -> bool:
@@ -122,7 +123,7 @@ def _active_rules(query: Query) -> dict[str, list[tuple[Policy, Rule]]]:
     rules: dict[str, list[tuple[Policy, Rule]]] = {}
     for policy in query.policies:
         for rule in policy.rules:
-            if any(0 < each <= query.now_ns for each in (policy.expires_ns, rule.expires_ns)):
+            if 0 < policy.expires_ns <= query.now_ns or 0 < rule.expires_ns <= query.now_ns - query.ahead_ns:
                 continue
             path = rule.path if not rule.is_templated else query.fill(rule.path) if query.fill else None
             if path is not None:

@@ -513,6 +513,7 @@ class PolicyStore:
         cas: int | None = None,
         cas_required: bool | None = None,
         expires_ns: int = 0,
+        ahead_ns: int = 0,
     ) -> StoredPolicy:
         """Create or replace a policy, and return its stored form.
 
@@ -522,6 +523,7 @@ class PolicyStore:
             cas: the version to replace, negative if there must be none; None to skip this check.
             cas_required: whether later writes need `cas`; None keeps the current setting.
             expires_ns: its expiry; 0: none.
+            ahead_ns: `now_ns` minus the wall clock.
 
         Raises:
             InvalidRequest: the name or document is invalid, or there is another version.
@@ -543,7 +545,7 @@ class PolicyStore:
             raise InvalidRequest("check-and-set parameter required for this call")
         if cas is not None and max(cas, 0) != before.version:
             raise InvalidRequest(f"check-and-set parameter {cas} did not match the current version {before.version}")
-        written = StoredPolicy(name, text, before.version + 1, now_ns, is_required, expires_ns)
+        written = StoredPolicy(name, text, before.version + 1, now_ns - ahead_ns, is_required, expires_ns)
         written.__dict__["parsed"] = structs.replace(parsed, expires_ns=expires_ns)  # the property would parse it again
         self.put(written)
         return written

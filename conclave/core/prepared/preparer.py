@@ -125,7 +125,7 @@ class Preparer:
         response, login = pipeline.prepare(plan, request, view, audit, self._runtime, self._completion)
         seconds = time.perf_counter() - began_seconds
         changes = view.transaction.write_set(now_ns) or WriteSet(now_ns)
-        ended_ns = now_ns + int(seconds * 1e9)
+        began_ns, ended_ns = view.wall_ns, view.wall_ns + int(seconds * 1e9)
         write = PreparedWrite(
             rules_id=basis.rules_id,
             time_ns=now_ns,
@@ -138,7 +138,9 @@ class Preparer:
             borrowed=self._runtime.borrowed,
             plugin=_plugin_of(plan, view),
             tokens=self._tokens,
-            records=recorder.record(audit.subject, response, now_ns, ended_ns) if recorder and audit.subject else None,
+            records=recorder.record(audit.subject, response, began_ns, ended_ns)
+            if recorder and audit.subject
+            else None,
         )
         return Prepared(write, response, plan, seconds * 1e3, self._runtime.uses)
 

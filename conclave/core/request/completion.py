@@ -85,7 +85,7 @@ class Completion:
         if self._runtime.uses is not None and login.role and (engine := view.engine_of(mount)) is not None:
             roles = next((each for each in engine.reported if isinstance(each, Stored)), None)
             if roles is not None:
-                self._runtime.uses.add(mount.uuid, roles, login.role, view.now_ns)
+                self._runtime.uses.add(mount.uuid, roles, login.role, view.wall_ns)
         return auth, warnings
 
     def _count_token(self, auth: Auth, mount: Mount, view: StateView) -> None:

@@ -112,7 +112,7 @@ def _put_away(view: StateView, text: str, *, ttl_seconds: int, creation_path: st
         num_uses=1,
     )
     register_token(view, record)
-    created = rfc3339(view.now_ns)
+    created = rfc3339(view.wall_ns)
     _store(view, record, text, _Info(creation_path, created, ttl_seconds))
     return WrapInfo(token, record.accessor, ttl_seconds, created, creation_path)
 

@@ -1,61 +1,116 @@
-"""The clock for the expiry of tokens and leases: the wall clock, with jumps smoothed out.
+"""The cluster's time, by which tokens and leases expire. Pure.
 
-A wall clock can be set. If the leader followed a jump of an hour forward, all shorter leases would expire at once,
-permanently and on all nodes, because the cluster's time never goes back; after a jump back, they would last longer. So this
-clock runs at a steady rate, and approaches the wall clock by at most a tenth of the elapsed time. Only at the start of the
-process does it adopt the wall clock directly.
+It never goes back, so a step forward ends lifetimes permanently and on all nodes. Therefore:
 
-It does not synchronise the clocks of several nodes; the log's own time does that (`ReplicatedState.now_ns`). If that is
-ahead, this clock continues from there instead of standing still, because otherwise nothing would expire until it has
-caught up.
+* After the start of a node, the wall clock gives only an estimate, which a correction replaces. The time *settles* when the
+  node learns it from a settled member, or leads with a wall clock that neither the members nor the log contradict.
+* A settled time runs at a steady rate. It follows small changes of the wall clock slowly, and large ones not at all.
+* A standby follows the active node, not its own wall clock.
+* It is never before the time of the last entry.
+
+`system/timekeeper.py` feeds it. See docs/internals/adr/0037-clocks.md.
 """
 
-import logging
 from collections.abc import Callable
 from typing import Final
 
-log = logging.getLogger(__name__)
+from msgspec import Struct
+
+from conclave.cluster.clocks import TOLERANCE_NS, Progress, Sample
+from conclave.core.state.view import AREA_CLUSTER, StateView
 
 SLEW_DIVISOR: Final = 10
-"""During the adjustment, a lease of ten hours expires up to an hour early or late."""
-LOGGED_NS_MIN: Final = 60 * 10**9
-"""Smaller deviations are not logged."""
+"""An adjustment takes ten times as long as the difference."""
+SLEWED_NS_MAX: Final = 60 * 10**9
+"""A larger difference stays, because adjusting it would falsify lifetimes for long."""
+MARK_NS: Final = 10 * 10**9
+"""After this time without entries, the active node writes one that has only its time."""
+UNMARKED_NS_MAX: Final = MARK_NS + 2 * 10**9
+"""How far the time may have got beyond the last entry before all nodes stopped."""
+_RECORD: Final = "clock"
 
 
-class SlewedClock:
-    """A clock that follows the wall clock slowly.
+class ClockRecord(Struct, array_like=True, frozen=True):
+    """Two stored values of the cluster's time minus the wall clock. New fields go last, with defaults."""
+
+    accepted_ns: int = 0  # when an operator last declared the wall clocks right
+    notified_ns: int = 0  # when the engines' clock tasks were last scheduled
+
+    @staticmethod
+    def load(view: StateView) -> "ClockRecord":
+        """Return the record of the cluster."""
+        return view.root.area(AREA_CLUSTER).get(_RECORD, ClockRecord) or ClockRecord()
+
+    def save(self, view: StateView) -> None:
+        """Store it."""
+        view.root.area(AREA_CLUSTER).put(_RECORD, self)
+
+
+class ClusterClock:
+    """The cluster's time on one node.
 
     Args:
-        wall_ns: nanoseconds since 1970; may jump.
         steady_ns: nanoseconds since any moment; never jumps, and includes the time that the machine is suspended.
         reached_ns: the time reached by the log; never goes back.
     """
 
-    def __init__(self, wall_ns: Callable[[], int], steady_ns: Callable[[], int], reached_ns: Callable[[], int]) -> None:
-        self._wall_ns = wall_ns
+    def __init__(self, steady_ns: Callable[[], int], reached_ns: Callable[[], int]) -> None:
         self._steady_ns = steady_ns
         self._reached_ns = reached_ns
-        self._now_ns = wall_ns()
         self._counted_ns = steady_ns()
-        self._is_logged = False
+        # These are relative to the steady clock.
+        self._base_ns = self._goal_ns = self._estimate_ns = reached_ns() - self._counted_ns
+        self._is_settled = self._is_active = self._has_served = False
 
     def now_ns(self) -> int:
-        """Return nanoseconds since 1970; never less than before, nor than the log's time."""
-        counted_ns = self._steady_ns()
-        passed_ns = counted_ns - self._counted_ns
-        offset_ns = self._wall_ns() - self._now_ns - passed_ns
-        most_ns = passed_ns // SLEW_DIVISOR
-        self._counted_ns = counted_ns
-        self._now_ns = max(self._now_ns + passed_ns + max(-most_ns, min(most_ns, offset_ns)), self._reached_ns())
-        self._log_jump(offset_ns)
-        return self._now_ns
+        """Return nanoseconds since 1970."""
+        steady_ns, base_ns = self._steady_ns(), self._base_ns
+        if self._is_settled:
+            most_ns = (steady_ns - self._counted_ns) // SLEW_DIVISOR
+            base_ns += max(-most_ns, min(most_ns, self._goal_ns - base_ns))
+        self._counted_ns = steady_ns
+        self._base_ns = base_ns = max(base_ns, self._reached_ns() - steady_ns)
+        return steady_ns + (base_ns if self._is_settled else max(base_ns, self._estimate_ns))
 
-    def _log_jump(self, offset_ns: int) -> None:
-        """Log a large deviation of the wall clock, once per occurrence."""
-        has_jumped = abs(offset_ns) >= LOGGED_NS_MIN
-        if has_jumped and not self._is_logged:
-            log.warning(
-                "the wall clock has jumped; the expiry of tokens and leases follows it slowly",
-                extra={"ahead_seconds": offset_ns // 10**9},
-            )
-        self._is_logged = has_jumped
+    def progress(self) -> Progress:
+        """Return the time and its reliability, for the other members."""
+        return Progress(self.now_ns(), self._is_settled, self._is_active)
+
+    def steer(self, expected_ns: int, guide: Sample | None, *, is_agreed: bool, is_active: bool) -> None:
+        """Adjust the time.
+
+        Args:
+            expected_ns: the cluster's time according to the wall clock.
+            guide: see `Clocks.guide`.
+            is_agreed: whether most known members have that wall clock.
+            is_active: whether this node leads and is unsealed.
+        """
+        self.now_ns()
+        self._is_active, self._estimate_ns = is_active, expected_ns - self._counted_ns
+        if guide is not None and self._yields_to(guide.reading.progress):
+            self._follow(guide)
+            return
+        if is_active and not self._is_settled:
+            self._lead(is_agreed=is_agreed)
+        is_near = is_agreed and abs(self._estimate_ns - self._base_ns) <= SLEWED_NS_MAX
+        self._goal_ns = self._estimate_ns if is_near else self._base_ns
+
+    def _yields_to(self, other: Progress) -> bool:
+        return (other.is_settled, other.is_active) > (self._is_settled, self._is_active)
+
+    def _follow(self, guide: Sample) -> None:
+        progress = guide.reading.progress
+        goal_ns = progress.time_ns - guide.taken_ns
+        if abs(goal_ns - self._estimate_ns) <= guide.error_ns:  # The wall clock is more exact than the sample.
+            goal_ns = self._estimate_ns
+        if not self._is_settled or abs(goal_ns - self._base_ns) > TOLERANCE_NS:
+            self._base_ns = max(goal_ns, self._base_ns) if self._is_active else goal_ns
+        self._goal_ns = self._estimate_ns = goal_ns
+        self._is_settled, self._has_served = progress.is_settled, True
+
+    def _lead(self, *, is_agreed: bool) -> None:
+        is_behind = self._estimate_ns < self._base_ns - TOLERANCE_NS
+        if is_behind and not self._has_served:  # Batch tokens and secret ids expire without an entry.
+            self._base_ns += UNMARKED_NS_MAX
+        self._base_ns = max(self._base_ns, self._estimate_ns)
+        self._is_settled, self._has_served = is_agreed and not is_behind, True

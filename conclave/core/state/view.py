@@ -22,6 +22,7 @@ from conclave.core.routing.router import Router
 from conclave.core.state.namespace_view import NamespaceCipher, NamespaceRecords, SealableDirectory
 from conclave.core.state.token_buckets import BUCKETED_LEASE, BUCKETED_NAME
 from conclave.sdk.engine import Engine
+from conclave.sdk.engine.times import Times
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.tables import OrderedTable
@@ -74,13 +75,13 @@ class Limits:
         self.max_lease_ttl_seconds = max_lease_ttl_seconds
 
 
-class StateView:
+class StateView(Times):
     """The records of the root namespace within one transaction.
 
     Args:
         transaction: the request's; reading or writing.
         barrier: encrypts and decrypts.
-        now_ns: the request's time.
+        now_ns, ahead_ns: the request's times.
         random: returns this many random bytes.
         limits: system-wide lifetimes.
         engines, methods: this node's secrets engines and auth methods.
@@ -90,6 +91,7 @@ class StateView:
 
     __slots__ = (
         "_directories",
+        "ahead_ns",
         "barrier",
         "engines",
         "limits",
@@ -101,6 +103,8 @@ class StateView:
         "router_of",
         "transaction",
     )
+    now_ns: int
+    ahead_ns: int
 
     def __init__(
         self,
@@ -114,10 +118,12 @@ class StateView:
         methods: Engines,
         router_of: Callable[["StateView"], Router],
         namespace_keys: Mapping[str, bytes],
+        ahead_ns: int = 0,
     ) -> None:
         self.transaction = transaction
         self.barrier = barrier
         self.now_ns = now_ns
+        self.ahead_ns = ahead_ns
         self.random = random
         self.limits = limits
         self.engines = engines
@@ -238,6 +244,7 @@ class NamespaceView(StateView):
             root.transaction,
             root.barrier,
             now_ns=root.now_ns,
+            ahead_ns=root.ahead_ns,
             random=root.random,
             limits=root.limits,
             engines=root.engines,

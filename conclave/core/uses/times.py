@@ -46,7 +46,8 @@ def changed_times(view: StateView, note: Note, resolution_ns: int) -> UseTimes |
     times = read_times(view, mount_uuid, directories, name)
     if is_created:
         return structs.replace(times, created_ns=time_ns) if time_ns > times.created_ns else None
-    if time_ns < min(times.until_ns, times.used_ns + resolution_ns):
+    is_from_wrong_clock = times.used_ns > view.wall_ns + resolution_ns
+    if time_ns < min(times.until_ns, times.used_ns + resolution_ns) and not is_from_wrong_clock:
         return None
     return UseTimes(time_ns, time_ns + resolution_ns, times.created_ns)
 
@@ -100,7 +101,7 @@ class NotingRecords(ReportedRecords):
         super().put(path, value)
         found, view = self._object_at(path), self._view
         if found and found[0].describe is None and not view.transaction.is_committed(self.directory.key_of(path)):
-            self._notes.add(self._mount_uuid, *found, view.now_ns, is_created=True)
+            self._notes.add(self._mount_uuid, *found, view.wall_ns, is_created=True)
 
 
 def _exists(storage: Records, directories: Sequence[str], name: str) -> bool:

@@ -54,4 +54,4 @@ def _rendered(ctx: Context, template: str, kind: str, role: str) -> str:
             "DisplayName": normalized(ctx.token.display_name if ctx.token else ""),
             "PolicyName": normalized(role),
         }
-    return account_text(template or DEFAULT_TEMPLATE, fields, ctx.now_ns, ctx.random).strip()
+    return account_text(template or DEFAULT_TEMPLATE, fields, ctx.wall_ns, ctx.random).strip()

@@ -170,7 +170,11 @@ class StaticRoleOperations(Engine):
             raise NotFound
         ctx.note_use(REPORTED_STATIC_ROLES, name)
         return Response(
-            {"access_key": role.key.access_key, "expiration": rfc3339(role.due_ns), "secret_key": role.key.secret_key}
+            {
+                "access_key": role.key.access_key,
+                "expiration": rfc3339(ctx.to_wall(role.due_ns)),
+                "secret_key": role.key.secret_key,
+            }
         )
 
 

@@ -188,7 +188,7 @@ class Azure(Engine):
         if role is None:
             raise InvalidRequest(f"role '{name.lower()}' does not exist")
         ctx.note_use(REPORTED_ROLES, name)
-        azure, expires_ns = _session(ctx), ctx.now_ns + (role.explicit_max_ttl or PASSWORD_SECONDS) * NANOSECONDS
+        azure, expires_ns = _session(ctx), ctx.wall_ns + (role.explicit_max_ttl or PASSWORD_SECONDS) * NANOSECONDS
         held = Credential(name.lower(), f"vault-{new_uuid(ctx.random)}", bool(role.application_object_id), expires_ns)
         lease = await ctx.begin_lease(held, ttl_seconds=role.ttl, max_ttl_seconds=role.lease_max_ttl, target=TARGET)
         if held.is_password:
@@ -213,7 +213,7 @@ class Azure(Engine):
             raise InvalidRequest(f"role '{held.role}' does not exist during renewal")
         max_ttl = role.lease_max_ttl or ctx.mount.max_lease_ttl_seconds
         if held.expires_ns:
-            max_ttl = min(max_ttl, max(1, (held.expires_ns - lease.issued_ns) // NANOSECONDS))
+            max_ttl = min(max_ttl, max(1, (held.expires_ns - ctx.to_wall(lease.issued_ns)) // NANOSECONDS))
         return ctx.renewed(lease, ttl_seconds=role.ttl, max_ttl_seconds=max_ttl)
 
     @override

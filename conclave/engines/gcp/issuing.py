@@ -109,7 +109,7 @@ class IssuingOperations(Engine):
 
 def token_response(ctx: Context, token: str, expires_seconds: int) -> Response:
     """Return the response with an access token."""
-    seconds = expires_seconds - ctx.now_ns // NANOSECONDS
+    seconds = expires_seconds - ctx.wall_ns // NANOSECONDS
     return Response({"token": token, "token_ttl": seconds, "expires_at_seconds": expires_seconds})
 
 
@@ -138,7 +138,7 @@ async def _token(ctx: MountContext, path: str) -> Response:
         token = await google_of(ctx).exchange(credentials, account.scopes, is_new=_is_new(ctx, key))
     except Rejected as error:
         raise InvalidRequest(f"unable to generate token; check that the account and its key exist: {error}") from None
-    return token_response(ctx, token.access_token, ctx.now_ns // NANOSECONDS + token.expires_in)
+    return token_response(ctx, token.access_token, ctx.wall_ns // NANOSECONDS + token.expires_in)
 
 
 async def _key(ctx: MountContext, path: str, sent: KeyOptions) -> Step:

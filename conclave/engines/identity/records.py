@@ -226,7 +226,7 @@ def namespace_fields(ctx: RequestContext) -> dict[str, str]:
 
 def identities(ctx: RequestContext) -> Identities:
     """Return the server's identities, within the request's transaction."""
-    return Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns)
+    return Identities(ctx.view.area(AREA_IDENTITY), ctx.random, ctx.wall_ns)
 
 
 def new_group(ctx: RequestContext, name: str = "") -> Group:

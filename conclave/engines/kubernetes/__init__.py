@@ -379,4 +379,4 @@ def _ttl(ctx: MountContext, role: Role, requested_seconds: int) -> int:
 
 def account_name(ctx: Context, template: str, role: str) -> str:
     fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role.lower()}
-    return object_name(account_text(template, fields, ctx.now_ns, ctx.random))
+    return object_name(account_text(template, fields, ctx.wall_ns, ctx.random))

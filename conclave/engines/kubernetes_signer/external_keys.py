@@ -86,8 +86,8 @@ class ExternalKeyOperations(Engine):
                 "public_key": "".join(key.pem for key in entry.keys),
                 "key_ids": [key.key_id for key in entry.keys],
                 "ttl": entry.ttl_seconds,
-                "creation_time": rfc3339(entry.created_ns),
-                "expiration_time": rfc3339(entry.expires_ns) if entry.expires_ns else None,
+                "creation_time": rfc3339(ctx.to_wall(entry.created_ns)),
+                "expiration_time": rfc3339(ctx.to_wall(entry.expires_ns)) if entry.expires_ns else None,
                 "published": entry.is_published(ctx.now_ns),
             }
         )

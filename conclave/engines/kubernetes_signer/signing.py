@@ -49,7 +49,7 @@ def _check(ctx: Context, claims: Claims) -> None:
     if ctx.request.wrap_ttl_seconds:
         raise InvalidRequest("a signature cannot be wrapped, because its audit record would not describe the token")
     config = configured(ctx.storage)
-    check_claims(claims, config.issuer, ctx.now_ns // NANOSECONDS)
+    check_claims(claims, config.issuer, ctx.wall_ns // NANOSECONDS)
     check_rules(stored_rules(ctx.storage), claims, config.max_token_ttl_seconds)
 
 

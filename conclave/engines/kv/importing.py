@@ -155,7 +155,7 @@ def _finish_upgrade(ctx: ImportContext, prefix: str) -> None:
             with ctx.item(f"data/{name}", KIND):
                 data = records.RestoredData(ctx, name)
                 data.add(1, _checked(ctx.source.get(name)))
-                data.save(records.upgraded(ctx.now_ns))
+                data.save(records.upgraded(ctx.wall_ns))
 
 
 def _data_of(source: Source, salted_name: bytes, number: int) -> bytes | None:

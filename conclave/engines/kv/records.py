@@ -209,7 +209,7 @@ def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: b
     """Write a new version, remove surplus ones, and return the new metadata."""
     number = secret.current_version + 1
     authors, author = _with_client(ctx, secret, operation)
-    version = Version(ctx.now_ns, deletion_ns(secret, config, ctx.now_ns), False, author)
+    version = Version(ctx.wall_ns, deletion_ns(secret, config, ctx.now_ns), False, author)
     kept = max(secret.max_versions, config.max_versions) or VERSIONS_DEFAULT  # the larger, as measured
     versions = secret.versions | {number: version}
     oldest = max(secret.oldest_version, number - kept + 1)
@@ -234,7 +234,7 @@ def add_version(ctx: Context, path: str, secret: Secret, config: Config, data: b
         _remove_data(ctx, path, own)
     secret = msgspec.structs.replace(
         secret,
-        updated_ns=ctx.now_ns,
+        updated_ns=ctx.wall_ns,
         current_version=number,
         oldest_version=oldest,
         versions=versions,

@@ -48,7 +48,7 @@ def _facts(record: bytes) -> Facts:
         owner=upkeep.owner,
         expires_ns=upkeep.expires_seconds * NANOSECONDS,
         rotation_due_ns=period_ns and written_ns + period_ns,
-        deleted_ns=0 if current is None else written_ns if current.is_destroyed else current.deletion_ns,
+        deleted_ns=0 if current is None else 1 if current.is_destroyed else current.deletion_ns,
         has_data=current is not None,
     )
 

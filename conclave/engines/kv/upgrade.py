@@ -25,7 +25,7 @@ RUN_SECONDS: Final = 5
 def begin(ctx: MountContext) -> None:
     """Start the upgrade, in the step that changes the mount's version."""
     if ctx.storage.exists(UNVERSIONED):
-        ctx.storage.put("config", structs.replace(load_config(ctx), upgrade_ns=ctx.now_ns))
+        ctx.storage.put("config", structs.replace(load_config(ctx), upgrade_ns=ctx.wall_ns))
         ctx.schedule(TASK, ctx.now_ns)
 
 

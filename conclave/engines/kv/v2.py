@@ -205,7 +205,7 @@ class Kv(Engine):
         version = secret.versions.get(number)
         if version is None:
             raise NotFound
-        about = _encode_sorted(_describe_version(secret, number))
+        about = _encode_sorted(_describe_version(ctx, secret, number))
         if not version.is_readable(ctx.now_ns):
             return Response(Raw(b'{"data":null,"metadata":' + about + b"}"), status=404)
         data = data_of(ctx.storage, path, secret, number)
@@ -219,11 +219,11 @@ class Kv(Engine):
         data = _checked_data(bytes(body.data))
         config = load_config(ctx)
         before = load_to_change(ctx, path)
-        secret = before or Secret(ctx.now_ns, ctx.now_ns)
+        secret = before or Secret(ctx.wall_ns, ctx.wall_ns)
         _check_and_set(secret, config, body.options)
         secret = add_version(ctx, path, secret, config, data, "create" if before is None else "update")
         _emit_new_version(ctx, "kv-v2/data-write", path, secret)
-        return Response(_describe_version(secret, secret.current_version))
+        return Response(_describe_version(ctx, secret, secret.current_version))
 
     @operation("data/{path...}", patch=Write, body_bytes_max=SENT_BYTES_MAX)
     def patch(self, ctx: Context, path: str, body: Write) -> Response:
@@ -238,11 +238,11 @@ class Kv(Engine):
         if secret is None or newest is None:
             return Response(status=404, raw=b"", content_type="application/json")  # no body at all, as measured
         if not newest.is_readable(ctx.now_ns):
-            return Response(_describe_version(secret, secret.current_version), status=404)
+            return Response(_describe_version(ctx, secret, secret.current_version), status=404)
         before = data_of(ctx.storage, path, secret, secret.current_version)
         secret = add_version(ctx, path, secret, config, bounded(merge_patch(before, change)), "patch")
         _emit_new_version(ctx, "kv-v2/data-patch", path, secret)
-        return Response(_describe_version(secret, secret.current_version))
+        return Response(_describe_version(ctx, secret, secret.current_version))
 
     @operation("data/{path...}", delete=True)
     def delete_newest(self, ctx: Context, path: str) -> Response:
@@ -285,7 +285,7 @@ class Kv(Engine):
         number = 0 if secret is None else body.version if body.version > 0 else secret.current_version
         if secret is None or number not in secret.versions:
             raise NotFound
-        about = _describe_version(secret, number)
+        about = _describe_version(ctx, secret, number)
         if not secret.versions[number].is_readable(ctx.now_ns):
             return Response({"metadata": about, "subkeys": None}, status=404)
         data = data_of(ctx.storage, path, secret, number)
@@ -335,7 +335,7 @@ class Kv(Engine):
         if secret is None:
             raise NotFound
         read_ns = ctx.last_use_ns(reports.VERSIONED, path)
-        return Response(_describe_secret(secret) | ({"last_read_time": rfc3339(read_ns)} if read_ns else {}))
+        return Response(_describe_secret(ctx, secret) | ({"last_read_time": rfc3339(read_ns)} if read_ns else {}))
 
     @operation("metadata/{path...}", update=MetadataWrite)
     def write_metadata(self, ctx: Context, path: str, body: MetadataWrite) -> Response:
@@ -344,7 +344,7 @@ class Kv(Engine):
         sent = ctx.request.parameters()
         if _METADATA_NAMES.isdisjoint(sent):
             return Response()  # without fields nothing changes, not even the version of the metadata
-        secret = load_to_change(ctx, path) or Secret(ctx.now_ns, ctx.now_ns)
+        secret = load_to_change(ctx, path) or Secret(ctx.wall_ns, ctx.wall_ns)
         custom = body.custom_metadata if "custom_metadata" in sent else secret.custom_metadata  # null removes it
         _save_metadata(ctx, path, secret, body, custom)
         ctx.emit("kv-v2/metadata-write", f"metadata/{path}")
@@ -569,7 +569,7 @@ def _save_metadata(
     changed = msgspec.structs.replace(
         secret,
         upkeep=reports.changed_upkeep(secret.upkeep, sent),
-        updated_ns=ctx.now_ns,
+        updated_ns=ctx.wall_ns,
         custom_metadata=custom or None,
         metadata_version=secret.metadata_version + 1,
         **_given(body),
@@ -600,18 +600,18 @@ def _no_metadata(problem: str) -> InvalidRequest:
 # -- responses --
 
 
-def _describe_version(secret: Secret, number: int) -> dict[str, Any]:
+def _describe_version(ctx: Context, secret: Secret, number: int) -> dict[str, Any]:
     return {
         "created_time": rfc3339(secret.versions[number].created_ns),
         "custom_metadata": secret.custom_metadata,
-        "deletion_time": _deletion_time(secret.versions[number]),
+        "deletion_time": _deletion_time(ctx, secret.versions[number]),
         "destroyed": secret.versions[number].is_destroyed,
         "version": number,
     }
 
 
-def _deletion_time(version: Version) -> str:
-    return rfc3339(version.deletion_ns) if version.deletion_ns else ""
+def _deletion_time(ctx: Context, version: Version) -> str:
+    return rfc3339(ctx.to_wall(version.deletion_ns)) if version.deletion_ns else ""
 
 
 def _is_undeleted(ctx: Context, path: str, name: str) -> bool:
@@ -640,13 +640,13 @@ def _show_in_detail(ctx: Context, path: str, names: list[str]) -> Response:
         versions += len(secret.versions) if secret is not None else 0
         if versions > DETAILED_VERSIONS_MAX and details:
             break
-        details[name] = {} if secret is None else _describe_secret(secret)
+        details[name] = {} if secret is None else _describe_secret(ctx, secret)
     if len(details) == DETAILED_MAX or len(details) < len(names):
         ctx.warn(f"Only {len(details)} entries are listed in detail at once; continue with `after`.")
     return Response({"key_info": details, "keys": list(details)})
 
 
-def _describe_secret(secret: Secret) -> dict[str, Any]:
+def _describe_secret(ctx: Context, secret: Secret) -> dict[str, Any]:
     authors = {number: describe_author(author) for number, author in secret.authors.items()}
     return {
         "cas_required": secret.cas_required,
@@ -665,7 +665,7 @@ def _describe_secret(secret: Secret) -> dict[str, Any]:
                 "created_by": authors.get(version.created_by),
                 "created_time": rfc3339(version.created_ns),
                 "deleted_by": authors.get(version.deleted_by),
-                "deletion_time": _deletion_time(version),
+                "deletion_time": _deletion_time(ctx, version),
                 "destroyed": version.is_destroyed,
             }
             for number, version in secret.versions.items()

@@ -303,7 +303,7 @@ def _client(ctx: MountContext) -> AclClient:
 def _token_name(ctx: Context, role: str) -> str:
     configured = _config(ctx).name_bytes_max
     bytes_max = max(configured, UNIQUE_CHARACTERS) if 0 < configured < NAME_BYTES_MAX else NAME_BYTES_MAX
-    return tokens.token_name(role, ctx.token.display_name if ctx.token else "", ctx.now_ns, ctx.random, bytes_max)
+    return tokens.token_name(role, ctx.token.display_name if ctx.token else "", ctx.wall_ns, ctx.random, bytes_max)
 
 
 def _accessor_path(lease_id: str) -> str:

@@ -31,6 +31,7 @@ from conclave.engines.pki.operations.listings import ListingOperations
 from conclave.engines.pki.operations.ocsp import OcspOperations
 from conclave.engines.pki.operations.revocation import RevocationOperations
 from conclave.engines.pki.store import crl
+from conclave.engines.pki.store.catalog import catalog_of
 from conclave.sdk import JobResult, MountContext
 
 
@@ -53,6 +54,7 @@ class Pki(
     """A certificate authority for X.509 certificates."""
 
     type = "pki"
+    clock_task = "clock"
     reported = (REPORTED_ROLES, expiring.ISSUED, expiring.ISSUERS)
     unlisted = ("certs/",)
     importer = "conclave.engines.pki.importing:PkiImporter"
@@ -64,6 +66,9 @@ class Pki(
             return acme.run_task(ctx, task)
         if task == tidy.AUTOMATIC_TASK:
             tidy.start_automatically(ctx)
+            return None
+        if task == self.clock_task:
+            crl.refresh(ctx, catalog_of(ctx.storage).authorities())
             return None
         if task == tidy_runs.TASK:
             return tidy_runs.run_task(ctx)

@@ -200,7 +200,7 @@ def _add_issuer(ctx: ImportContext, catalog: Catalog, issuer_id: str, record: Re
     if not is_new:
         raise Unsupported("the mount has the same certificate under another id", "refer to that id")
     issuer.settings = structs.replace(wanted, usage=[each for each in issuer.settings.usage if each in wanted.usage])
-    issuer.revoked_ns = (revoked_ns or ctx.now_ns) if is_revoked else 0
+    issuer.revoked_ns = (revoked_ns or ctx.wall_ns) if is_revoked else 0
 
 
 def _issuer_certificate(text: str) -> Certificate:
@@ -251,7 +251,7 @@ def _add_bundle(ctx: ImportContext, catalog: Catalog, bundle: Record) -> None:
     log = ctx.source.record("config/legacyMigrationBundleLog") or Record({})
     if log.integer("migrationVersion") and log.text("hash") == sha256("".join([own, *chain]).encode()).hexdigest():
         return
-    name = f"current-{ctx.now_ns // NANOSECONDS}"  # as both servers would name them
+    name = f"current-{ctx.wall_ns // NANOSECONDS}"  # as both servers would name them
     with ctx.item("config/ca (its key)", "pki_keys"):
         private = load_private_key(first_object(bundle.text("private_key"), "private_key", "PRIVATE KEY"))
         catalog.default_key = catalog.add_key(ctx, private, name)[0].id

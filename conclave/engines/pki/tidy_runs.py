@@ -116,7 +116,7 @@ def start(ctx: MountContext, options: TidyOptions, *, is_automatic: bool = False
     last = last_run(ctx.storage)
     if last is not None and last.state is State.RUNNING:
         return False
-    Run(options, ctx.now_ns, is_automatic, last.last_automatic_ns if last else 0).save(ctx.storage)
+    Run(options, ctx.wall_ns, is_automatic, last.last_automatic_ns if last else 0).save(ctx.storage)
     ctx.schedule(TASK, ctx.now_ns)
     return True
 
@@ -124,6 +124,7 @@ def start(ctx: MountContext, options: TidyOptions, *, is_automatic: bool = False
 async def run_task(ctx: MountContext) -> Step:
     """Continue the run for a few seconds; the last step schedules the rest."""
     next_ns, pause_ns = ctx.now_ns, 0
+    started_ns = first.started_ns if (first := last_run(ctx.storage)) else 0
     while next_ns < ctx.now_ns + TASK_NS_MAX:
         await asyncio.sleep(pause_ns / NANOSECONDS)
         can_continue, now_ns, pause_ns = (await ctx.atomically(_advance)).data
@@ -133,7 +134,11 @@ async def run_task(ctx: MountContext) -> Step:
 
     def conclude(step: MountContext) -> Response:
         run = last_run(step.storage)
-        if run is not None and run.state is State.RUNNING and run.started_ns <= now_ns:
+        if (
+            run is not None
+            and run.state is State.RUNNING
+            and (run.started_ns <= step.to_wall(now_ns) or run.started_ns == started_ns)
+        ):
             step.schedule(TASK, next_ns)
         return Response()
 
@@ -149,9 +154,9 @@ def _advance(ctx: MountContext) -> Response:
     if progress is Progress.DONE:
         run.phase += 1
     if run.phase == len(PHASES):
-        run.state, run.finished_ns = State.FINISHED, ctx.now_ns
+        run.state, run.finished_ns = State.FINISHED, ctx.wall_ns
         if run.is_automatic:
-            run.last_automatic_ns = ctx.now_ns
+            run.last_automatic_ns = ctx.wall_ns
     run.save(ctx.storage)
     pause_ns = parse_duration_ns(run.options.pause_duration) if progress is Progress.MORE else 0
     return Response((progress is not Progress.WAITING, ctx.now_ns, pause_ns))

@@ -283,7 +283,7 @@ async def _put(client: HttpClient, path: str, value: Any, what: str) -> None:
 
 def _account_name(ctx: Context, template: str, role: str) -> str:
     fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role}
-    name = account_text(template, fields, ctx.now_ns, ctx.random)
+    name = account_text(template, fields, ctx.wall_ns, ctx.random)
     if name in {"", ".", ".."}:  # in a path of the API, they would name something else
         raise InvalidRequest("the username template gives an empty name, or only dots")
     return name

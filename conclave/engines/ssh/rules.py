@@ -51,7 +51,7 @@ def grant_for(ctx: MountContext, role: Role, request: CertificateRequest) -> Gra
     is_host = request.cert_type == "host"
     if not (role.allow_host_certificates if is_host else role.allow_user_certificates):
         raise InvalidRequest(f"cert_type '{request.cert_type}' is not allowed by role")
-    now = ctx.now_ns // NANOSECONDS
+    now = ctx.wall_ns // NANOSECONDS
     return Grant(
         is_host,
         _principals(ctx, role, request.valid_principals, is_host=is_host),

@@ -131,12 +131,12 @@ class Totp(Engine):
     def read_code(self, ctx: Context, name: str) -> Response:
         """Return the current code of a key."""
         codes = _key(ctx, name).codes
-        step = codes.step_at(ctx.now_ns)
+        step = codes.step_at(ctx.wall_ns)
         return Response(
             {
                 "code": codes.code(step),
                 "expire_time": (step + 1) * codes.period_seconds,
-                "generated": ctx.now_ns // NANOSECONDS,
+                "generated": ctx.wall_ns // NANOSECONDS,
                 "period": format_duration(codes.period_seconds),
             }
         )
@@ -154,9 +154,10 @@ class Totp(Engine):
         expiries = {each: expiry for each, expiry in used.expiries.items() if expiry > ctx.now_ns // NANOSECONDS}
         if code in expiries:
             raise InvalidRequest("code already used; wait until the next time period")
-        step = key.codes.matching_step(code, ctx.now_ns, key.skew)
+        step = key.codes.matching_step(code, ctx.wall_ns, key.skew)
         if step is not None:
-            expiries[code] = (step + 1 + SKEW_MAX) * key.codes.period_seconds
+            end_ns = (step + 1 + SKEW_MAX) * key.codes.period_seconds * NANOSECONDS
+            expiries[code] = -(-ctx.from_wall(end_ns) // NANOSECONDS)
             ctx.storage.put(f"used/{name}", UsedCodes(expiries))
         return Response({"valid": step is not None})
 

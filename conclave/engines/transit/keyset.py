@@ -108,7 +108,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
             return not self.is_convergent
         return self.kind.derives and (self.kind.encrypts or not self.is_convergent)
 
-    def describe(self, context: bytes = b"") -> dict[str, Any]:
+    def describe(self, ctx: Context, context: bytes = b"") -> dict[str, Any]:
         """Return the key's description for the API; for a derived key, with the public keys for a context."""
         kind = self.kind
         described: dict[str, Any] = {
@@ -142,7 +142,7 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
             described["key_size"] = self.key_size
         else:
             described["keys"] = {
-                str(number): self._describe_version(number, context) for number in self.usable_versions()
+                str(number): self._describe_version(ctx, number, context) for number in self.usable_versions()
             }
         return described
 
@@ -150,13 +150,13 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         """Return the numbers of the versions that may decrypt or verify."""
         return [number for number in sorted(self.versions) if number >= self.min_decryption_version]
 
-    def _describe_version(self, number: int, context: bytes) -> Any:
+    def _describe_version(self, ctx: Context, number: int, context: bytes) -> Any:
         version = self.versions[number]
         if self.kind.is_symmetric:
-            return version.created_ns // NANOSECONDS
+            return ctx.to_wall(version.created_ns) // NANOSECONDS
         return {
             "certificate_chain": version.certificate_chain,
-            "creation_time": rfc3339(version.created_ns),
+            "creation_time": rfc3339(ctx.to_wall(version.created_ns)),
             "hybrid_public_key": "",  # Vault shows it for every type.
             "name": self.kind.label,
             "public_key": self._shown_public(number, context),

@@ -108,7 +108,7 @@ def described(ctx: MountContext, key: Key, context: bytes = b"") -> Response:
             "This key has an auto_rotate_period from before an upgrade, which has no effect until it is set again."
         )
         key = msgspec.structs.replace(key, auto_rotate_period_seconds=0)
-    return Response(key.describe(context))
+    return Response(key.describe(ctx, context))
 
 
 def _due_ns(key: Key) -> int:

@@ -312,7 +312,9 @@ class AppRole(Engine):
         if not body.secret_id:
             raise InvalidRequest("missing secret_id")
         _, secret = _secret(ctx, _known(ctx, role_name), body.secret_id)
-        return Response() if secret is None or secret.is_expired(ctx.now_ns) else Response(_describe_secret(secret))
+        return (
+            Response() if secret is None or secret.is_expired(ctx.now_ns) else Response(_describe_secret(ctx, secret))
+        )
 
     @operation("role/{role_name}/secret-id/destroy", update=WhichSecretId, delete=WhichSecretId)
     @hints(title="Destroy a secret ID", destroys="Logins with this secret ID fail.")
@@ -333,7 +335,7 @@ class AppRole(Engine):
         secret = None if hashed is None else ctx.storage.get(_secret_path(role, hashed), SecretId)
         if secret is None or secret.is_expired(ctx.now_ns):
             raise NotFound(f'failed to find accessor entry for secret_id_accessor: "{body.secret_id_accessor}"')
-        return Response(_describe_secret(secret))
+        return Response(_describe_secret(ctx, secret))
 
     @operation("role/{role_name}/secret-id-accessor/destroy", update=WhichAccessor, delete=WhichAccessor)
     @hints(title="Destroy by accessor", destroys="Logins with this secret ID fail.")
@@ -552,8 +554,8 @@ def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSec
     lived = min(ttl, ctx.mount.max_lease_ttl_seconds)
     secret = SecretId(
         accessor=new_uuid(ctx.random),
-        created_ns=ctx.now_ns,
-        updated_ns=ctx.now_ns,
+        created_ns=ctx.wall_ns,
+        updated_ns=ctx.wall_ns,
         expires_ns=ctx.now_ns + lived * NANOSECONDS if lived else 0,
         ttl_seconds=ttl,
         uses_left=uses,
@@ -628,7 +630,7 @@ def _use(ctx: Context, role: Role, text: str) -> SecretId:
     if secret.uses_left == 1:
         _remove(ctx.storage, role.key, hashed)
     elif secret.uses_left:
-        used = msgspec.structs.replace(secret, uses_left=secret.uses_left - 1, updated_ns=ctx.now_ns)
+        used = msgspec.structs.replace(secret, uses_left=secret.uses_left - 1, updated_ns=ctx.wall_ns)
         ctx.storage.put(_secret_path(role, hashed), used)
     return secret
 
@@ -649,11 +651,11 @@ def _remove(storage: Storage, role_key: str, hashed: str) -> None:
         storage.delete(f"accessor/{role_key}/{secret.accessor}")
 
 
-def _describe_secret(secret: SecretId) -> dict[str, Any]:
+def _describe_secret(ctx: Context, secret: SecretId) -> dict[str, Any]:
     return {
         "cidr_list": secret.bound_cidrs,
         "creation_time": rfc3339(secret.created_ns),
-        "expiration_time": rfc3339(secret.expires_ns) if secret.expires_ns else "0001-01-01T00:00:00Z",
+        "expiration_time": rfc3339(ctx.to_wall(secret.expires_ns)) if secret.expires_ns else "0001-01-01T00:00:00Z",
         "last_updated_time": rfc3339(secret.updated_ns),
         "metadata": secret.metadata,
         "secret_id_accessor": secret.accessor,

@@ -241,7 +241,7 @@ async def _identity(ctx: MountContext, account: Account, audience: str, text: st
     try:
         claims = await provider.verified(read_token(text), ["RS256"])
         check_audience(claims, [audience])
-        check_times(claims, Leeways(), ctx.now_ns / NANOSECONDS)
+        check_times(claims, Leeways(), ctx.wall_ns / NANOSECONDS)
         identity = identity_in(claims)
     except BadToken as error:
         raise PermissionDenied(str(error)) from None

@@ -232,7 +232,7 @@ async def _match(ctx: MountContext, wanted: str) -> _Match:
     Raises:
         InvalidRequest: there is no such role.
     """
-    now = datetime.fromtimestamp(ctx.now_ns / 1e9, UTC)
+    now = datetime.fromtimestamp(ctx.wall_ns / 1e9, UTC)
     presented = chains.presented(ctx.request.client_certificates, now)
     rejection = _UNTRUSTED
     for name in [wanted] if wanted else ctx.storage.list("cert"):

@@ -150,7 +150,7 @@ def schedule_refresh(step: MountContext, path: str, found: RevocationList) -> No
     if not found.url:
         step.unschedule(path)
         return
-    left_seconds = found.expires_seconds - step.now_ns // NANOSECONDS
+    left_seconds = found.expires_seconds - step.wall_ns // NANOSECONDS
     pause_seconds = min(max(left_seconds, REFRESH_SECONDS_MIN), REFRESH_SECONDS_MAX)
     step.schedule(path, step.now_ns + pause_seconds * NANOSECONDS, target=path)
 

@@ -95,7 +95,7 @@ async def proven(ctx: MountContext, google: Google, text: str, role_name: str, r
     try:
         token = read_token(text)
         claims, key_id = token.unproven_claims, token.header.kid or ""
-        account = _checked_subject(claims, role_name, role, ctx.now_ns / NANOSECONDS)
+        account = _checked_subject(claims, role_name, role, ctx.wall_ns / NANOSECONDS)
         is_from_google = role.type == GCE or claims.get("iss") in ISSUERS
         if is_from_google:
             pem = await ctx.resource("keys", google.access, _GoogleKeys).find(google, key_id, ctx.now_ns)

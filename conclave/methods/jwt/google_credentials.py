@@ -115,7 +115,7 @@ class AccessTokens:
             return self._token
 
     async def _new(self, ctx: MountContext) -> str:
-        config, now_seconds = self._config, ctx.now_ns // NANOSECONDS
+        config, now_seconds = self._config, ctx.wall_ns // NANOSECONDS
         if config.gsuite_service_account:
             return await self._exchanged(*await ctx.call(partial(_signed_assertion, config, now_seconds)))
         if not config.impersonate_principal:

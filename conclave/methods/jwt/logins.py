@@ -92,7 +92,7 @@ async def _login_with_new_key(
 
 def _check_token(attempt: Attempt, claims: Claims) -> None:
     try:
-        _check_claims(claims, attempt.config, attempt.role, attempt.ctx.now_ns / NANOSECONDS)
+        _check_claims(claims, attempt.config, attempt.role, attempt.ctx.wall_ns / NANOSECONDS)
     except BadToken as error:
         raise _rejected(error) from None
 
@@ -140,7 +140,7 @@ async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned)
         raise InvalidRequest("the identity provider is not the bound issuer")
     try:
         algorithm, claims = await proven_id_token(ctx, config, id_token)
-        browser.check_id_token(claims, config, role, begun, issuer, ctx.now_ns / NANOSECONDS)
+        browser.check_id_token(claims, config, role, begun, issuer, ctx.wall_ns / NANOSECONDS)
         browser.check_hashes(claims, algorithm, at_hash=access_token, c_hash=returned.code)
     except BadToken as error:
         raise InvalidRequest(f"id_token failed verification: {error}") from None

@@ -211,7 +211,7 @@ class Kubernetes(RoleMethod):
             raise InvalidRequest(f'invalid role name "{body.role[:200]}"')
         config = _configured(ctx)
         check_origin(ctx, role.parameters)
-        claims = _claims(ctx, config, role, text, ctx.now_ns / 1e9)
+        claims = _claims(ctx, config, role, text, ctx.wall_ns / 1e9)
         account = account_of(claims)
         reviewer = await _reviewer(ctx, config, text)
         try:

@@ -281,7 +281,12 @@ class TokenMethod(Engine):
         keys = ctx.view.area(AREA_TOKENS).get(BATCH_KEYS, BatchKeys)
         if keys is None:
             raise NotFound
-        return Response({"import_time": rfc3339(keys.imported_ns), "expire_time": rfc3339(keys.expires_ns)})
+        return Response(
+            {
+                "import_time": rfc3339(ctx.to_wall(keys.imported_ns)),
+                "expire_time": rfc3339(ctx.to_wall(keys.expires_ns)),
+            }
+        )
 
     @operation(BATCH_KEYS, delete=True, sudo=True)
     def delete_imported_keys(self, ctx: RequestContext) -> Response:
@@ -595,11 +600,11 @@ def _display_name(wanted: str) -> str:
 def _describe(ctx: RequestContext, record: TokenRecord, text: str) -> Response:
     data: dict[str, Any] = {
         "accessor": record.accessor,
-        "creation_time": record.created_ns // NANOSECONDS,
+        "creation_time": ctx.to_wall(record.created_ns) // NANOSECONDS,
         "creation_ttl": record.ttl_seconds,
         "display_name": record.display_name,
         "entity_id": record.entity_id,
-        "expire_time": rfc3339(record.expires_ns) if record.expires_ns else None,
+        "expire_time": rfc3339(ctx.to_wall(record.expires_ns)) if record.expires_ns else None,
         "explicit_max_ttl": record.explicit_max_ttl_seconds,
         "id": text,
         "meta": record.meta,
@@ -611,11 +616,11 @@ def _describe(ctx: RequestContext, record: TokenRecord, text: str) -> Response:
         "type": record.type,
     }
     if record.path != FIRST_ROOT_PATH:
-        data["issue_time"] = rfc3339(record.created_ns)
+        data["issue_time"] = rfc3339(ctx.to_wall(record.created_ns))
         data["renewable"] = record.is_renewable
     if record.renewed_ns:
-        data["last_renewal"] = rfc3339(record.renewed_ns)
-        data["last_renewal_time"] = record.renewed_ns // NANOSECONDS
+        data["last_renewal"] = rfc3339(ctx.to_wall(record.renewed_ns))
+        data["last_renewal_time"] = ctx.to_wall(record.renewed_ns) // NANOSECONDS
     if record.period_seconds:
         data["period"] = record.period_seconds
     if record.role:

@@ -27,6 +27,8 @@ class Engine:
     """What every member of the cluster needs before it can be mounted."""
     swept: ClassVar[str] = ""
     """A directory of its storage ("secret/") with records that expire; empty for none."""
+    clock_task: ClassVar[str] = ""
+    """A task that is scheduled in each mount after the wall clock was set; empty for none."""
     searchable: ClassVar[Searchable | None] = None
     """How `sys/search` finds its secrets; None if it does not. It then implements `summarize`."""
     reported: ClassVar[tuple[Reported, ...]] = ()

@@ -12,6 +12,7 @@ from conclave.cluster.features import Feature
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.engine.responses import Response
 from conclave.sdk.engine.storage import Storage
+from conclave.sdk.engine.times import Times
 from conclave.sdk.jwt import PublicKey
 from conclave.sdk.messages import Lease, Request
 
@@ -65,7 +66,7 @@ class HeldLease(Struct, frozen=True):
         return msgspec.msgpack.decode(self.data, type=as_type)
 
 
-class Context(Protocol):
+class Context(Times, Protocol):
     """The complete interface of an operation; tests can pass a fake, and need no server."""
 
     @property
@@ -83,10 +84,6 @@ class Context(Protocol):
     @property
     def token(self) -> TokenView | None:
         """The client's token; None in an unauthenticated operation."""
-
-    @property
-    def now_ns(self) -> int:
-        """Nanoseconds since 1970; never goes back, even after a failover."""
 
     @property
     def cluster_version(self) -> int:

@@ -32,7 +32,7 @@ class Facts(Struct, frozen=True):
 
     Attributes:
         rotation_due_ns: when it should have a new value.
-        deleted_ns: when its current data becomes or became unreadable. From then on, it is not reported.
+        deleted_ns: the cluster's time from which its current data is unreadable, and it is not reported.
         has_data: whether data has ever been written.
     """
 

@@ -8,7 +8,8 @@ Rules it enforces:
   its seal was opened. Incomplete files have other names.
 * The newest files are kept, as many as the schedule says; an old one is removed only after a new one was verified.
 * The names of the existing files determine when the next one is due, so a restart neither skips nor repeats one.
-* Nothing is saved while this node is sealed. Failures are logged, and retried soon.
+* A file with a date in the future proves that a clock is or was wrong, but not which. It neither counts nor is removed.
+* Nothing is saved while this node is sealed. Failures are logged, shown in its health, and retried soon.
 * The log and the state may share the disk, so a snapshot is written only while enough space remains for them. An incomplete
   file is removed at once, and again at the start of the node.
 
@@ -27,9 +28,10 @@ from typing import IO, TYPE_CHECKING, Final
 from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError
+from conclave.cluster.health import Check
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.environment import sync_directory
-from conclave.storage.errors import StorageError
+from conclave.storage.errors import Corrupt, StorageError, is_corruption
 from conclave.system.backup.snapshots import CORRUPT_HERE, DISK_RESERVE_BYTES, Snapshots
 
 if TYPE_CHECKING:
@@ -46,6 +48,7 @@ RESERVED_PART: Final = 0.25
 SPACE_CHECK_BYTES: Final = 1 << 20
 """Number of bytes written between two checks of the free space."""
 NAME_FORMAT: Final = "conclave-%Y%m%dT%H%M%SZ.snap"
+FAILING: Final = "the last scheduled snapshot has failed; the log of this node has the reason"
 _PATTERN: Final = "conclave-*Z.snap"
 _UNFINISHED: Final = ".unfinished.snap"
 
@@ -66,6 +69,10 @@ class NoSpace(OSError):
     """The disk does not have enough space for another snapshot."""
 
 
+class DamagedFile(Corrupt):
+    """A written snapshot fails its verification. Its disk may be at fault, so the state does not count as corrupt."""
+
+
 class ScheduledSnapshots:
     """The scheduled snapshots of one node.
 
@@ -80,12 +87,13 @@ class ScheduledSnapshots:
         vault: "Vault",
         snapshots: Snapshots,
         schedule: Schedule,
-        utc_now: Callable[[], dt.datetime] = lambda: dt.datetime.now(dt.UTC),
+        utc_now: Callable[[], dt.datetime] | None = None,
     ) -> None:
         self._vault = vault
         self._snapshots = snapshots
         self._schedule = schedule
-        self._utc_now = utc_now
+        self._utc_now = utc_now or (lambda: dt.datetime.fromtimestamp(vault.store.wall_ns() / 1e9, dt.UTC))
+        self._saved_seconds = vault.store.monotonic_seconds()  # of the last file, or the start
 
     def start(self) -> None:
         """Start; it stops with the core.
@@ -108,29 +116,34 @@ class ScheduledSnapshots:
                 await self._save_if_due()
             except (RequestError, ClusterError, StorageError, OSError) as error:
                 log.error("scheduled snapshot failed", extra={"reason": str(error)})  # noqa: TRY400  (its text says it)
+                if is_corruption(error) and not isinstance(error, DamagedFile):
+                    self._vault.store.note_corruption(error)
                 has_failed = True
             except Exception:  # the edge of the loop: one failure must not end all backups
                 log.exception("scheduled snapshot failed")
                 has_failed = True
             self._snapshots.report(is_failing=has_failed)
+            self._vault.health.report(Check.SNAPSHOTS, FAILING if has_failed else "")
             await asyncio.sleep(RETRY_SECONDS if has_failed else LOOK_SECONDS)
 
     async def _save_if_due(self) -> None:
         if self._vault.is_sealed:
             return
-        in_thread = self._vault.store.in_thread
-        newest = await in_thread(self._newest)
+        now = self._utc_now()
+        newest = await self._vault.store.in_thread(lambda: self._newest(now))
         self._snapshots.report(scheduled_seconds=int(newest.timestamp()) if newest else 0)
-        if self._vault.scrubber.rounds and await in_thread(self.is_due):
+        if self._vault.scrubber.rounds and self._is_due(now, newest):
             await self.save()
 
     def is_due(self) -> bool:
         """Tell whether the newest file is older than the interval, or missing."""
-        newest = self._newest()
-        if newest is None:
-            return True
-        age_seconds = (self._utc_now() - newest).total_seconds()
-        return not 0 <= age_seconds < self._schedule.interval_seconds  # a date in the future comes from a wrong clock
+        now = self._utc_now()
+        return self._is_due(now, self._newest(now))
+
+    def _is_due(self, now: dt.datetime, newest: dt.datetime | None) -> bool:
+        # A clock that passes the dates of existing files would otherwise never find the newest one old enough.
+        waited_seconds = self._vault.store.monotonic_seconds() - self._saved_seconds
+        return newest is None or max((now - newest).total_seconds(), waited_seconds) >= self._schedule.interval_seconds
 
     async def save(self) -> Path:
         """Save a snapshot, verify it, and remove old ones; return its path.
@@ -157,15 +170,22 @@ class ScheduledSnapshots:
                     unchecked_bytes = 0
                     await in_thread(lambda: require_space(directory))
             await in_thread(lambda: _sync(file))
-            count = await self._snapshots.check(file)
+            count = await self._check(file)
             if self._vault.store.is_corrupt:
                 raise Unavailable(CORRUPT_HERE)
             size_bytes = await in_thread(lambda: self._publish(unfinished, final))
         finally:
             self._vault.store.in_thread_later(opened.close)
             saved.close()
+        self._saved_seconds = self._vault.store.monotonic_seconds()
         log.info("saved a scheduled snapshot", extra={"file": final.name, "size_bytes": size_bytes, "records": count})
         return final
+
+    async def _check(self, file: IO[bytes]) -> int:
+        try:
+            return await self._snapshots.check(file)
+        except Corrupt as error:
+            raise DamagedFile(str(error)) from error
 
     def _require_space_for_another(self) -> None:
         """Check that there is enough space for a file like the newest one.
@@ -176,8 +196,9 @@ class ScheduledSnapshots:
         names = self._names()
         require_space(self._schedule.directory, (self._schedule.directory / names[-1]).stat().st_size if names else 0)
 
-    def _newest(self) -> dt.datetime | None:
-        names = self._names()
+    def _newest(self, now: dt.datetime) -> dt.datetime | None:
+        latest = now.strftime(NAME_FORMAT)
+        names = [name for name in self._names() if name <= latest]
         return dt.datetime.strptime(names[-1], NAME_FORMAT).replace(tzinfo=dt.UTC) if names else None
 
     def _names(self) -> list[str]:
@@ -187,7 +208,11 @@ class ScheduledSnapshots:
     def _publish(self, unfinished: Path, final: Path) -> int:
         unfinished.rename(final)
         sync_directory(final.parent)
-        for name in self._names()[: -self._schedule.retain_count]:
+        names = self._names()
+        count = names.index(final.name) + 1
+        if future := names[count:]:
+            log.warning("snapshots with a date in the future are kept", extra={"count": len(future), "file": future[0]})
+        for name in names[:count][: -self._schedule.retain_count]:
             (final.parent / name).unlink(missing_ok=True)
         return final.stat().st_size
 

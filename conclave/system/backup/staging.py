@@ -70,6 +70,7 @@ class Staging:
         self._store = store
         self._in_flight_max = in_flight_max
         self._freeze = freeze
+        self.time_ns: Callable[[], int] = lambda: 0  # of the new state, once it is staged
         self.before_swap: Callable[[], None] = lambda: None
         self._in_flight: deque[asyncio.Future[ProposalResult]] = deque()
         self._count = 0
@@ -107,7 +108,7 @@ class Staging:
 
     async def _swap(self) -> None:
         future: asyncio.Future[ProposalResult] = asyncio.get_running_loop().create_future()
-        index = self._store.swap(self._freeze, self._count, _setter(future))
+        index = self._store.swap(self._freeze, self._count, _setter(future), self.time_ns())
         result = await future
         if result is ProposalResult.UNKNOWN:
             raise Unavailable(UNKNOWN_OUTCOME)

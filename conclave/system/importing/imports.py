@@ -29,6 +29,7 @@ from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.importing.context import AuditRules, Import
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
+from conclave.core.state.clock import SLEWED_NS_MAX
 from conclave.core.state.router_cache import new_router
 from conclave.core.state.view import StateView
 from conclave.formats import import_stream
@@ -64,6 +65,7 @@ MALFORMED: Final = "the body is not a stream of `conclave operator import`; noth
 INCOMPLETE: Final = "the stream of the import is incomplete; nothing has changed"
 OTHER_VERSION: Final = "the command and the server have different versions; import with the server's program"
 NO_SPACE: Final = "there is no space on this node's disk for the import; nothing has changed"
+SHIFTED: Final = "this cluster has run with wrong clocks, which would falsify imported lifetimes; import into a new one"
 FAILED: Final = "the import failed with an internal error, which the active node has logged; nothing has changed"
 
 
@@ -106,6 +108,8 @@ class ImportJob:
             InternalError: an importer has a bug; nothing has changed.
             Unavailable: a restore is in progress, or this node is no longer active; the message tells the outcome.
         """
+        if abs(self._vault.store.ahead_ns) > SLEWED_NS_MAX:
+            raise InvalidRequest(SHIFTED)
         unsubscribe = self._vault.subscribe(Event.STANDBY, self._interrupt)
         try:
             async with self._interruption:
@@ -181,6 +185,7 @@ class ImportJob:
             scratch,
             Barrier(barrier.keyring),  # with caches of its own, for the thread
             now_ns=vault.store.now_ns(),
+            ahead_ns=vault.store.ahead_ns,
             random=os.urandom,
             limits=pipeline.limits,
             engines=pipeline.engines,

@@ -39,7 +39,7 @@ def read_marker(view: StateView) -> Marker | None:
 
 def write_marker(view: StateView, cluster_id: str, index: int, report: Mapping[str, Any]) -> None:
     kept = msgspec.json.encode(shortened(report, KEPT_REPORT_BYTES_MAX))
-    view.area(AREA_CLUSTER).put(_NAME, Marker(cluster_id, index, view.now_ns, kept))
+    view.area(AREA_CLUSTER).put(_NAME, Marker(cluster_id, index, view.wall_ns, kept))
 
 
 def require_first_import(view: StateView) -> None:

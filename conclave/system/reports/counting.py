@@ -40,7 +40,7 @@ async def count(vault: Vault, settings: ReportSettings) -> dict[str, int]:
     root = vault.view(vault.serving_keys(), vault.store.reading())
     kinds, acl = settings.knowable(frozenset(Kind)), Acl.compile([ROOT_POLICY])
     criteria = Criteria(
-        kinds, root.now_ns, settings.recording_since_ns, settings.unused_for_seconds, settings.expires_within_seconds
+        kinds, root.wall_ns, settings.recording_since_ns, settings.unused_for_seconds, settings.expires_within_seconds
     )
     counts: Counter[Kind] = Counter()
 

@@ -14,6 +14,7 @@ from conclave.core.uses.times import UseTimes
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine.reports import Expiring, Facts
+from conclave.sdk.engine.times import Times
 from conclave.system.reports.settings import Kind
 
 
@@ -97,10 +98,12 @@ def of_certificate(criteria: Criteria, place: Place, certificate: Expiring) -> F
     return Finding(Kind.EXPIRING_CERTIFICATE, *place, certificate.common_name, due_time=due, detail=detail)
 
 
-def of_root_token(place: Place, token: TokenRecord) -> Finding:
+def of_root_token(place: Place, token: TokenRecord, times: Times) -> Finding:
     """Return the finding about a valid root token."""
-    due = shown(token.expires_ns)
-    detail = f"created at {shown(token.created_ns)}; " + (f"expires at {due}" if due else "never expires")
+    due = shown(times.to_wall(token.expires_ns))
+    detail = f"created at {shown(times.to_wall(token.created_ns))}; " + (
+        f"expires at {due}" if due else "never expires"
+    )
     return Finding(Kind.ROOT_TOKEN, *place, token.display_name, due_time=due, detail=detail)
 
 

@@ -97,7 +97,7 @@ class ReportOperations(Engine):
             _warn_of_recording(ctx, settings)
         criteria = Criteria(
             settings.knowable(kinds),
-            ctx.now_ns,
+            ctx.wall_ns,
             settings.recording_since_ns,
             settings.unused_for_seconds,
             settings.expires_within_seconds,
@@ -142,7 +142,7 @@ class ReportOperations(Engine):
         del durations["record_reads"]
         settings = _changed(read_settings(ctx.view), **durations)
         if body.record_reads is not None:
-            since_ns = (settings.recording_since_ns or ctx.now_ns) if body.record_reads else 0
+            since_ns = (settings.recording_since_ns or ctx.wall_ns) if body.record_reads else 0
             settings = structs.replace(settings, recording_since_ns=since_ns)
         write_settings(ctx.view, settings)
         return Response()
@@ -167,7 +167,7 @@ def _warn_of_recording(ctx: RequestContext, settings: ReportSettings) -> None:
     """Say why an empty list of unused objects would prove nothing."""
     if not settings.recording_since_ns:
         ctx.warn(NOT_RECORDED)
-    elif ctx.now_ns - settings.recording_since_ns < settings.unused_for_seconds * NANOSECONDS:
+    elif ctx.wall_ns - settings.recording_since_ns < settings.unused_for_seconds * NANOSECONDS:
         days, rest = divmod(settings.unused_for_seconds, DAY_SECONDS)
         period = format_short(settings.unused_for_seconds) if rest else f"{days}d"
         ctx.warn(

@@ -9,6 +9,8 @@ from functools import partial
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.local_node import LocalNode
 from conclave.core.policy.acl import Acl
@@ -120,7 +122,7 @@ class Survey:
             return
         storage = self._view.mount_storage(mount.uuid)
         for name in paths_from(storage, stored.directories, start, prefix, lambda each: not visibility.hides(each)):
-            facts = None if name is None else _visible_facts(storage, stored, name, visibility, self._criteria.now_ns)
+            facts = None if name is None else _visible_facts(storage, stored, name, visibility, self._view)
             yield None if name is None or facts is None else self._examine(mount, stored, name, facts)
 
     def _examine(self, mount: Mount, stored: Stored, name: str, facts: Facts) -> Examined:
@@ -159,7 +161,7 @@ class Survey:
             token = tokens.lookup_accessor(storage, accessor, view.now_ns)
             fields = {"accessor": accessor}.copy
             if token and token.is_root and may(f"{TOKEN_PATH}lookup-accessor", Operation.UPDATE, parameters=fields):
-                yield Examined(base + name, [findings.of_root_token(Place(base + accessor, TOKEN_PATH), token)])
+                yield Examined(base + name, [findings.of_root_token(Place(base + accessor, TOKEN_PATH), token, view)])
             else:
                 yield Examined(base + name, ())
 
@@ -169,7 +171,9 @@ def _kinds_of(stored: Stored) -> frozenset[Kind]:
     return unused if stored.describe is None else unused | _DEADLINE_KINDS
 
 
-def _visible_facts(storage: Records, stored: Stored, name: str, visibility: Visibility, now_ns: int) -> Facts | None:
+def _visible_facts(
+    storage: Records, stored: Stored, name: str, visibility: Visibility, view: StateView
+) -> Facts | None:
     """Return the facts about an object that the token may see; None if it may not know the object."""
     access = visibility.access(name)
     if access.with_data is Detail.NOTHING:
@@ -178,9 +182,11 @@ def _visible_facts(storage: Records, stored: Stored, name: str, visibility: Visi
     if stored.describe is None or record is None:
         return _NO_FACTS if any(storage.exists(each + name) for each in stored.directories) else None
     facts = stored.describe(record)
+    if facts.deleted_ns:
+        facts = structs.replace(facts, deleted_ns=view.to_wall(facts.deleted_ns))
     detail = access.with_data if facts.has_data else access.without_data
     if detail is Detail.NAME:  # only what decides whether it is unused
-        is_deleted = 0 < facts.deleted_ns <= now_ns
+        is_deleted = 0 < facts.deleted_ns <= view.wall_ns
         return Facts(facts.created_ns, has_data=facts.has_data and not is_deleted)
     return None if detail is Detail.NOTHING else facts
 

@@ -93,7 +93,7 @@ class ActivityOperations(Engine):
     @operation("internal/counters/activity", read=Period, writes=True)
     async def report_activity(self, ctx: RequestContext, body: Period) -> Response:
         """Count the distinct clients of some months, in this namespace and those below it."""
-        now = month_of(ctx.now_ns)
+        now = month_of(ctx.wall_ns)
         kept = range(now - activity.read_config(ctx.view).retention_months, now + 1)
         area = ctx.view.root.area(AREA_ACTIVITY)
         recorded = [month for month in kept if area.exists(f"{MONTHS}{month_name(month)}/")]
@@ -116,7 +116,7 @@ class ActivityOperations(Engine):
     @operation("internal/counters/activity/monthly", read=True, writes=True)
     async def report_month(self, ctx: RequestContext) -> Response:
         """Count the distinct clients of the current month, in this namespace and those below it."""
-        total, months = await _count(ctx, [month_of(ctx.now_ns)])
+        total, months = await _count(ctx, [month_of(ctx.wall_ns)])
         return Response({**_counts(total), "by_namespace": _by_namespace(total), "months": months})
 
 

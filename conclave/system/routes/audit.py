@@ -112,13 +112,13 @@ class AuditOperations(Engine):
         subject = Subject(Request(ctx.request.id, Operation.UPDATE, broker.TEST_PATH), Operation.UPDATE)
         forbidden = self.lifecycle.vault.audit_broker.forbidden
         write = run.write if run else None
-        await asyncio.to_thread(broker.probe, device, subject, forbidden, ctx.now_ns, write)  # a collector may be slow
+        await asyncio.to_thread(broker.probe, device, subject, forbidden, ctx.wall_ns, write)  # a collector may be slow
 
         def put(step: Context) -> Response:
             if ignored:
                 step.warn(f"options without effect: {', '.join(ignored)}")
             _table(core_context(step)).put(device)
-            if run is not None and (checkpoint := run.checkpoint(step.now_ns)):
+            if run is not None and (checkpoint := run.checkpoint(step.wall_ns)):
                 _checkpoints(core_context(step)).advance(checkpoint)
             return Response()
 

@@ -78,7 +78,7 @@ class BillingOperations(Engine):
         """Count the secrets, roles and TOTP keys of all unsealed namespaces."""
         if not all(_MONTH.fullmatch(given) for given in (body.start_month, body.end_month) if given):
             raise InvalidRequest("start_month and end_month have the form YYYY-MM")
-        month = month_name(month_of(ctx.now_ns))
+        month = month_name(month_of(ctx.wall_ns))
         if not body.start_month <= month <= (body.end_month or month):
             return Response({"months": []})
         counts: dict[str, Counter[str]] = {}
@@ -91,7 +91,7 @@ class BillingOperations(Engine):
                     context = self.lifecycle.vault.jobs.context(mount, view)
                     counts[listing.metric][listing.type] += await _count(context, listing, listing.path)
         metrics = [_describe(name, by_type) for name, by_type in counts.items()]
-        return Response({"months": [{"month": month, "updated_at": rfc3339(ctx.now_ns), "usage_metrics": metrics}]})
+        return Response({"months": [{"month": month, "updated_at": rfc3339(ctx.wall_ns), "usage_metrics": metrics}]})
 
 
 async def _count(context: RequestContext, listing: _Listing, path: str) -> int:

@@ -74,6 +74,7 @@ class ExplainOperations(Engine):
             requested,
             filled.get,
             ctx.now_ns,
+            ctx.ahead_ns,
             declared is not None and declared.sudo,
             body.parameters or {},
             declared is not None and declared.is_granted,
@@ -92,7 +93,7 @@ class ExplainOperations(Engine):
         if len(path) > SURVEYED_PATH_CHARACTERS_MAX:
             raise InvalidRequest(f"the path has more than {SURVEYED_PATH_CHARACTERS_MAX} characters")
         declared = self._declaration(ctx, path, requested)
-        query = Query((), path, requested, now_ns=ctx.now_ns)
+        query = Query((), path, requested, now_ns=ctx.now_ns, ahead_ns=ctx.ahead_ns)
         if declared is not None:
             query = msgspec.structs.replace(query, sudo_needed=declared.sudo, is_granted=declared.is_granted)
         if declared is not None and (declared.is_granted or not declared.authenticated):

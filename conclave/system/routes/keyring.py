@@ -40,12 +40,11 @@ class KeyringOperations(Engine):
     @hints(title="Encryption key status", is_viewable=True)
     def key_status(self, ctx: RequestContext) -> Response:
         """Show the term of the encryption key, its time of installation, and the number of encryptions."""
-        del ctx
         barrier = self._keys().barrier
         active = barrier.keyring.active
         data: dict[str, Any] = {
             "term": active,
-            "install_time": rfc3339(barrier.keyring.terms[active].install_time_ns),
+            "install_time": rfc3339(ctx.to_wall(barrier.keyring.terms[active].install_time_ns)),
             "encryptions": barrier.encryption_count,
         }
         return Response(data, is_doubled=True)

@@ -246,10 +246,10 @@ def _irrevocable(ctx: RequestContext, body: Count) -> list[Job]:
 
 def _describe(ctx: RequestContext, lease: LeaseRecord) -> dict[str, Any]:
     described = {
-        "expire_time": rfc3339(lease.expires_ns) if lease.expires_ns else None,
+        "expire_time": rfc3339(ctx.to_wall(lease.expires_ns)) if lease.expires_ns else None,
         "id": lease.id,
-        "issue_time": rfc3339(lease.issued_ns),
-        "last_renewal": rfc3339(lease.renewed_ns) if lease.renewed_ns else None,
+        "issue_time": rfc3339(ctx.to_wall(lease.issued_ns)),
+        "last_renewal": rfc3339(ctx.to_wall(lease.renewed_ns)) if lease.renewed_ns else None,
         "path": lease.path,
         "renewable": lease.is_renewable and not lease.is_revoking,
         "ttl": lease.ttl_left_seconds(ctx.now_ns),

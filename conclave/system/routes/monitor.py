@@ -121,7 +121,7 @@ class MonitorOperations(Engine):
                 "client_remote_address": _address(each.request),
                 "request_method": each.method,
                 "request_path": f"/v1/{each.request.namespace}{each.request.path}",
-                "start_time": rfc3339(ctx.now_ns - int(each.seconds * NANOSECONDS)),
+                "start_time": rfc3339(ctx.wall_ns - int(each.seconds * NANOSECONDS)),
             }
             for each in rules.in_flight()
         }

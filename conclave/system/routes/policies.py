@@ -143,7 +143,7 @@ class PolicyOperations(Engine):
         if body.check not in ("", "all", "paths"):
             raise InvalidRequest('check must be "all" or "paths"')
         stored = _read(ctx, name)
-        described = _describe(stored, "policy")
+        described = _describe(ctx, stored, "policy")
         if body.check:  # not part of a write, for which clients expect status 204
             below = partial(_below, ctx.view)
             findings = warnings_for(stored.parsed, ctx.view.router, below, needs_mounts=body.check == "all")
@@ -177,7 +177,13 @@ class PolicyOperations(Engine):
     def _write(ctx: RequestContext, name: str, text: str, body: PolicyWrite | PolicyPatch, expires_ns: int) -> None:
         """Create or replace a policy, if every member of the cluster can read it."""
         written = _store(ctx).write(
-            name, text, ctx.now_ns, cas=body.cas, cas_required=body.cas_required, expires_ns=expires_ns
+            name,
+            text,
+            ctx.now_ns,
+            ahead_ns=ctx.ahead_ns,
+            cas=body.cas,
+            cas_required=body.cas_required,
+            expires_ns=expires_ns,
         )
         if (expires_ns or not is_read_by_earlier_versions(written.parsed, written.text)) and not ctx.supports(
             Feature.POLICY_EXTENSIONS
@@ -202,7 +208,7 @@ class PolicyOperations(Engine):
     @operation("policy/{name...}", read=True)
     def read_legacy(self, ctx: RequestContext, name: str) -> Response:
         """Show a policy; its document is in the field `rules`."""
-        return Response(_describe(_read(ctx, name), "rules"), is_doubled=True)
+        return Response(_describe(ctx, _read(ctx, name), "rules"), is_doubled=True)
 
     @operation("policy/{name...}", update=LegacyPolicyWrite)
     def write_legacy(self, ctx: RequestContext, name: str, body: LegacyPolicyWrite) -> Response:
@@ -311,9 +317,9 @@ async def _list(ctx: RequestContext, prefix: str, show: Callable[[list[str]], Re
 
 
 async def _list_in_detail(ctx: RequestContext, prefix: str) -> Response:
-    found = {stored.name: _describe(stored, "policy") async for stored in _existing(ctx, prefix)}
+    found = {stored.name: _describe(ctx, stored, "policy") async for stored in _existing(ctx, prefix)}
     if not ctx.view.namespace.id:
-        found |= {ROOT: _describe(_read(ctx, ROOT), "policy")}  # as measured, regardless of the prefix
+        found |= {ROOT: _describe(ctx, _read(ctx, ROOT), "policy")}  # as measured, regardless of the prefix
     return Response({"keys": list(found), "key_info": found})
 
 
@@ -328,12 +334,12 @@ def _expiry_of(ctx: RequestContext, body: PolicyWrite | PolicyPatch) -> int:
     if body.ttl is not None:
         return ctx.now_ns + body.ttl * NANOSECONDS
     try:
-        return parse_time_ns(body.expiration) if body.expiration else 0
+        return ctx.from_wall(parse_time_ns(body.expiration)) if body.expiration else 0
     except ValueError as error:
         raise InvalidRequest(f'error converting input for field "expiration": {error}') from None
 
 
-def _describe(stored: StoredPolicy, text_key: str) -> dict[str, Any]:
+def _describe(ctx: RequestContext, stored: StoredPolicy, text_key: str) -> dict[str, Any]:
     described = {
         "allow_slashes_in_identity_templates": False,
         "allow_wildcards_in_identity_templates": False,
@@ -343,7 +349,7 @@ def _describe(stored: StoredPolicy, text_key: str) -> dict[str, Any]:
         "version": stored.version,
     }
     if stored.expires_ns:
-        described["expiration"] = rfc3339(stored.expires_ns)
+        described["expiration"] = rfc3339(ctx.to_wall(stored.expires_ns))
     if stored.modified_ns:
         described["modified"] = rfc3339(stored.modified_ns)
     return described

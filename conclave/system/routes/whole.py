@@ -8,6 +8,7 @@ from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.audit import AuditOperations
 from conclave.system.routes.billing import BillingOperations
 from conclave.system.routes.ceremonies import CeremonyOperations
+from conclave.system.routes.clock import ClockOperations
 from conclave.system.routes.configuration import ConfigurationOperations
 from conclave.system.routes.explanations import ExplainOperations
 from conclave.system.routes.imports import ImportOperations
@@ -34,6 +35,7 @@ from conclave.system.webhooks.operations import WebhookOperations
 class System(
     BasicSystem,
     KeyringOperations,
+    ClockOperations,
     ExplainOperations,
     PolicyCheckOperations,
     LeaseOperations,

@@ -43,12 +43,17 @@ class Message(Struct, frozen=True):
 
 def event_message(view: StateView, cursor: Cursor, event: Event, id_prefix: str = "") -> Message:
     """Return the message for an event in the namespace of `view`."""
-    return Message(f"{id_prefix}{cursor}", to_json(cursor, view.namespace.path, event, source_of(view.root)))
+    return Message(
+        f"{id_prefix}{cursor}", to_json(cursor, view.namespace.path, event, source_of(view.root), view.ahead_ns)
+    )
 
 
 def gap_message(view: StateView, name: str, gap: Gap) -> Message:
     """Return the notice of a gap. If the gap grows, its id changes, so that a receiver does not drop it as a repetition."""
-    times = {"missing_from": rfc3339(gap.after.time_ns), "missing_until": rfc3339(gap.resumes_at.time_ns)}
+    times = {
+        "missing_from": rfc3339(view.to_wall(gap.after.time_ns)),
+        "missing_until": rfc3339(view.to_wall(gap.resumes_at.time_ns)),
+    }
     return event_message(view, gap.resumes_at, _notice(GAP, name, times), "gap-")
 
 

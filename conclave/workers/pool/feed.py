@@ -29,18 +29,18 @@ class Feed:
     Args:
         memory: shared with the workers.
         overlay: the main process's state, without unflushed entries so far.
-        clock_offset_ns: returns the core's time minus the boot clock.
+        offsets_ns: returns the core's time minus the boot clock, and minus the wall clock.
 
     Attributes:
         generation: of the newest configuration; shown by the next `publish`.
     """
 
-    def __init__(self, memory: Memory, overlay: Overlay, clock_offset_ns: Callable[[], int]) -> None:
+    def __init__(self, memory: Memory, overlay: Overlay, offsets_ns: Callable[[], tuple[int, int]]) -> None:
         self.generation = 0
         self._page = Page(memory)
         self._ring = Ring(memory)
         self._overlay = overlay
-        self._clock_offset_ns = clock_offset_ns
+        self._offsets_ns = offsets_ns
         self._entries: list[tuple[int, bytes]] = []
         self._records: deque[tuple[int, int]] = deque()  # last index and position of each that LMDB lacks
         self._epoch = self._collected_bytes = 0
@@ -92,7 +92,7 @@ class Feed:
             records.popleft()
         start = records[0][1] if records else ring.end
         until_seconds, commit_index, _ = self._shown
-        offset_ns = self._clock_offset_ns()
+        offsets = self._offsets_ns()
         self._page.write(
-            Status(until_seconds, commit_index, durable_index, start, ring.end, self._epoch, self.generation, offset_ns)
+            Status(until_seconds, commit_index, durable_index, start, ring.end, self._epoch, self.generation, *offsets)
         )

@@ -77,11 +77,14 @@ class Pool:
         self._expected = 0  # clients that were told to connect again, to get to a worker
         self._is_stopping = False
         self.feed = Feed(
-            mmap.mmap(fork_server.memory, 0), vault.store.overlay, lambda: vault.store.now_ns() - boot_ns()
+            mmap.mmap(fork_server.memory, 0),
+            vault.store.overlay,
+            lambda: (vault.store.now_ns() - boot_ns(), vault.store.ahead_ns),
         )
         vault.store.on_applied = self.feed.applied
         vault.store.on_reloaded = self.feed.reloaded
         vault.subscribe(Event.RULES_CHANGED, self.sync_config)
+        vault.subscribe(Event.CLOCK_STEERED, self.feed.publish)
         vault.http_rules.listeners.append(lambda: (each for child in self._children for each in child.in_flight))
         vault.http_rules.poll_workers = self._gather
         vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from conclave.cluster.clocks import TOLERANCE_NS
 from conclave.core.prepared.messages import rules_id
 from conclave.core.prepared.preparer import Basis
 from conclave.core.quotas.rate_limits import RateLimiter
@@ -79,6 +80,9 @@ class LocalState:
         self._used_end = status.end
         if not mirror.follow(status):
             raise NeedsLeader
+        if status.clock_offset_ns < self._offset_ns - TOLERANCE_NS:  # The core has corrected its first estimate.
+            self._now_ns = 0
+        self.pipeline.ahead_ns = status.ahead_ns
         boot_ns, self._offset_ns = self._boot_ns(), status.clock_offset_ns
         self.has_read_lease = mirror.has_read_lease(status, boot_ns / 1e9)
         self.is_leading = boot_ns / 1e9 < status.lease_until_seconds
@@ -98,9 +102,9 @@ class LocalState:
             return False
         return True
 
-    def now_ns(self) -> int:
-        """Return the core's time."""
-        return max(self._now_ns, self._boot_ns() + self._offset_ns)
+    def wall_ns(self) -> int:
+        """Return the core's wall clock."""
+        return max(self._now_ns, self._boot_ns() + self._offset_ns) - self.pipeline.ahead_ns
 
     def use(self, generation: int, rules: VaultRules) -> None:
         """Adopt the keys and settings of a configuration."""

@@ -102,6 +102,9 @@ class End:
         self.connected.append((peer, channel))
         self.change.set()
 
+    def certificate_rejected(self, peer: int) -> None:
+        pass
+
     def peer_disconnected(self, peer: int, channel: Channel) -> None:
         self.disconnected.append((peer, channel))
         self.change.set()

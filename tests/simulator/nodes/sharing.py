@@ -68,7 +68,7 @@ class FedRegister(Register):
         self._random = random
         self._owned = state
         self._overlay = Overlay(state)  # only for its durable index
-        self.feed = Feed(self.memory, self._overlay, lambda: 0)
+        self.feed = Feed(self.memory, self._overlay, lambda: (0, 0))
 
     def apply(self, index: int, term: int, data: bytes) -> None:
         before = dict(self.values)

@@ -14,6 +14,7 @@ from typing import IO
 
 import pytest
 
+from conclave.cluster.health import Check
 from conclave.sdk.engine import Operation, Response
 from conclave.storage.errors import Corrupt
 from conclave.system.backup import schedule
@@ -241,3 +242,58 @@ def test_what_was_broken_off_is_removed_when_a_node_starts(tmp_path: Path) -> No
     remove_unfinished(tmp_path / "missing")
 
     assert names(tmp_path) == []
+
+
+@pytest.mark.parametrize("hours", [2, 87_600, -2, -87_600])
+@on_loop
+async def test_a_wrong_clock_costs_one_snapshot_and_keeps_the_history(tmp_path: Path, hours: int) -> None:
+    async with started_vault() as fake:
+        scheduled = Scheduled(fake, tmp_path)
+        first = await scheduled.save()
+
+        scheduled.now = START + dt.timedelta(hours=hours)
+        wrong = await scheduled.save()
+        assert not scheduled.is_due()
+        scheduled.now = START + dt.timedelta(seconds=5)
+        assert not scheduled.is_due()
+        assert names(tmp_path) == sorted([first.name, wrong.name])
+
+        scheduled.now = START + dt.timedelta(hours=1)
+        assert scheduled.is_due()
+        second = await scheduled.save()
+        assert {first.name, second.name} <= set(names(tmp_path))
+
+
+@on_loop
+async def test_a_clock_that_passes_the_dates_of_old_files_skips_no_snapshot(tmp_path: Path) -> None:
+    async with started_vault() as fake:
+        scheduled = Scheduled(fake, tmp_path)
+        (tmp_path / "conclave-20260101T005900Z.snap").touch()
+        await scheduled.save()
+
+        scheduled.now += dt.timedelta(hours=1)
+        fake.clock.advance(3600)
+
+        assert scheduled.is_due()
+
+
+@pytest.mark.parametrize(("step", "is_corrupt"), [("save", True), ("check", False)])
+@on_loop
+async def test_a_failure_is_a_condition_and_only_a_damaged_state_is_corruption(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str, *, is_corrupt: bool
+) -> None:
+    async def fail(*_: object) -> None:
+        raise Corrupt("damaged")
+
+    monkeypatch.setattr(Snapshots, step, fail)
+    monkeypatch.setattr(schedule, "LOOK_SECONDS", 0.001)
+    async with started_vault() as fake:
+        failed, health = asyncio.Event(), fake.vault.health
+        health.subscribe(failed.set)
+        fake.vault.scrubber.rounds = 1
+
+        Scheduled(fake, tmp_path).start()
+        await failed.wait()
+
+        assert health.message(Check.SNAPSHOTS)
+        assert fake.store.is_corrupt is is_corrupt

@@ -34,7 +34,7 @@ class Pair:
         self.state = MemoryState()
         self.directory = Directory(self.state)
         self.overlay = Overlay(self.state)
-        self.feed = Feed(memory, self.overlay, lambda: 0)
+        self.feed = Feed(memory, self.overlay, lambda: (0, 0))
         self.mirror = Mirror(memory, self.open_state)
         self.opened = 0
         self.truth = {0: {}}

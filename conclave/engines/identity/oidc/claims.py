@@ -88,7 +88,7 @@ def filled(templates: Iterable[str], template_entity: TemplateEntity, now_ns: in
 
 def standard_claims(ctx: RequestContext, issuer: str, subject: str, audience: str, ttl_seconds: int) -> dict[str, Any]:
     """Return the claims that every token has."""
-    now = ctx.now_ns // NANOSECONDS
+    now = ctx.wall_ns // NANOSECONDS
     return {
         "iss": issuer,
         "sub": subject,

@@ -166,7 +166,7 @@ def _userinfo(ctx: RequestContext, provider: Provider) -> dict[str, Any]:
 
 def _scope_claims(ctx: RequestContext, provider: Provider, entity: Entity, scope: str) -> dict[str, Any]:
     templates = [each.template for each in oauth.granted_scopes(ctx, provider, scope)]
-    return filled(templates, template_entity(ctx, entity), ctx.now_ns)
+    return filled(templates, template_entity(ctx, entity), ctx.wall_ns)
 
 
 def _token_path(provider: Provider) -> str:

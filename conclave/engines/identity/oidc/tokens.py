@@ -71,7 +71,7 @@ class TokenOperations(Engine):
             raise InvalidRequest(
                 f'the key "{key.name}" does not list the client ID of the role "{name}" as an allowed client ID'
             )
-        claims = filled([role.template], template_entity(ctx, entity), ctx.now_ns)
+        claims = filled([role.template], template_entity(ctx, entity), ctx.wall_ns)
         claims |= standard_claims(ctx, token_issuer(ctx), entity.id, role.client_id, role.ttl_seconds)
         return Response({"client_id": role.client_id, "token": key.pairs[0].sign(claims), "ttl": role.ttl_seconds})
 
@@ -101,7 +101,7 @@ def _configured(ctx: Context, name: str, body: WriteRole) -> Role:
 def _verify(ctx: RequestContext, text: str, client_id: str) -> None:
     token = read_token(text)
     keys = (public_key(jwk) for jwk in keys_used_by(ctx, Role) if jwk["kid"] == token.header.kid)
-    claims, now_seconds = verified_claims(token, keys, ALGORITHMS), ctx.now_ns // NANOSECONDS
+    claims, now_seconds = verified_claims(token, keys, ALGORITHMS), ctx.wall_ns // NANOSECONDS
     if not is_token_issuer(ctx, claims["iss"]):
         raise BadToken("error validating claims: invalid issuer claim (iss)")
     if client_id and claims["aud"] != client_id:

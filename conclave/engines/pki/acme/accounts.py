@@ -45,7 +45,9 @@ def register(call: Call) -> Response:
         raise Problem("accountDoesNotExist", "no account has this key")
     binding_id = bindings.verified_id(call, requested.external_account_binding)
     contact = _checked(requested.contact or [])
-    account = Account(new_uuid(ctx.random), call.directory.path, call.key, ctx.now_ns, ctx.now_ns, contact, binding_id)
+    account = Account(
+        new_uuid(ctx.random), call.directory.path, call.key, ctx.wall_ns, ctx.wall_ns, contact, binding_id
+    )
     add(ctx.storage, account)
     if binding_id:
         ctx.storage.delete(BINDINGS + binding_id)

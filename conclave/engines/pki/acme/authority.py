@@ -98,7 +98,7 @@ def _validity(ctx: Context, policy: IssuancePolicy) -> tuple[int, int]:
         policy.role, ttl=min(policy.role.ttl or ctx.mount.default_lease_ttl_seconds, policy.max_ttl_seconds)
     )
     start, end = validity(ctx, role, CertificateFields(), policy.issuer, behavior)
-    end = min(end, ctx.now_ns // NANOSECONDS + policy.max_ttl_seconds)  # The role may have a fixed not_after.
+    end = min(end, ctx.wall_ns // NANOSECONDS + policy.max_ttl_seconds)  # The role may have a fixed not_after.
     if start >= end:
         raise InvalidRequest("the role's not_before is beyond the max_ttl of config/acme")
     return start, end

@@ -26,7 +26,7 @@ def create(ctx: Context, directory: str) -> Response:
     """Create a binding for the directory at this path."""
     binding_id, binding = (
         new_uuid(ctx.random),
-        Binding(directory, _PREFIX + ctx.random(KEY_BYTES - len(_PREFIX)), ctx.now_ns),
+        Binding(directory, _PREFIX + ctx.random(KEY_BYTES - len(_PREFIX)), ctx.wall_ns),
     )
     ctx.storage.put(BINDINGS + binding_id, binding)
     return Response({"id": binding_id, "key": jws.encode(binding.key), **_details(binding)})

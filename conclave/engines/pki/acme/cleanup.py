@@ -68,7 +68,7 @@ def expire(ctx: Context, order_id: str) -> None:
 
 def close_account(ctx: MountContext, account: Account, status: Status) -> None:
     """Store an account as revoked or deactivated, and remove its unfinished orders; a task continues if there are many."""
-    account.status, account.since_ns = status, ctx.now_ns
+    account.status, account.since_ns = status, ctx.wall_ns
     _cancel_orders(ctx, account, account.recent_orders)
 
 
@@ -98,7 +98,7 @@ def tidy(ctx: MountContext, progress: Progress, buffer_seconds: int, account_buf
     storage, directory = ctx.storage, _DIRECTORIES[progress.directory]
     assert isinstance(storage, Records), "engines get this type"
     names, progress.cursor = storage.directory.list_piece(directory, progress.cursor, limit=STEP_RECORDS_MAX)
-    before_ns = ctx.now_ns - (buffer_seconds if directory == ORDERS else account_buffer_seconds) * NANOSECONDS
+    before_ns = ctx.wall_ns - (buffer_seconds if directory == ORDERS else account_buffer_seconds) * NANOSECONDS
     for path in (directory + name for name in names):
         if directory == ORDERS:
             _tidy_order(storage, path, before_ns, progress)

@@ -44,9 +44,7 @@ class ManagementOperations(Engine):
         account = find(ctx.storage, ACCOUNTS, keyid, Account)
         if account is None:
             raise NotFound
-        return Response(
-            _shown(account) | {"orders": [_order(each, ctx.now_ns) for each in account.orders(ctx.storage)]}
-        )
+        return Response(_shown(account) | {"orders": [_order(ctx, each) for each in account.orders(ctx.storage)]})
 
     @operation("acme/mgmt/account/keyid/{keyid}", update=WriteStatus)
     @hints(creates=False)
@@ -62,7 +60,7 @@ class ManagementOperations(Engine):
         if account.status is Status.VALID and body.status == Status.REVOKED:
             cleanup.close_account(ctx, account, Status.REVOKED)
         elif account.status != body.status:
-            account.status, account.since_ns = Status.VALID, ctx.now_ns
+            account.status, account.since_ns = Status.VALID, ctx.wall_ns
             account.save(ctx.storage)
         return Response(_shown(account))
 
@@ -79,11 +77,11 @@ def _shown(account: Account) -> dict[str, Any]:
     }
 
 
-def _order(order: Order, now_ns: int) -> dict[str, str]:
+def _order(ctx: Context, order: Order) -> dict[str, str]:
     return {
         "order_id": order.id,
-        "status": order.status(now_ns).value,
-        "order_expiry": timestamp(order.expires_ns),
+        "status": order.status(ctx.now_ns).value,
+        "order_expiry": timestamp(ctx.to_wall(order.expires_ns)),
         "cert_serial_number": order.serial,
         "cert_expiry": timestamp(order.certificate_expires_seconds * NANOSECONDS) if order.serial else "",
     }

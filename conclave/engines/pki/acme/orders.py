@@ -86,7 +86,7 @@ def shown(call: Call, order: Order, *, status: int = 200) -> Response:
     url = call.directory.url(f"order/{order.id}")
     document: dict[str, Any] = {
         "status": order.status(call.ctx.now_ns),
-        "expires": timestamp(order.expires_ns),
+        "expires": timestamp(call.ctx.to_wall(order.expires_ns)),
         "identifiers": order.identifiers,
         "authorizations": [call.directory.url(f"authorization/{each}") for each in _authorization_ids(order)],
         "finalize": f"{url}/finalize",
@@ -111,7 +111,7 @@ def authorization(call: Call, auth_id: str) -> Response:
     kinds = (proof.challenge,) if is_decided else proof.identifier.challenges
     document = {
         "status": order.status_of(proof, call.ctx.now_ns),
-        "expires": timestamp(order.expires_ns),
+        "expires": timestamp(call.ctx.to_wall(order.expires_ns)),
         "identifier": Identifier(proof.identifier.type, proof.identifier.host),
         "challenges": [_challenge(call, auth_id, proof, kind) for kind in kinds],
     }

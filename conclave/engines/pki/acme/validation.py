@@ -101,7 +101,7 @@ def _conclude(ctx: MountContext, waiting: _Waiting, problem: Problem | None) -> 
         return None
     proof, retry = order.authorizations[waiting.position], None
     if problem is None:
-        proof.status, proof.validated_ns = Status.VALID, ctx.now_ns
+        proof.status, proof.validated_ns = Status.VALID, ctx.wall_ns
     elif proof.attempts < len(RETRY_SECONDS):
         retry = _Waiting(ctx.now_ns + RETRY_SECONDS[proof.attempts] * NANOSECONDS, order.id, waiting.position)
     else:

@@ -117,7 +117,7 @@ def copied_extensions(ctx: Context, csr: SigningRequest) -> list[Extension]:
 def serial_for(ctx: Context, not_after: int) -> int:
     """Return a new serial number. It is undated during an upgrade: the old layout needs random first digits."""
     if ctx.supports(Feature.DATED_CERTIFICATES):
-        return new_serial(ctx.random, not_after, ctx.now_ns // NANOSECONDS)
+        return new_serial(ctx.random, not_after, ctx.wall_ns // NANOSECONDS)
     return undated_serial(ctx.random)
 
 
@@ -162,7 +162,7 @@ def add_keystore(ctx: Context, data: dict[str, Any], fields: CertificateFields) 
     if "private_key" in data:
         key = pem.der_of(written_key(load_private_key(data["private_key"].encode()), "pem", "pkcs8"))
     if fields.format == "jks_bundle":
-        alias, now_ms = fields.jks_private_key_alias or "1", ctx.now_ns // 1_000_000
+        alias, now_ms = fields.jks_private_key_alias or "1", ctx.wall_ns // 1_000_000
         file = keystores.jks(certificates, key, fields.jks_password, ctx.random, alias=alias, now_ms=now_ms)
     else:
         has_pbmac1 = fields.pkcs12_encoder != "modern2023"

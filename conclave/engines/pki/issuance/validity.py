@@ -20,7 +20,7 @@ def validity(
         issuer: None for a root.
         behavior: overrides the issuer's `leaf_not_after_behavior`, unless that is `always_enforce_err`.
     """
-    now = ctx.now_ns // NANOSECONDS
+    now = ctx.wall_ns // NANOSECONDS
     if (role.not_before and fields.not_before) or (role.not_after and fields.not_after):
         ctx.warn("the role's not_before and not_after override those of the request")
     start, end = _start(role, fields, now), _end(ctx, role, fields, now)

@@ -91,7 +91,7 @@ class ExternalCrlOperations(Engine):
 async def _signed(
     ctx: Context, issuer: Issuer, body: CrlFields, entries: list[bytes], more: Sequence[dict[str, Any]]
 ) -> Response:
-    form, now = body.format.lower(), ctx.now_ns // NANOSECONDS
+    form, now = body.format.lower(), ctx.wall_ns // NANOSECONDS
     if form not in ("pem", "der"):
         raise InvalidRequest('format must be "pem" or "der"')
     listed = _extensions(more, crl_extensions(issuer, body.crl_number, body.delta_crl_base_number))

@@ -103,7 +103,7 @@ class IssuerOperations(Engine):
         catalog = editable_catalog(ctx.storage)
         issuer = catalog.issuer(issuer_ref)
         if not issuer.revoked_ns:
-            issuer.revoked_ns = ctx.now_ns
+            issuer.revoked_ns = ctx.wall_ns
             issuer.settings.usage = [usage for usage in issuer.settings.usage if usage != ISSUING]
             catalog.save(ctx)
             issuer.emit(ctx, "pki/issuer-revoke")

@@ -187,7 +187,7 @@ class _Issuance(Struct, frozen=True):
         add_keystore(ctx, data, self.body)
         if not self.role.generate_lease:
             return Response(data)
-        seconds = max(1, certificate.not_after - ctx.now_ns // NANOSECONDS)
+        seconds = max(1, certificate.not_after - ctx.wall_ns // NANOSECONDS)
         lease = ctx.lease(LeasedCertificate(data["serial_number"]), ttl_seconds=seconds, is_renewable=False)
         return Response(data, lease=lease)
 

@@ -121,7 +121,7 @@ async def _first(run: Iterator[list[str]], count: int) -> list[str]:
 
 
 async def _listing_by_expiry(ctx: Context, wanted: Selection) -> Response:
-    now, part = ctx.now_ns // NANOSECONDS, clean_value(wanted.name).lower()
+    now, part = ctx.wall_ns // NANOSECONDS, clean_value(wanted.name).lower()
     last = max(_place_of(wanted.after), Place(now if wanted.state in ("unexpired", "valid") else 0, -1))
     store = REVOCATIONS if wanted.state == "revoked" else CERTIFICATES
     found: dict[str, Any] = {}

@@ -99,7 +99,7 @@ def _naming(signer: Issuer) -> ocsp.OCSPResponderEncoding:
 def _status(ctx: Context, requested: ocsp.OCSPRequest, authority: str) -> ocsp.OCSPResponseBuilder:
     if not 0 <= requested.serial_number < 2**256:
         raise ValueError("the serial number is out of range")
-    now, lifetime = ctx.now_ns // NANOSECONDS, parse_seconds(crl_settings_of(ctx.storage).ocsp_expiry)
+    now, lifetime = ctx.wall_ns // NANOSECONDS, parse_seconds(crl_settings_of(ctx.storage).ocsp_expiry)
     status, revoked_at = ocsp.OCSPCertStatus.GOOD if authority else ocsp.OCSPCertStatus.UNKNOWN, None
     revocation = REVOCATIONS.get(ctx.storage, requested.serial_number)
     if revocation is not None and revocation.authority == authority:

@@ -97,7 +97,7 @@ class RevocationOperations(Engine):
     def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         """Revoke the certificate of a lease, unless it has expired."""
         stored = find_certificate(ctx.storage, lease.read(LeasedCertificate).serial)
-        if stored is not None and stored.expires_at * NANOSECONDS > ctx.now_ns:
+        if stored is not None and stored.expires_at * NANOSECONDS > ctx.wall_ns:
             revoke(ctx, stored.certificate)
 
 
@@ -121,7 +121,7 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
         raise InvalidRequest("unable to verify signature on presented cert from any present issuer in this mount")
     if earlier := earlier_revocation(ctx, serial, authority):
         return earlier
-    has_expired = expiry_of(certificate) * NANOSECONDS < ctx.now_ns
+    has_expired = expiry_of(certificate) * NANOSECONDS < ctx.wall_ns
     if has_expired and not crl_settings_of(ctx.storage).allow_expired_cert_revocation:
         ctx.warn(f"certificate with serial {serial_text(serial)} already expired; refusing to add to CRL")
         return None
@@ -161,7 +161,7 @@ def earlier_revocation(ctx: Context, serial: int, authority: str) -> Revocation 
 
 def record_revocation(ctx: Context, serial: int, not_after: int, authority: str, revoked_ns: int = 0) -> Revocation:
     """Store a new revocation and its CRL entry, without building a CRL. Only an import gives an earlier time."""
-    revoked_ns = revoked_ns or ctx.now_ns
+    revoked_ns = revoked_ns or ctx.wall_ns
     revoked_at = revoked_ns // NANOSECONDS
     expires_at = max(not_after, revoked_at)  # never before the CRL store's cutoff
     position = CrlStore(ctx.storage, authority).append(expires_at, der.crl_entry(serial, revoked_at))

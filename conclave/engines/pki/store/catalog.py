@@ -350,7 +350,7 @@ class Catalog(Struct, array_like=True):
 
     def save(self, ctx: Context) -> None:
         """Store the changes."""
-        self.modified = ctx.now_ns // NANOSECONDS
+        self.modified = ctx.wall_ns // NANOSECONDS
         if self.default_issuer != catalog_of(ctx.storage).default_issuer:
             ctx.emit("pki/default-issuer-change", "config/issuers", issuer_id=self.default_issuer)
         ctx.storage.put(_CATALOG, self)

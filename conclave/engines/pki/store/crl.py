@@ -35,13 +35,15 @@ STEP_BUILDS_MAX: Final = 3
 """Authorities whose CRLs one step builds; tasks build the others."""
 STEP_KEY_BITS_MAX: Final = 4096
 """A signature with a larger key takes too long for a step."""
+FUTURE_SECONDS_MAX: Final = 10
+"""A CRL that is dated further ahead was built with a wrong clock, and clients reject it."""
 
 
 class _Build:
     """One build of a CRL, for the state at its start."""
 
     def __init__(self, ctx: Context, issuer: Issuer, kind: str) -> None:
-        settings, now = crl_settings_of(ctx.storage), ctx.now_ns // NANOSECONDS
+        settings, now = crl_settings_of(ctx.storage), ctx.wall_ns // NANOSECONDS
         self._issuer = issuer
         self._key = private_key_of(ctx.storage, issuer.key_id)
         self._store = CrlStore(ctx.storage, issuer.authority)
@@ -50,7 +52,8 @@ class _Build:
         self._validity = now, now + parse_seconds(settings.expiry)
         self._is_disabled = settings.disable
         start = state.start if self._base is None else self._base.selection.end
-        self._selection = Selection(state.end if settings.disable else start, state.end, state.cutoff)
+        cutoff = state.cutoff if state.cutoff <= now else 0  # A tidy may have run while the clock was ahead.
+        self._selection = Selection(state.end if settings.disable else start, state.end, cutoff)
         self._delta_urls: list[Extension] = []
         with suppress(InvalidRequest):  # a template without a value must not prevent a revocation
             self._delta_urls = delta_locations(locations_of(ctx.storage, issuer.id, issuer.settings))
@@ -179,7 +182,7 @@ def _signer(ctx: Context, authority: str) -> Issuer | None:
 def _due_build(ctx: Context, authority: str) -> _Build | None:
     issuer = _signer(ctx, authority)
     for kind, due in _due_times(ctx, authority).items():
-        if issuer is not None and due * NANOSECONDS <= ctx.now_ns:
+        if issuer is not None and due * NANOSECONDS <= ctx.wall_ns:
             return _Build(ctx, issuer, kind)
     return None
 
@@ -189,6 +192,8 @@ def _due_times(ctx: Context, authority: str) -> dict[str, int]:
     settings, store = crl_settings_of(ctx.storage), CrlStore(ctx.storage, authority)
     state, full, delta = store.state(), store.published(FULL), store.published(DELTA)
     if full is None or delta is None or full.revision != state.revision:
+        return {FULL: 0}
+    if delta.this_update > ctx.wall_ns // NANOSECONDS + FUTURE_SECONDS_MAX:
         return {FULL: 0}
     if not settings.auto_rebuild:
         return {FULL: 0} if full.selection.end < state.end and not settings.disable else {}
@@ -202,6 +207,7 @@ def _schedule(ctx: MountContext, authority: str) -> None:
     """Schedule the task, but never postpone it: a stream of revocations must not keep it from running."""
     times = _due_times(ctx, authority)
     if times and _signer(ctx, authority) is not None:
-        due_ns, planned_ns = max(ctx.now_ns, min(times.values()) * NANOSECONDS), ctx.planned(TASK_PREFIX + authority)
+        due_ns = max(ctx.now_ns, ctx.from_wall(min(times.values()) * NANOSECONDS))
+        planned_ns = ctx.planned(TASK_PREFIX + authority)
         if planned_ns is None or planned_ns > due_ns + NANOSECONDS:
             ctx.schedule(TASK_PREFIX + authority, due_ns)

@@ -76,7 +76,7 @@ async def rotate_root(ctx: MountContext) -> Response:
     async with _alone(ctx):
         if (await ctx.atomically(lambda step: Response(_is_rotating(step, azure.account)))).data:
             return Response(warnings=["a rotation is already in progress; no further password was added"])
-        expires_ns = ctx.now_ns + (azure.account.root_password_ttl or PASSWORD_SECONDS) * NANOSECONDS
+        expires_ns = ctx.wall_ns + (azure.account.root_password_ttl or PASSWORD_SECONDS) * NANOSECONDS
         name, object_id = f"vault-{new_uuid(ctx.random)}", await _own_object_id(azure)
         rotation = Rotation(name, ctx.now_ns, azure.account, expires_ns, object_id)
         await ctx.atomically(lambda step: plan_rotation(step, rotation))

@@ -199,7 +199,7 @@ class Google:
 
     async def exchange(self, key: Credentials, scopes: Sequence[str], *, is_new: bool = False) -> AccessToken:
         """Get an access token with a key, or raise `Rejected`; Google may not know a key yet that `is_new`."""
-        address, now_seconds = self.access.token_address(key), self._ctx.now_ns // NANOSECONDS
+        address, now_seconds = self.access.token_address(key), self._ctx.wall_ns // NANOSECONDS
         times = {"iat": now_seconds, "exp": now_seconds + _ASSERTION_SECONDS}
         claims = {"iss": key.client_email, "aud": address, "scope": " ".join(scopes), **times}
         assertion = await self._ctx.call(partial(key.signed, claims))

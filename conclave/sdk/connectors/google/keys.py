@@ -99,7 +99,7 @@ async def create_key(ctx: MountContext, google: Google, account: ServiceAccount,
         RequestError: Google rejects it, or cannot be reached.
     """
     await google.token()  # Without one, nothing needs to be recorded.
-    private_key, certificate = await ctx.in_thread(lambda: _new_pair(bits, ctx.now_ns // NANOSECONDS))
+    private_key, certificate = await ctx.in_thread(lambda: _new_pair(bits, ctx.wall_ns // NANOSECONDS))
     key = Key(account_name(account.project_id, account.email), "", _fingerprint(certificate), ctx.now_ns)
     await ctx.atomically(lambda step: retire(step, key, step.now_ns + ABANDONED_SECONDS * NANOSECONDS))
     reply = await google.call(

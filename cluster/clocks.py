@@ -1,0 +1,203 @@
+"""Compares this node's wall clock with those of the other members. Pure.
+
+* Each announcement carries a reading of its sender's clocks, and echoes the last reading of each peer. A reading counts only
+  if that round trip was short, so a delayed frame or a stopped process never looks like a wrong clock.
+* Readings are kept relative to this node's steady clock. So a jump of its own wall clock shows at once.
+* A node that disagrees with the majority of the clocks that it knows is an outlier, and uses the majority's time.
+
+Source: the on-wire protocol of NTP (RFC 5905, section 8). See docs/internals/adr/0037-clocks.md.
+"""
+
+import datetime as dt
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+TOLERANCE_NS: Final = 5 * 10**9
+"""Clocks that differ by no more agree. One-time codes and the backdating of certificates allow 30 seconds."""
+ROUND_TRIP_NS_MAX: Final = 2 * 10**9
+"""A reading is exact to half of its round trip."""
+KEPT_NS: Final = 15 * 10**9
+"""How long the clock of a silent member counts."""
+OLD_NS_MIN: Final = 60 * 10**9
+"""A running node renews its reading in an external store much more often."""
+
+
+class Progress(Struct, array_like=True, frozen=True):
+    """The cluster's time on one node (`core/state/clock.py`). Sent: new fields go last."""
+
+    time_ns: int
+    is_settled: bool
+    is_active: bool
+
+
+class Reading(Struct, array_like=True, frozen=True):
+    """The clocks of a node at one moment. Sent: new fields go last."""
+
+    steady_ns: int
+    wall_ns: int
+    progress: Progress
+    echoes: dict[str, int]  # each peer's last `steady_ns`, plus the time since its arrival
+
+
+class Sample(NamedTuple):
+    """A peer's reading, and when it was taken by this node's steady clock."""
+
+    reading: Reading
+    taken_ns: int
+    error_ns: int
+
+
+class Comparison(NamedTuple):
+    """The result of comparing the wall clocks."""
+
+    wall_ns: int  # the time to use: this node's, or the majority's if it is an outlier
+    offset_ns: int  # this node's clock minus the median; 0 if that is too small to measure
+    is_outlier: bool
+    has_majority: bool
+
+
+class Clocks:
+    """The clocks of all members, as one node knows them.
+
+    Args:
+        name: of this node, as its peers pass it to `heard`.
+        steady_seconds, utc_now: see `NodeRuntime`.
+
+    Attributes:
+        progress: returns this node's; without it, the node takes no part.
+        on_sample: called after a new reading of a peer.
+    """
+
+    def __init__(self, name: str, steady_seconds: Callable[[], float], utc_now: Callable[[], dt.datetime]) -> None:
+        self.progress: Callable[[], Progress] | None = None
+        self.on_sample: Callable[[], None] = lambda: None
+        self._name = name
+        self._steady_seconds = steady_seconds
+        self._utc_now = utc_now
+        self._arrivals: dict[str, Sample] = {}
+        self._samples: dict[str, Sample] = {}
+        self._hints: dict[str, Sample] = {}
+        self._rejected_ns: dict[int, int] = {}
+        self._outvoted_by: int | None = None  # the majority's wall clock minus the steady clock, while it is an outlier
+
+    def steady_ns(self) -> int:
+        """Return this node's steady clock."""
+        return int(self._steady_seconds() * 1e9)
+
+    def _wall_ns(self) -> int:
+        return int(self._utc_now().timestamp() * 1e9)
+
+    # -- the exchange --
+
+    def reading(self) -> Reading | None:
+        """Return the reading for an announcement that is sent now."""
+        if self.progress is None:
+            return None
+        now_ns = self.steady_ns()
+        echoes = {name: each.reading.steady_ns + now_ns - each.taken_ns for name, each in self._arrivals.items()}
+        return Reading(now_ns, self._wall_ns(), self.progress(), echoes)
+
+    def heard(self, name: str, reading: Reading | None) -> bool:
+        """Note the reading of an authenticated peer; return whether that peer waits for one of this node."""
+        if reading is None or self.progress is None:
+            return False
+        now_ns = self.steady_ns()
+        self._arrivals[name] = Sample(reading, now_ns, 0)
+        if (echo_ns := reading.echoes.get(self._name)) is None:
+            return True
+        trip_ns = now_ns - echo_ns  # slightly negative if the steady clocks run at different rates
+        if abs(trip_ns) > ROUND_TRIP_NS_MAX:
+            return False
+        is_new = name not in self._samples
+        self._samples[name] = Sample(reading, now_ns - trip_ns // 2, abs(trip_ns) // 2)
+        self.on_sample()
+        return is_new
+
+    def hinted(self, name: str, reading: Reading | None) -> None:
+        """Note a recent reading from an external store. It is not authenticated, so it only affects `cautious_ns`."""
+        if reading is not None and self.progress is not None and name != self._name:
+            self._hints[name] = Sample(reading, self.steady_ns(), 0)
+
+    def certificate_rejected(self, raft_id: int) -> None:
+        """Note that a peer's certificate is not valid by this node's clock, so that no reading can be exchanged."""
+        self._rejected_ns[raft_id] = self.steady_ns()
+
+    # -- the results --
+
+    def compare(self) -> Comparison:
+        """Compare the wall clocks now."""
+        now_ns, own_ns = self._read()
+        others = [_wall_at(each, now_ns) for each in self._samples.values()]
+        clocks = [own_ns, *others]
+        offset_ns = own_ns - _median(clocks)
+        if abs(offset_ns) <= max((each.error_ns for each in self._samples.values()), default=0):
+            offset_ns = 0
+        majority_ns = next((each for each in clocks if 2 * _agreeing(clocks, each) > len(clocks)), None)
+        if majority_ns is None and self._outvoted_by is not None:  # The loss of a witness does not clear an outlier.
+            majority_ns = next((each for each in clocks if _agreeing([now_ns + self._outvoted_by], each)), None)
+        if majority_ns is None or majority_ns == own_ns:
+            self._outvoted_by = None
+            return Comparison(own_ns, offset_ns, is_outlier=False, has_majority=majority_ns is not None)
+        self._outvoted_by = majority_ns - now_ns
+        return Comparison(majority_ns, own_ns - majority_ns, is_outlier=True, has_majority=True)
+
+    def utc_now(self) -> dt.datetime:
+        """Return the date and time: this node's, or the majority's if it is an outlier."""
+        found = self.compare()
+        return dt.datetime.fromtimestamp(found.wall_ns / 1e9, dt.UTC) if found.is_outlier else self._utc_now()
+
+    def cautious_ns(self, found: Comparison) -> int | None:
+        """Return a time that is unlikely to be ahead, if `found.wall_ns` is in doubt; otherwise None."""
+        now_ns, own_ns = self._read()
+        clocks = [own_ns, *(_wall_at(each, now_ns) for each in (self._hints | self._samples).values())]
+        return None if 2 * _agreeing(clocks, found.wall_ns) > len(clocks) else min(found.wall_ns, _median(clocks))
+
+    def awaits(self, name: str, reading: Reading | None) -> bool:
+        """Tell whether a node's only reading looks old, while this node's time could still settle on a wrong clock."""
+        if reading is None or self.progress is None or self.progress().is_settled or self._samples:
+            return False
+        return name != self._name and name not in self._hints and self._wall_ns() - reading.wall_ns > OLD_NS_MIN
+
+    def guide(self) -> Sample | None:
+        """Return the peer with the most reliable cluster's time: a settled one, the active one, the latest."""
+
+        def rank(sample: Sample) -> tuple[bool, bool, int]:
+            return sample.reading.progress.is_settled, sample.reading.progress.is_active, sample.taken_ns
+
+        return max(self._samples.values(), key=rank, default=None)
+
+    def offset_seconds(self, name: str) -> float | None:
+        """Return how far a member's wall clock is ahead of this node's; None if that is unknown."""
+        now_ns, own_ns = self._read()
+        if (sample := self._samples.get(name)) is None:
+            return 0.0 if name == self._name else None
+        return round((_wall_at(sample, now_ns) - own_ns) / 1e9, 3)
+
+    @property
+    def rejects_majority(self) -> bool:
+        """Whether the certificates of most members are not valid by this node's clock."""
+        return len(self._rejected_ns) > 1 + len(self._arrivals)
+
+    def _read(self) -> tuple[int, int]:
+        """Forget silent members; return the steady clock and the wall clock."""
+        wall_ns, now_ns = self._wall_ns(), self.steady_ns()
+        for known in (self._arrivals, self._samples, self._hints):
+            for name in [name for name, each in known.items() if now_ns - each.taken_ns > KEPT_NS]:
+                del known[name]
+        self._rejected_ns = {peer: at_ns for peer, at_ns in self._rejected_ns.items() if now_ns - at_ns <= KEPT_NS}
+        return now_ns, wall_ns
+
+
+def _wall_at(sample: Sample, steady_ns: int) -> int:
+    return sample.reading.wall_ns + steady_ns - sample.taken_ns
+
+
+def _agreeing(clocks: Sequence[int], time_ns: int) -> int:
+    return sum(abs(each - time_ns) <= TOLERANCE_NS for each in clocks)
+
+
+def _median(clocks: Sequence[int]) -> int:
+    """Of two in the middle, return the earlier one."""
+    return sorted(clocks)[(len(clocks) - 1) // 2]

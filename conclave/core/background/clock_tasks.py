@@ -1,0 +1,64 @@
+"""Background work: after the wall clock was set, schedules the `clock_task` of each mount whose engine has one.
+
+The end of a round is stored, so the next leader repeats an unfinished one.
+"""
+
+from typing import Final
+
+from msgspec import structs
+
+from conclave.cluster.clocks import TOLERANCE_NS
+from conclave.core.leases.jobs import Job, JobKind, Jobs
+from conclave.core.routing.mounts import SYSTEM_PATH, Mount
+from conclave.core.state.clock import ClockRecord
+from conclave.core.state.view import AREA_MOUNTS, AREA_NAMESPACES, StateView
+
+NOTIFIED_MAX: Final = 64
+"""Mounts examined by one step."""
+CHANGE_NS_MIN: Final = 2 * TOLERANCE_NS
+"""Smaller changes also result from a new leader."""
+
+
+class ClockTasks:
+    """The round through the mounts of all namespaces.
+
+    Attributes:
+        ahead_ns: the cluster's time minus the wall clock, at the start of the round.
+        is_waiting: whether the last step has met an engine that is being imported.
+    """
+
+    def __init__(self, ahead_ns: int) -> None:
+        self.ahead_ns = ahead_ns
+        self.is_waiting = False
+        self._places = [("", b"")]  # ids of namespaces, each with the position in its mounts
+        self._cursor: bytes | None = b""  # in the list of namespaces; None at its end
+
+    def step(self, root: StateView, limit: int) -> int:
+        """Examine at most `limit` mounts; return 0 if nothing is left to do now."""
+        record = ClockRecord.load(root)
+        if abs(self.ahead_ns - record.notified_ns) < CHANGE_NS_MIN:
+            return 0
+        if self._places:
+            self._visit(root, limit)
+        elif self._cursor is not None:
+            ids, cursor = root.area(AREA_NAMESPACES).directory.list_piece("id", self._cursor, limit=limit)
+            self._places, self._cursor = [(each, b"") for each in ids], cursor or None
+        else:
+            structs.replace(record, notified_ns=self.ahead_ns).save(root)
+        return int(not self.is_waiting)
+
+    def _visit(self, root: StateView, limit: int) -> None:
+        namespace_id, start = self._places.pop()
+        self.is_waiting = False
+        view = root.of(namespace_id)
+        if view is None or view.namespace.is_deleting:
+            return
+        area = view.area(AREA_MOUNTS)
+        names, cursor = area.directory.list_piece("", start, limit=limit)
+        mounts = [mount for name in names if (mount := area.get(name, Mount)) and mount.path != SYSTEM_PATH]
+        self.is_waiting = any(map(view.is_loading, mounts))
+        if self.is_waiting or cursor:
+            self._places.append((namespace_id, start if self.is_waiting else cursor))
+        for mount in () if self.is_waiting else mounts:
+            if (engine := view.engine_of(mount)) and engine.clock_task:
+                Jobs(view).plan(Job(JobKind.TASK, engine.clock_task, mount.uuid, root.now_ns))

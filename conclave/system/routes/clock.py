@@ -1,0 +1,42 @@
+"""sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/guides/operate/clocks.md."""
+
+from msgspec import structs
+
+from conclave.core.context.request_context import RequestContext
+from conclave.core.state.clock import ClockRecord
+from conclave.formats.durations import NANOSECONDS
+from conclave.formats.timestamps import rfc3339
+from conclave.sdk.engine import Engine, Feature, Response, operation
+from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.hints import hints
+from conclave.system.lifecycle import Lifecycle
+
+
+class ClockOperations(Engine):
+    """The clocks' part of `sys/`; mixed into `System`, which provides the lifecycle."""
+
+    type = "system-clock"
+    lifecycle: Lifecycle
+
+    @operation("clock", read=True)
+    @hints(title="Clocks", is_viewable=True)
+    def read_clock(self, ctx: RequestContext) -> Response:
+        """Show the time, and how far the cluster's time and each member's clock are ahead on this node."""
+        peers = self.lifecycle.vault.membership.peers()
+        return Response(
+            {
+                "cluster_offset_seconds": round((ctx.ahead_ns - ClockRecord.load(ctx.view).accepted_ns) / NANOSECONDS),
+                "member_offset_seconds": {peer.node_id: peer.clock_offset_seconds for peer in peers},
+                "time": rfc3339(ctx.wall_ns),
+            }
+        )
+
+    @operation("clock/reset", update=True, sudo=True)
+    @hints(title="Reset the cluster's time")
+    def reset_clock(self, ctx: RequestContext) -> Response:
+        """Declare the members' clocks right, so that the cluster's time follows them again. No lifetime changes."""
+        ctx.require(Feature.TIME_RESET)
+        if not self.lifecycle.vault.replica.clocks.compare().has_majority:
+            raise InvalidRequest("the members' clocks differ; correct them first")
+        structs.replace(ClockRecord.load(ctx.view), accepted_ns=ctx.ahead_ns).save(ctx.view)
+        return Response()

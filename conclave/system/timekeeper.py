@@ -1,0 +1,116 @@
+"""Keeps a node's two times: steers the cluster's time, measures its difference to the wall clock, and reports wrong clocks.
+
+`cluster/clocks.py` and `core/state/clock.py` decide; this module connects them to the node.
+"""
+
+import asyncio
+import contextlib
+import logging
+from typing import Final
+
+from conclave.cluster.clocks import Comparison
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.health import Check
+from conclave.core.local_node import Event
+from conclave.core.node.vault import Vault
+from conclave.core.state.clock import MARK_NS, SLEWED_NS_MAX, ClockRecord, ClusterClock
+from conclave.formats.durations import NANOSECONDS
+from conclave.storage.errors import StorageError
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS: Final = 1.0
+REPORT_DELAY_NS: Final = 3 * NANOSECONDS
+"""When all clocks are set at once, each node is an outlier until the next announcements arrive."""
+AHEAD_NS_MIN: Final = NANOSECONDS
+"""A smaller difference between the two times is ignored, so that all nodes show the same dates."""
+AHEAD_STEP_NS: Final = NANOSECONDS // 10
+"""A smaller change of the difference is ignored, so that a node keeps showing the same dates."""
+
+OUTLIER: Final = "the clock of this node is {} those of most members; correct it"
+REJECTING: Final = "most members' certificates are not valid by this node's clock; correct it, or unseal those members"
+DISPUTED: Final = "the members' clocks differ, and no majority agrees; correct the wrong ones"
+SHIFTED: Final = "the cluster's time is {} the wall clock; if the clocks are right, write to sys/clock/reset"
+
+
+class Timekeeper:
+    """The times of one node, sealed or not."""
+
+    def __init__(self, node: Vault, clock: ClusterClock) -> None:
+        self._node = node
+        self._clock = clock
+        self._clocks = node.replica.clocks
+        self._accepted_ns = 0
+        self._failing_since_ns: dict[Check, int] = {}
+        self._clocks.progress, self._clocks.on_sample = clock.progress, self.steer
+        for event in (Event.SEAL_CHANGED, Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
+            node.subscribe(event, self.steer)
+        self.steer()
+
+    async def run(self) -> None:
+        """Check the clocks until cancelled."""
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            try:
+                self.check()
+            except Exception:  # the edge of the loop: the next check may succeed
+                log.exception("the check of the clocks failed")
+
+    def check(self) -> None:
+        """Adjust the times, report their faults, and keep the log's time recent."""
+        self.steer()
+        node, found = self._node, self._clocks.compare()
+        self._report(Check.CLOCK, self._clock_fault(found))
+        self._report(Check.CLUSTER_TIME, self._time_fault(found))
+        if node.active_since_ns and node.store.now_ns() - node.store.overlay.now_ns >= MARK_NS:
+            with contextlib.suppress(ClusterError):  # The next check, or the next leader, repeats it.
+                node.store.mark_time()
+
+    def steer(self) -> None:
+        """Adjust both times."""
+        node, clocks = self._node, self._clocks
+        if node.keys is not None:
+            with contextlib.suppress(StorageError):  # The scrubber reports it; the last value stays.
+                self._accepted_ns = ClockRecord.load(node.view(node.keys, node.store.reading())).accepted_ns
+        began_ns, found = clocks.steady_ns(), clocks.compare()
+        cautious_ns = clocks.cautious_ns(found)
+        expected_ns = (found.wall_ns if cautious_ns is None else cautious_ns) + self._accepted_ns
+        self._clock.steer(expected_ns, clocks.guide(), is_agreed=cautious_ns is None, is_active=node.is_active)
+        ahead_ns = self._clock.now_ns() - found.wall_ns
+        if abs(ahead_ns) < AHEAD_NS_MIN:
+            ahead_ns = 0
+        error_ns = clocks.steady_ns() - began_ns  # The process may have been stopped between the readings.
+        if abs(ahead_ns - node.store.ahead_ns) > AHEAD_STEP_NS + error_ns:
+            node.store.ahead_ns = node.pipeline.ahead_ns = ahead_ns
+        node.background.clock_steered()
+        node.publish(Event.CLOCK_STEERED)
+
+    def _clock_fault(self, found: Comparison) -> str:
+        if found.is_outlier:
+            return OUTLIER.format(_direction(found.offset_ns))
+        return REJECTING if self._clocks.rejects_majority else ""
+
+    def _time_fault(self, found: Comparison) -> str:
+        if not found.has_majority:
+            return DISPUTED
+        shift_ns = self._node.store.ahead_ns - self._accepted_ns
+        is_shifted = self._node.keys is not None and abs(shift_ns) > SLEWED_NS_MAX
+        return SHIFTED.format(_direction(shift_ns)) if is_shifted else ""
+
+    def _report(self, check: Check, message: str) -> None:
+        health, now_ns = self._node.health, self._clocks.steady_ns()
+        if not message:
+            self._failing_since_ns.pop(check, None)
+        elif now_ns - self._failing_since_ns.setdefault(check, now_ns) < REPORT_DELAY_NS:
+            return
+        if message == health.message(check):
+            return
+        if message:
+            log.warning("a clock is wrong", extra={"check": check.label, "reason": message})
+        else:
+            log.info("the clocks agree again", extra={"check": check.label})
+        health.report(check, message)
+
+
+def _direction(offset_ns: int) -> str:
+    return "ahead of" if offset_ns > 0 else "behind"

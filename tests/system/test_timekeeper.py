@@ -1,0 +1,255 @@
+"""Nodes with wrong clocks: lifetimes stay true, dates follow the wall clock, and health names the fault."""
+
+import asyncio
+import base64
+import datetime as dt
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.twofactor.totp import TOTP
+
+from conclave.core.state.clock import ClusterClock
+from conclave.core.state.state_machine import result_of
+from conclave.sdk.engine import Operation, Response
+from conclave.sdk.errors import InvalidRequest
+from conclave.system.backup.snapshots import Snapshots
+from conclave.system.timekeeper import Timekeeper
+from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
+from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault
+
+WRONG = pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR, -DECADE])
+
+
+class Node(Machine):
+    """A vault whose process has just started on a machine, and has heard some peers."""
+
+    def __init__(self, world: World, fake: FakeVault, wrong: float = 0, *peers: Machine) -> None:
+        super().__init__(world, fake.replica.node_id, wrong)
+        self.world, self.fake = world, fake
+        exchange(self, *peers)
+        clock = ClusterClock(self.clocks.steady_ns, lambda: fake.overlay.now_ns)
+        fake.replica.clocks, fake.store._wall_clock_ns = self.clocks, clock.now_ns
+        self.timekeeper = Timekeeper(fake.vault, clock)
+
+    async def wait(self, seconds: float, *peers: Machine) -> None:
+        for _ in range(4):
+            self.world.seconds += seconds / 4
+            exchange(self, *peers)
+            self.timekeeper.check()
+            await result_of(self.fake.store.settled)
+
+    @property
+    def conditions(self) -> list[str]:
+        return [each.name for each in self.fake.vault.health.conditions]
+
+    async def token(self, ttl: int = HOUR, kind: str = "service") -> str:
+        made: Any = await self.fake.write("auth/token/create", {"ttl": ttl, "type": kind, "policies": ["default"]})
+        return str(made.auth.client_token)
+
+    async def ttl(self, token: str) -> int | None:
+        found = await self.fake.read("auth/token/lookup-self", token=token)
+        return data_of(found)["ttl"] if isinstance(found, Response) else None
+
+    def ahead_seconds(self, date: str | dt.datetime) -> int:
+        moment = dt.datetime.fromisoformat(date) if isinstance(date, str) else date
+        return round(moment.timestamp() - self.world.now_ns / 1e9)
+
+
+@asynccontextmanager
+async def single(wrong: float = 0) -> AsyncIterator[Node]:
+    """Yield a node that has led with this clock from its initialisation on."""
+    fake = FakeVault()
+    node = Node(World(), fake, wrong)
+    await fake.initialize()
+    await fake.unseal()
+    try:
+        yield node
+    finally:
+        await fake.stop()
+
+
+async def correct(node: Node) -> None:
+    node.wrong_seconds = 0
+    await node.wait(4)
+
+
+@WRONG
+@on_loop
+async def test_a_jump_changes_no_lifetime_however_long_it_lasts(wrong: int) -> None:
+    async with single() as node:
+        token = await node.token()
+
+        node.wrong_seconds = wrong
+        await node.wait(3000)
+
+        assert (await node.ttl(token), node.conditions) == (600, ["cluster_time"])
+        await correct(node)
+        assert node.conditions == []
+
+
+@pytest.mark.parametrize("wrong", [20, -20])
+@on_loop
+async def test_a_small_change_is_followed_slowly(wrong: int) -> None:
+    async with single() as node:
+        token = await node.token()
+
+        node.wrong_seconds = wrong
+        await node.wait(0)
+
+        await node.wait(100)
+        assert await node.ttl(token) == HOUR - 100 - wrong // 2
+        await node.wait(900)
+        assert (await node.ttl(token), node.conditions) == (HOUR - 1000 - wrong, [])
+
+
+@WRONG
+@on_loop
+async def test_a_standby_that_starts_with_a_wrong_clock_says_so_and_serves_the_right_time(wrong: int) -> None:
+    async with single() as leader, started_standby(leader.fake) as fake:
+        standby, third = Node(leader.world, fake, wrong), Machine(leader.world, "n3")
+        token = await leader.token()
+
+        await standby.wait(3000, leader, third)
+
+        assert (await standby.ttl(token), standby.conditions) == (600, ["clock"])
+        health = data_of(await fake.read("sys/health"))
+        assert (health["server_time_utc"], health["clock_skew_ms"]) == (leader.world.now_ns // 10**9, wrong * 1000)
+        standby.wrong_seconds = 0
+        await standby.wait(4, leader, third)
+        assert (await standby.ttl(token), standby.conditions) == (596, [])
+
+
+@pytest.mark.parametrize(("peers", "condition"), [("bc", "clock"), ("b", "cluster_time")])
+@on_loop
+async def test_the_first_leader_keeps_its_wrong_clock_out_of_the_log(peers: str, condition: str) -> None:
+    async with started_vault() as fake:
+        world = World()
+        others = [Machine(world, name) for name in peers]
+        node = Node(world, fake, 2 * HOUR, *others)
+
+        await node.wait(40, *others)
+
+        assert (fake.overlay.now_ns, node.conditions) == (world.now_ns, [condition])
+
+
+@WRONG
+@pytest.mark.parametrize("kind", ["service", "batch"])
+@on_loop
+async def test_tokens_from_the_wrong_time_keep_their_lifetimes_through_a_reset_and_a_stop(
+    wrong: int, kind: str
+) -> None:
+    async with single(wrong) as node:
+        expired, valid = await node.token(2, kind), await node.token(HOUR, kind)
+        await correct(node)
+        assert node.conditions == ["cluster_time"]
+        assert data_of(await node.fake.read("sys/clock"))["cluster_offset_seconds"] == wrong
+
+        await node.fake.write("sys/clock/reset")
+        node.world.seconds += 592
+        again = Node(node.world, node.fake)
+        await again.wait(4)
+
+        assert (await again.ttl(expired), await again.ttl(valid), again.conditions) == (None, 3000, [])
+
+
+@on_loop
+async def test_a_reset_needs_clocks_that_agree() -> None:
+    async with single() as node:
+        await node.wait(4, Machine(node.world, "b", HOUR))
+
+        assert isinstance(await node.fake.write("sys/clock/reset"), InvalidRequest)
+
+
+@pytest.mark.parametrize("ttl", [8, 600])
+@on_loop
+async def test_a_restart_with_a_clock_that_is_behind_brings_no_batch_token_back(ttl: int) -> None:
+    async with single() as node:
+        expired, valid = await node.token(ttl, "batch"), await node.token()
+        await node.wait(ttl)
+
+        node.world.seconds += 996
+        again = Node(node.world, node.fake, -2 * HOUR)
+
+        assert await again.ttl(expired) is None
+        await correct(again)
+        assert await again.ttl(valid) == HOUR - 1000 - ttl
+
+
+@on_loop
+async def test_a_snapshot_from_the_future_gives_its_tokens_no_longer_life() -> None:
+    async with single(DECADE) as source, single() as target:
+        token = await source.token()
+        request = request_for(Operation.UPDATE, "sys/storage/raft/snapshot-force", token=target.fake.root)
+        saved = await Snapshots(source.fake.vault).save()
+        request.upload = aiter(saved)
+
+        assert isinstance(await target.fake.start(request), Response)
+        saved.close()
+        target.fake.made = source.fake.made
+        await target.fake.unseal()
+
+        assert await target.ttl(token) == HOUR
+
+
+@WRONG
+@on_loop
+async def test_dates_and_codes_are_right_as_soon_as_the_clock_is(wrong: int) -> None:
+    async with single(wrong) as node:
+        fake, seed = node.fake, b"s" * 20
+        for kind in ("kv-v2", "pki", "totp"):
+            await fake.mount(f"{kind}/", kind)
+        await fake.write("totp/keys/a", {"key": base64.b32encode(seed).decode()})
+
+        await correct(node)
+
+        root = data_of(await fake.write("pki/root/generate/internal", {"common_name": "a", "key_type": "ec"}))
+        assert (
+            node.ahead_seconds(x509.load_pem_x509_certificate(root["certificate"].encode()).not_valid_before_utc) == -30
+        )
+        assert node.ahead_seconds(data_of(await fake.write("kv-v2/data/a", {"data": {}}))["created_time"]) == 0
+        token = data_of(await fake.read("auth/token/lookup-self", token=await node.token()))
+        assert node.ahead_seconds(token["expire_time"]) == HOUR
+        code = {"code": TOTP(seed, 6, hashes.SHA1(), 30).generate(node.world.now_ns // 10**9).decode()}
+        assert data_of(await fake.write("totp/code/a", code)) == {"valid": True}
+        assert isinstance(await fake.write("totp/code/a", code), InvalidRequest)
+
+
+@WRONG
+@on_loop
+async def test_the_date_in_a_rule_follows_the_wall_clock(wrong: int) -> None:
+    async with single(wrong) as node:
+        end = dt.datetime.fromtimestamp(node.world.now_ns / 1e9 + 60, dt.UTC).isoformat()
+        rule = f'path "auth/token/lookup-self" {{\n capabilities = ["read"]\n expiration = "{end}"\n}}'
+        assert isinstance(await node.fake.write("sys/policies/acl/default", {"policy": rule}), Response)
+        token = await node.token()
+        await node.ttl(token)
+
+        await correct(node)
+
+        assert await node.ttl(token)
+        await node.wait(60)
+        assert await node.ttl(token) is None
+
+
+@WRONG
+@pytest.mark.parametrize("namespace", ["", "team/"])
+@on_loop
+async def test_a_crl_from_the_wrong_time_is_replaced(wrong: int, namespace: str) -> None:
+    async with single(wrong) as node:
+        await node.fake.write("sys/namespaces/team")
+        await node.fake.write(f"{namespace}sys/mounts/pki", {"type": "pki"})
+        await node.fake.write(f"{namespace}pki/root/generate/internal", {"common_name": "a", "key_type": "ec"})
+
+        async def is_current() -> bool:
+            pem = data_of(await node.fake.read(f"{namespace}pki/cert/crl"))["certificate"]
+            return -4 <= node.ahead_seconds(x509.load_pem_x509_crl(pem.encode()).last_update_utc) <= 0
+
+        await correct(node)
+
+        async with asyncio.timeout(20):
+            while not await is_current():  # noqa: ASYNC110
+                await asyncio.sleep(0.001)

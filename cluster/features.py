@@ -55,7 +55,7 @@ class Feature(Enum):
     STATE_DIGESTS = 6, "comparing the members' states"
     STATE_REPAIR = 6, "repairing a member's state"
     STORED_LOCKOUTS = 6, "lockouts that survive a failover"
-    TIME_RESET = 6, "setting the cluster's time back"
+    TIME_RESET = 6, "resetting the cluster's time"
 
     def __init__(self, version: int, subject: str) -> None:
         assert version <= PROTOCOL, "a feature needs a protocol that exists"

@@ -15,6 +15,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from conclave.cluster.clocks import Clocks
 from conclave.cluster.health import Condition, Health, fault_of
 
 
@@ -59,6 +60,7 @@ class Peer(Struct, frozen=True):
     lag: int = 0  # entries that another member had applied and this one had not, at its last announcement
     snapshots: SnapshotStatus = SnapshotStatus()
     conditions: tuple[Condition, ...] = ()
+    clock_offset_seconds: float | None = None  # its wall clock minus this node's; None: unknown
 
     @property
     def is_healthy(self) -> bool:
@@ -104,6 +106,7 @@ class Replica(Protocol):
     """One node's part in a replicated log."""
 
     health: Health
+    clocks: Clocks
 
     @property
     def node_state(self) -> NodeState:

@@ -11,6 +11,7 @@ from typing import Final
 
 from typing_extensions import override
 
+from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import JoinRejected, NotLeader
 from conclave.cluster.external import records
 from conclave.cluster.external.records import Batch, Head
@@ -55,11 +56,17 @@ class Links(Receiver, Observer):
     replica: StoreReplica
 
     def __init__(
-        self, raft_id: int, roster: Roster, handlers: Mapping[Service, Handler], announcement: Callable[[], Announce]
+        self,
+        raft_id: int,
+        roster: Roster,
+        handlers: Mapping[Service, Handler],
+        announcement: Callable[[], Announce],
+        clocks: Clocks,
     ) -> None:
         self._raft_id = raft_id
         self._roster = roster
         self._handlers = handlers
+        self._clocks = clocks
         self._announcement = announcement
         self._transport: Transport = IsolatedTransport()
         self._rpcs = Rpcs(lambda peer, frame: self._transport.send(peer, Channel.BULK, frame), 0)
@@ -148,6 +155,8 @@ class Links(Receiver, Observer):
             case Announce():
                 if self._roster.announced(peer, frame):
                     self.dial()
+                if self._clocks.heard(frame.cluster_address, frame.clock):
+                    reply(self._announcement())
             case _:
                 log.debug("an unexpected frame", extra={"peer": peer})
 
@@ -167,6 +176,10 @@ class Links(Receiver, Observer):
             self._connected.add(peer)
             self._transport.send(peer, channel, self._announcement())
         self.replica.peer_connected(peer)
+
+    @override
+    def certificate_rejected(self, peer: int) -> None:
+        self._clocks.certificate_rejected(peer)
 
     @override
     def peer_disconnected(self, peer: int, channel: Channel) -> None:

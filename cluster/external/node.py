@@ -15,6 +15,7 @@ from msgspec import Struct, structs
 from typing_extensions import override
 
 from conclave.cluster.announcing import Announcer
+from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import CannotListen, ClusterError, JoinRejected, NotLeader, RemovalRejected
 from conclave.cluster.external.compaction import RecordCheck
 from conclave.cluster.external.links import INCARNATION, Links
@@ -97,13 +98,14 @@ class ExternalNode(ClusterNode):
         runtime: NodeRuntime = REAL,
     ) -> None:
         self.health = Health()
+        self.clocks = Clocks(cluster_address, runtime.clock, runtime.utc_now)
         self.on_read_lease: Callable[[float, int], None] | None = None
         self._raft_id = new_raft_id(runtime.random_bytes)
         self._store = store
         self._machine = machine
         self._connect = connect
         self._timing = settings.timing
-        self._runtime = runtime
+        self._runtime = structs.replace(runtime, utc_now=self.clocks.utc_now)
         first = Announce(node_id, cluster_address, "", "", "", True, 0, 0, 0, protocol=PROTOCOL)
         self._announcer = Announcer(first, self.health, runtime.random_bytes, self._announcement_changed)
         self._handlers: dict[Service, Handler] = {}
@@ -116,8 +118,8 @@ class ExternalNode(ClusterNode):
         self._is_due = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         stored = StoredLog(store, self._timing.call_seconds)
-        self._roster = Roster(self._raft_id, stored, self._timing, runtime.clock)
-        self._links = Links(self._raft_id, self._roster, self._handlers, self._announcement)
+        self._roster = Roster(self._raft_id, stored, self._timing, runtime.clock, self.clocks)
+        self._links = Links(self._raft_id, self._roster, self._handlers, self._announcement, self.clocks)
         self._replica = self._links.replica = StoreReplica(
             self._raft_id,
             stored,
@@ -128,7 +130,7 @@ class ExternalNode(ClusterNode):
             timing=self._timing,
             runtime=runtime,
         )
-        self._replica.defers_claim = self._has_fitter_peer
+        self._replica.defers_claim = lambda: self._has_fitter_peer() or self._roster.awaits_clocks()
         self._replica.on_objection = stored.on_fault = self._report_store
         self._report_store()
 
@@ -206,6 +208,8 @@ class ExternalNode(ClusterNode):
             self._replica.resign(0)
 
     def _has_fitter_peer(self) -> bool:
+        if self.clocks.rejects_majority:  # They listen, so they were unsealed, but this node cannot hear them.
+            return True
         own = rank_of(self._announcer.current)
         return own.severity is not Severity.WARNING and any(rank < own for rank in self._roster.successor_ranks())
 
@@ -263,7 +267,9 @@ class ExternalNode(ClusterNode):
 
     def _announcement(self) -> Announce:
         index, term = self._machine.applied
-        return structs.replace(self._announcer.current, applied_index=index, last_index=index, last_term=term)
+        return structs.replace(
+            self._announcer.current, applied_index=index, last_index=index, last_term=term, clock=self.clocks.reading()
+        )
 
     # -- Replica --
 

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import structs
 
 from conclave.cluster.announcing import conditions_of
+from conclave.cluster.clocks import Clocks
 from conclave.cluster.external import records
 from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import Registration
@@ -39,7 +40,9 @@ class _Known:
 class Roster:
     """The nodes as seen by one of them."""
 
-    def __init__(self, raft_id: int, stored: StoredLog, timing: StoreTiming, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, raft_id: int, stored: StoredLog, timing: StoreTiming, clock: Callable[[], float], clocks: Clocks
+    ) -> None:
         self._raft_id = raft_id
         self._stored = stored
         self._timing = timing
@@ -47,6 +50,8 @@ class Roster:
         self._known: dict[int, _Known] = {}
         self._own: Registration | None = None
         self._registered_at = 0.0
+        self._clocks = clocks
+        self._has_read = False
 
     def announced(self, raft_id: int, announce: Announce) -> bool:
         """Store a node's announcement; return whether the node is new, or was not known to listen."""
@@ -85,6 +90,7 @@ class Roster:
             unsealing=said.unsealing if known.is_authentic else 0,
             snapshots=said.snapshots,
             conditions=conditions_of(said),
+            clock_offset_seconds=self._clocks.offset_seconds(said.cluster_address),
         )
 
     def peers(self, leader: int) -> list[Peer]:
@@ -112,6 +118,11 @@ class Roster:
             for raft_id, known in self._known.items()
             if raft_id != self._raft_id and self.hears(raft_id) and known.announce.is_sealed is False
         ]
+
+    def awaits_clocks(self) -> bool:
+        """Tell whether a registration is so old that its node has stopped, or this node's clock is ahead."""
+        said = (known.announce for known in self._known.values())
+        return any(self._clocks.awaits(each.cluster_address, each.clock) for each in said)
 
     # -- the store; these raise `StoreError` --
 
@@ -152,6 +163,8 @@ class Roster:
             else:
                 known = self._known.setdefault(registration.raft_id, _Known(registration.announce, now))
                 if registration != known.registration:
+                    if self._has_read:  # Otherwise, it may have any age.
+                        self._clocks.hinted(registration.announce.cluster_address, registration.announce.clock)
                     known.registration, known.seen_at = registration, now
                     known.announce = known.announce if known.is_authentic else registration.announce
                 listed.add(registration.raft_id)
@@ -159,4 +172,5 @@ class Roster:
                     expired.append(key)
         since = now - self._timing.silence_seconds
         self._known = {each: known for each, known in self._known.items() if each in listed or known.heard_at > since}
+        self._has_read = True
         return expired

@@ -18,6 +18,7 @@ from typing import Final
 from msgspec import structs
 from typing_extensions import override
 
+from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import DiskFailed, NotAlone
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.health import Health, LeaderWatch
@@ -91,6 +92,7 @@ class Components(Observer):
         run_in_thread: RunInThread,
         announcement: Callable[[], Announce],
         health: Health,
+        clocks: Clocks,
         handlers: dict[Service, Handler],
         authority_key: Callable[[], bytes | None],
         validity: dt.timedelta,
@@ -102,6 +104,7 @@ class Components(Observer):
         self._machine = machine
         self._writer = writer
         self._announcement = announcement
+        self._clocks = clocks
         self._clock = runtime.clock
         self._utc_now = runtime.utc_now
         self._validity = validity
@@ -137,6 +140,7 @@ class Components(Observer):
             sender=self.sender,
             receiver=self.receiver,
             handlers=handlers,
+            clocks=clocks,
             announcement=self.announcement,
             clock=self._clock,
         )
@@ -224,6 +228,7 @@ class Components(Observer):
             session=self._session,
             began_with_index=self._began_with_index,
             protocol=PROTOCOL,
+            clock=self._clocks.reading(),
         )
 
     # -- driver.Observer --

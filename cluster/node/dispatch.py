@@ -22,6 +22,7 @@ from typing import Final
 from msgspec import structs
 from typing_extensions import override
 
+from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import JoinRejected, NotLeader, SignedAddressRejected
 from conclave.cluster.membership.join import check_address
 from conclave.cluster.membership.records import MembershipRecord
@@ -81,6 +82,7 @@ class Links(Receiver):
         sender: SnapshotSender,
         receiver: SnapshotReceiver,
         handlers: Mapping[Service, Handler],
+        clocks: Clocks,
         announcement: Callable[[], Announce],
         clock: Callable[[], float],
     ) -> None:
@@ -92,6 +94,7 @@ class Links(Receiver):
         self._sender = sender
         self._receiver = receiver
         self._handlers = handlers
+        self._clocks = clocks
         self._announcement = announcement
         self._clock = clock
         self._rejected: set[int] = set()
@@ -243,6 +246,8 @@ class Links(Receiver):
         assert member is not None, "only members get this far"
         before = self._roster.address_of(member)
         self._roster.announced(peer, announce)
+        if self._clocks.heard(member.node_id, announce.clock):
+            self._transport.send(peer, Channel.CONTROL, self._announcement())
         if self._roster.is_older_copy(peer):
             log.critical("a member runs on an older copy of its data directory", extra={"node_id": member.node_id})
             self._back.pop(peer, None)
@@ -254,6 +259,10 @@ class Links(Receiver):
     def peer_connected(self, peer: int, channel: Channel) -> None:
         if channel is Channel.CONTROL:
             self._transport.send(peer, channel, self._announcement())
+
+    @override
+    def certificate_rejected(self, peer: int) -> None:
+        self._clocks.certificate_rejected(peer)
 
     @override
     def peer_disconnected(self, peer: int, channel: Channel) -> None:

@@ -24,6 +24,7 @@ from msgspec import Struct, structs
 from typing_extensions import override
 
 from conclave.cluster.announcing import Announcer
+from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import (
     CannotListen,
     ClusterError,
@@ -156,6 +157,7 @@ class Node(ClusterNode):
         open_writer: OpenWriter | None = None,
     ) -> None:
         self.health = Health()
+        self.clocks = Clocks(node_id, runtime.clock, runtime.utc_now)
         self.on_read_lease: Callable[[float, int], None] | None = None
         self._node_id = node_id
         self._log = log
@@ -167,7 +169,7 @@ class Node(ClusterNode):
         self._authority_key: Callable[[], bytes | None] = lambda: None
         self._timing = Timing(settings.performance_multiplier)
         self._use_threads = use_threads
-        self._runtime = runtime
+        self._runtime = structs.replace(runtime, utc_now=self.clocks.utc_now)
         self._open_writer = open_writer
         self._executor: ThreadPoolExecutor | None = None
         self._writer: Writer | None = None
@@ -238,6 +240,7 @@ class Node(ClusterNode):
                 run_in_thread=self._run_in_thread,
                 announcement=lambda: self._announcer.current,
                 health=self.health,
+                clocks=self.clocks,
                 handlers=self._handlers,
                 authority_key=lambda: self._authority_key(),  # noqa: PLW0108  # it may be set later
                 validity=self._settings.certificate_validity,
@@ -362,7 +365,10 @@ class Node(ClusterNode):
     @override
     def peers(self) -> Sequence[Peer]:
         part = self._part
-        return part.roster.peers(part.driver.leader, self._runtime.clock()) if part is not None else ()
+        peers = part.roster.peers(part.driver.leader, self._runtime.clock()) if part is not None else ()
+        return tuple(
+            structs.replace(each, clock_offset_seconds=self.clocks.offset_seconds(each.node_id)) for each in peers
+        )
 
     @property
     @override

@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from conclave.cluster.clocks import Reading
 from conclave.cluster.health import Condition
 from conclave.cluster.raft import Message
 from conclave.cluster.replica import SnapshotStatus
@@ -154,6 +155,7 @@ class Announce(Struct, array_like=True, frozen=True):
     unsealing: int = 0
     snapshots: SnapshotStatus = SnapshotStatus()
     conditions: tuple[Condition, ...] = ()
+    clock: Reading | None = None
 
 
 class ChunkRequest(Struct, array_like=True, frozen=True):

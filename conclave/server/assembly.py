@@ -29,7 +29,7 @@ from conclave.config.display import sanitized
 from conclave.config.schema import RaftStorage, ServerConfig
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
-from conclave.core.state.clock import SlewedClock
+from conclave.core.state.clock import ClusterClock
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
@@ -55,6 +55,7 @@ from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes import WHOLE_SYSTEM, BasicSystem
 from conclave.system.seals import load_seals
+from conclave.system.timekeeper import Timekeeper
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
 
@@ -113,7 +114,7 @@ class Server:
         self._storage = open_node_storage(config, where)
         node_id = self._node_id = self._storage.node_id
         overlay = Overlay(self._storage.state)
-        clock = SlewedClock(time.time_ns, boot_ns, lambda: overlay.now_ns)
+        clock = ClusterClock(boot_ns, lambda: overlay.now_ns)
         self.store = ReplicatedState(overlay, wall_clock_ns=clock.now_ns, monotonic_seconds=time.monotonic)
         self.store.advice_on_corruption = self._storage.advice_on_corruption
         self.node = self._storage.new_node(self.store, self._is_authentic)
@@ -122,6 +123,7 @@ class Server:
         directory = self._storage.directory
         private = () if directory is None else (directory.resolve(),)
         self.vault = Vault(self.store, self.node, self.node, self.node, ENGINES, METHODS, limits, private)
+        self._timekeeper = Timekeeper(self.vault, clock)
         pipeline = self.vault.pipeline
         pipeline.lockouts = lockouts(config)
         self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)
@@ -168,6 +170,7 @@ class Server:
             if self._pool is not None:
                 await self._pool.start()
             self.store.start()
+            self.vault.spawn(self._timekeeper.run())
             await self.node.start()
             require_complete(self.config, self.lifecycle)
             self.lifecycle.announce()

@@ -83,6 +83,7 @@ class Gauges:
         metrics, health, peers = self._metrics, self._vault.health, self._vault.membership.peers
         metrics.healthy.follow(lambda: not health.fault)
         metrics.conditions.follow(lambda: {check.label: bool(health.message(check)) for check in Check})
+        metrics.clock_offset.follow(lambda: self._vault.replica.clocks.compare().offset_ns / 1e9)
         metrics.sealed_members.follow(lambda: sum(peer.keeps_up and peer.is_sealed is True for peer in peers()))
         metrics.snapshot_interval.follow(lambda: self._snapshots().interval_seconds)
         metrics.snapshot_age.follow(self._snapshot_age_seconds)
@@ -93,7 +94,7 @@ class Gauges:
 
     def _snapshot_age_seconds(self) -> float:
         saved_seconds = self._snapshots().scheduled_seconds
-        return max(0.0, time.time() - saved_seconds) if saved_seconds else 0.0
+        return max(0.0, self._vault.store.wall_ns() / 1e9 - saved_seconds) if saved_seconds else 0.0
 
     def _others(self) -> list[Peer]:
         """Return the other members. Empty unless this node leads, because only the leader hears from all."""

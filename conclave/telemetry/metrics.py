@@ -387,6 +387,7 @@ class Metrics:
         self.failure_tolerance = Gauge("autopilot.failure_tolerance", "Healthy, unsealed voters beyond a quorum.")
         self.healthy = Gauge("core.healthy", "0 while this node has a condition that is more than a warning.")
         self.conditions = LabelledGauge("core.condition", "1 while this node has the condition.", "condition")
+        self.clock_offset = Gauge("core.clock_offset_seconds", "This node's wall clock minus that of most members.")
         self.sealed_members = Gauge("autopilot.sealed", "Running members that are sealed.")
         self.snapshot_age = Gauge(
             "autosnapshots.age_seconds", "Age of this node's newest scheduled snapshot; 0 without one."

@@ -122,7 +122,7 @@ class Vault(LocalNode):
         self.own_headers = OWN_HEADERS
         self.http_rules = HttpRules()
         self.pacer = Pacer(self.http_rules.send_responses)
-        self.audit_broker = AuditBroker(forbidden_directories, store.now_ns, self.health)
+        self.audit_broker = AuditBroker(forbidden_directories, store.wall_ns, self.health)
         self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()
         self.threads = Threads()
@@ -350,7 +350,7 @@ class Vault(LocalNode):
     def _consider_activity(self) -> None:
         is_working = self.is_active and self.store.gate.is_open
         if is_working and self.active_since_ns is None:
-            self.active_since_ns = self.store.now_ns()
+            self.active_since_ns = self.store.wall_ns()
             self.background.start()
             self.jobs.start()
             self.namespace_keys.fetch()

@@ -72,6 +72,7 @@ class Pipeline:
         self.limits = limits or Limits(DEFAULT_LEASE_TTL_SECONDS, DEFAULT_LEASE_TTL_SECONDS)
         self.runtime = runtime
         self.call_handler: Callable[..., Response | Coroutine[Any, Any, Response | Step]] = _call  # traces wrap it
+        self.ahead_ns = 0  # the cluster's time minus the wall clock
         self.caches = Caches()
         self.namespace_keys: dict[str, bytes] = {}  # filled by `NamespaceKeys`
         self.lockouts = Lockouts()
@@ -93,6 +94,7 @@ class Pipeline:
             transaction,
             barrier,
             now_ns=now_ns,
+            ahead_ns=self.ahead_ns,
             random=os.urandom,
             limits=self.limits,
             engines=self.engines,
@@ -247,7 +249,7 @@ class Pipeline:
 
     def perform_sealed(self, match: Match, request: Request, now_ns: int) -> Response | Later:
         """Run an operation that sealed nodes support. It has no token and no audit record."""
-        context = NodeContext(request, now_ns, self.runtime)
+        context = NodeContext(request, now_ns, self.ahead_ns, self.runtime)
         result = self.call_handler(self.engines[SYSTEM_ENGINE], match.declaration, match.arguments, request, context)
         return (
             _warned(result, context.warnings)

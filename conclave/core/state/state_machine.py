@@ -127,6 +127,7 @@ class ReplicatedState(StateMachine):
         self._last_row = b""  # the key of the event log's last row, once this leader has needed it
         self._shared: tuple[SharedEntry, int, _Pending] | None = None  # the open entry, with its index
         self._wall_clock_ns = wall_clock_ns
+        self.ahead_ns = 0  # `now_ns` minus the wall clock
         self.monotonic_seconds = monotonic_seconds
         self._replica: Replica | None = None
         # An index that was truncated and reused has several; any of them may be committed.
@@ -159,6 +160,10 @@ class ReplicatedState(StateMachine):
     def now_ns(self) -> int:
         """Return the time: this node's clock or the last applied entry's, whichever is later."""
         return max(self._wall_clock_ns(), self.overlay.now_ns)
+
+    def wall_ns(self) -> int:
+        """Return the date and time, for everything but expiry."""
+        return self.now_ns() - self.ahead_ns
 
     @property
     def is_corrupt(self) -> bool:
@@ -221,6 +226,11 @@ class ReplicatedState(StateMachine):
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
         (self._share if may_share and not request_id else self._propose_with)(transaction.events, write_set, done)
+
+    def mark_time(self) -> None:
+        """Propose an entry that has only the time, unless others are in flight; raises like `commit`."""
+        if self._freeze is None and self.overlay.last_proposed_index <= self.overlay.applied_index:
+            self._propose_with([], WriteSet(self.now_ns()), lambda _: None)
 
     def close_entry(self) -> None:
         """End the shared entry, if one is open."""
@@ -362,13 +372,14 @@ class ReplicatedState(StateMachine):
         self._check(freeze)
         self._propose(WriteSet(self.now_ns(), puts, stage=stage), done)
 
-    def swap(self, freeze: Freeze, count: int, done: Callable[[ProposalResult], None]) -> int:
+    def swap(self, freeze: Freeze, count: int, done: Callable[[ProposalResult], None], time_ns: int = 0) -> int:
         """Propose to replace the state by the staged one.
 
         Args:
             freeze: from `freeze()`.
             count: the expected number of records.
             done: as for `commit`.
+            time_ns: of the staged state. With an earlier time, its tokens would live too long.
 
         Returns:
             the entry's index: the swap has happened if `overlay.swapped_at` becomes this index.
@@ -377,7 +388,7 @@ class ReplicatedState(StateMachine):
             NotLeader, Overloaded: as for `stage`.
         """
         self._check(freeze)
-        position = self._propose(WriteSet(self.now_ns(), stage=Stage.SWAP, stage_count=count), done)
+        position = self._propose(WriteSet(max(self.now_ns(), time_ns), stage=Stage.SWAP, stage_count=count), done)
         freeze.swap_index = position.index
         return position.index
 

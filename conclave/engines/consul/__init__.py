@@ -170,7 +170,7 @@ class Consul(Engine):
         ctx.note_use(REPORTED_ROLES, name)
         _config(ctx)
         token = Token(name, new_uuid(ctx.random), role.is_legacy, role.namespace, role.partition)
-        description = f"Vault {name} {ctx.token.display_name if ctx.token else ''} {ctx.now_ns}"
+        description = f"Vault {name} {ctx.token.display_name if ctx.token else ''} {ctx.wall_ns}"
         lease = await ctx.begin_lease(
             token, ttl_seconds=role.ttl_seconds, max_ttl_seconds=role.max_ttl_seconds, target=TARGET
         )

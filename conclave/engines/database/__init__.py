@@ -221,7 +221,9 @@ class Database(Engine):
             account, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=role.db_name
         )
         try:
-            await database(ctx, role.db_name, connection).create(account.name, password, lease.expires_ns, statements)
+            await database(ctx, role.db_name, connection).create(
+                account.name, password, ctx.to_wall(lease.expires_ns), statements
+            )
         except NameTaken:
             await ctx.atomically(lambda step: _mark_preexisting(step, lease.lease_id))
             raise
@@ -254,7 +256,7 @@ class Database(Engine):
             raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
         renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
         statements = role.renew_statements if role.db_name == account.db_name else []
-        await (await self._open(ctx, account.db_name)).renew(account.name, renewed.expires_ns, statements)
+        await (await self._open(ctx, account.db_name)).renew(account.name, ctx.to_wall(renewed.expires_ns), statements)
         return renewed
 
     @override
@@ -385,7 +387,7 @@ def account_name(ctx: Context, connection: Connection, role: str, display_name: 
     plugin = plugin_class(connection.plugin)
     template = connection.details.get("username_template") or plugin.name_template
     try:
-        name = account_text(template, {"DisplayName": display_name, "RoleName": role}, ctx.now_ns, ctx.random)
+        name = account_text(template, {"DisplayName": display_name, "RoleName": role}, ctx.wall_ns, ctx.random)
     except InvalidRequest as error:
         raise InvalidRequest(f"invalid username template: {error}") from None
     if not name:

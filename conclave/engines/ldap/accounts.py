@@ -225,7 +225,7 @@ def _commit_passwords(ctx: MountContext, accounts: Iterable[Account]) -> None:
                 is_returned=False,
                 loan=None if current.is_returned else current.loan,
                 counted_ns=ctx.now_ns,
-                rotated_ns=ctx.now_ns,
+                rotated_ns=ctx.wall_ns,
             )
             if name := current.static_role:
                 ctx.emit("ldap/rotate", f"static-cred/{name}", name=name)

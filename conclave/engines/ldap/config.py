@@ -250,7 +250,7 @@ class ConfigOperations(Engine):
         hidden = {name for name in ("length", "password_policy") if not shown[name]}
         hidden |= {name for name, value in shown.items() if value is None}
         if config.rotated_ns:
-            shown["last_bind_password_rotation"] = rfc3339(config.rotated_ns)
+            shown["last_bind_password_rotation"] = rfc3339(ctx.to_wall(config.rotated_ns))
         return Response({name: value for name, value in sorted(shown.items()) if name not in hidden})
 
     @operation("config", delete=True)

@@ -225,7 +225,7 @@ class DynamicRoleOperations(Engine):
             max_ttl_seconds=role.max_ttl,
             target=TARGET,
         )
-        subject = replace(subject, expires_ns=lease.expires_ns)
+        subject = replace(subject, expires_ns=ctx.to_wall(lease.expires_ns))
         creation = subject.changes(role.creation_ldif)
         rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
         settings, secrets = config.settings(ctx.now_ns), [subject.password]
@@ -318,12 +318,12 @@ def _apply_all(directory: Directory, changes: Iterable[EntryChange]) -> _Applied
 def _subject(ctx: Context, role: Role, name: str, password: str) -> TemplateData:
     display_name = ctx.token.display_name if ctx.token else ""
     fields = {"DisplayName": display_name, "RoleName": name}
-    username = account_text(role.username_template or NAME_TEMPLATE, fields, ctx.now_ns, ctx.random)
+    username = account_text(role.username_template or NAME_TEMPLATE, fields, ctx.wall_ns, ctx.random)
     if not username.strip() or not (username + display_name).isprintable():
         raise InvalidRequest("failed to generate username: the name is empty, or has characters that cannot be printed")
     seconds = min(role.default_ttl or ctx.mount.default_lease_ttl_seconds, ctx.mount.max_lease_ttl_seconds)
-    expires_ns = ctx.now_ns + seconds * NANOSECONDS
-    return TemplateData(username, password, display_name, name, ctx.now_ns, expires_ns, ctx.random(32))
+    expires_ns = ctx.wall_ns + seconds * NANOSECONDS
+    return TemplateData(username, password, display_name, name, ctx.wall_ns, expires_ns, ctx.random(32))
 
 
 def _writable_password(ctx: MountContext, config: Config, role: Role) -> str:

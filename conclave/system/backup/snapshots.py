@@ -135,7 +135,7 @@ class Snapshots:
 
     async def download(self) -> "SavedFile":
         """Like `save`, for a client; the file is reported once it has been read to its end."""
-        began_seconds = self._vault.store.now_ns() // NANOSECONDS
+        began_seconds = self._vault.store.wall_ns() // NANOSECONDS
         file = await self.save()
         try:
             await file.check_state()
@@ -328,7 +328,9 @@ class Snapshots:
                 staging.before_swap = self._require_alone
             else:
                 own = own_records(vault.store.writing(), keys, keyring, vault.store.now_ns())
-            await staging.run(portions_of(self._records(spool, Checking(spool)), own))
+            checking = Checking(spool)
+            staging.time_ns = lambda: checking.result()[1].applied.time_ns
+            await staging.run(portions_of(self._records(spool, checking), own))
             if keyring is None:
                 await self._keep_now()
 

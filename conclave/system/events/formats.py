@@ -27,8 +27,8 @@ def source_of(view: StateView) -> str:
     return f"vault://{info.name if info else ''}"
 
 
-def to_json(cursor: Cursor, namespace_path: str, event: Event, source: str) -> bytes:
-    """Return an event as one line of JSON, without a line end."""
+def to_json(cursor: Cursor, namespace_path: str, event: Event, source: str, ahead_ns: int = 0) -> bytes:
+    """Return an event as one line of JSON, without a line end; `ahead_ns` is that of `Times`."""
     identity = str(cursor)
     data: dict[str, object] = {"event": {"id": identity, "metadata": dict(sorted(event.full_metadata().items()))}}
     if namespace_path:
@@ -44,7 +44,7 @@ def to_json(cursor: Cursor, namespace_path: str, event: Event, source: str) -> b
             "type": "*",
             "data": data,
             "datacontentype": "application/cloudevents",  # Vault's spelling
-            "time": rfc3339(cursor.time_ns),
+            "time": rfc3339(cursor.time_ns - ahead_ns),
             "cursor": identity,
         }
     )

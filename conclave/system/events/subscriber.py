@@ -29,12 +29,13 @@ WAITING_MAX: Final = 1024
 class Notice:
     """A decoded event. Each form is encoded once for all subscribers."""
 
-    def __init__(self, cursor: Cursor, namespace: Namespace, event: Event, source: str) -> None:
+    def __init__(self, cursor: Cursor, namespace: Namespace, event: Event, source: str, ahead_ns: int = 0) -> None:
         self.cursor = cursor
         self.namespace = namespace
         self.event = event
         self.full_path = namespace.path + event.path
         self._source = source
+        self._ahead_ns = ahead_ns
 
     @cached_property
     def frame(self) -> bytes:
@@ -52,7 +53,7 @@ class Notice:
         return to_protobuf(self.cursor, self.namespace.path, self.event)
 
     def _json(self) -> bytes:
-        return formats.to_json(self.cursor, self.namespace.path, self.event, self._source)
+        return formats.to_json(self.cursor, self.namespace.path, self.event, self._source, self._ahead_ns)
 
 
 class Wish(NamedTuple):

@@ -93,12 +93,12 @@ class HealthOperations(Engine):
             "performance_standby": False,
             "replication_performance_mode": "disabled" if has_cluster else "unknown",
             "replication_dr_mode": "disabled" if has_cluster else "unknown",
-            "server_time_utc": ctx.now_ns // NANOSECONDS,
+            "server_time_utc": ctx.wall_ns // NANOSECONDS,
             "version": lifecycle.node.version,
             "enterprise": False,
+            "clock_skew_ms": int(lifecycle.vault.replica.clocks.compare().offset_ns / 1e6),
             # Vault measures these between clusters and on performance standbys; without those, it reports 0, too.
             "echo_duration_ms": 0,
-            "clock_skew_ms": 0,
             "replication_primary_canary_age_ms": 0,
             "removed_from_cluster": condition == "removed",
         }
@@ -149,7 +149,7 @@ class HealthOperations(Engine):
         """Describe the machine that this node runs on."""
         return Response(
             {
-                "timestamp": rfc3339(ctx.now_ns),
+                "timestamp": rfc3339(ctx.wall_ns),
                 "cpu": [{"cpu": number, "cores": 1} for number in range(os.cpu_count() or 1)],
                 "cpu_times": _cpu_times(),
                 "disk": [_disk("/")],

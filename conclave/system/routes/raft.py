@@ -126,7 +126,7 @@ class RaftOperations(Engine):
     @operation("ha-status", read=True, writes=True)
     def ha_status(self, ctx: Context) -> Response:
         """List the nodes, with the leader's last contact to each."""
-        nodes = [self._ha_node(peer, ctx.now_ns) for peer in self.lifecycle.vault.membership.peers()]
+        nodes = [self._ha_node(peer, ctx.wall_ns) for peer in self.lifecycle.vault.membership.peers()]
         return Response({"nodes": nodes}, is_doubled=True)
 
     @staticmethod
@@ -352,7 +352,7 @@ class RaftOperations(Engine):
             "failure_tolerance": failure_tolerance(peers),
             "healthy": all(peer.is_healthy for peer in peers),
             "leader": next((peer.node_id for peer in peers if peer.is_leader), ""),
-            "servers": {peer.node_id: self._autopilot_server(peer, ctx.now_ns) for peer in peers},
+            "servers": {peer.node_id: self._autopilot_server(peer, ctx.wall_ns) for peer in peers},
             "voters": [peer.node_id for peer in voters],
         }
         return Response(data)

@@ -102,7 +102,7 @@ class WebhookOperations(Engine):
                 "paths": webhook.paths,
                 "paused": webhook.is_paused,
                 "policies": webhook.policies,
-                "previous_secret_expires": _overlap_end(webhook, ctx.now_ns),
+                "previous_secret_expires": _overlap_end(ctx, webhook),
                 "url": Url.parse(webhook.url).shown,
                 "writers": [
                     {"display_name": each.display_name, "entity_id": each.entity_id, "policies": each.policies}
@@ -205,14 +205,14 @@ class WebhookOperations(Engine):
         return Response(
             {
                 "consecutive_failures": progress.failures,
-                "gap": progress.gap and _described(progress.gap),
-                "last_attempt_time": _time(progress.attempt_ns),
+                "gap": progress.gap and _described(ctx, progress.gap),
+                "last_attempt_time": _time(ctx, progress.attempt_ns),
                 "last_delivered_id": progress.delivered_id,
                 "last_error": error,
                 "last_status": progress.status,
-                "last_success_time": _time(progress.success_ns),
-                "next_attempt_time": _time(progress.retry_ns if state == "retrying" else 0),
-                "pending_since": _time(progress.pending_ns),
+                "last_success_time": _time(ctx, progress.success_ns),
+                "next_attempt_time": _time(ctx, progress.retry_ns if state == "retrying" else 0),
+                "pending_since": _time(ctx, progress.pending_ns),
                 "state": state,
             }
         )
@@ -228,7 +228,7 @@ class WebhookOperations(Engine):
         if webhook.id in self.webhooks.tested:
             raise TooManyRequests("another test of this webhook is in progress")
         message, receiver = trial_message(ctx.view, name), Receiver(Url.parse(webhook.url), webhook.ca_cert)
-        headers = message.headers(webhook.secrets_at(ctx.now_ns), ctx.now_ns)
+        headers = message.headers(webhook.secrets_at(ctx.now_ns), ctx.wall_ns)
         self.webhooks.tested.add(webhook.id)
         try:
             result = await receiver.post(message.body, headers, self.webhooks.rules)
@@ -252,7 +252,7 @@ class WebhookOperations(Engine):
             raise InvalidRequest(f"at most {SECRETS_MAX} secrets sign at a time; wait, or rotate with overlap=0")
         webhook = structs.replace(webhook, secrets=secrets)
         WebhookStore(ctx.view).update(name, webhook)
-        return Response({"previous_secret_expires": _overlap_end(webhook, ctx.now_ns), "secret": _shown(secrets[0])})
+        return Response({"previous_secret_expires": _overlap_end(ctx, webhook), "secret": _shown(secrets[0])})
 
     @operation("events/webhooks/{name}/pause", update=True)
     @hints(title="Pause")
@@ -290,17 +290,17 @@ def _shown(secret: Secret) -> str:
     return "whsec_" + base64.b64encode(secret.key).decode()
 
 
-def _overlap_end(webhook: Webhook, now_ns: int) -> str | None:
-    return _time(max(secret.expires_ns for secret in webhook.secrets_at(now_ns)))
+def _overlap_end(ctx: RequestContext, webhook: Webhook) -> str | None:
+    return _time(ctx, max(secret.expires_ns for secret in webhook.secrets_at(ctx.now_ns)))
 
 
-def _described(gap: Gap) -> dict[str, Any]:
+def _described(ctx: RequestContext, gap: Gap) -> dict[str, Any]:
     return {
         "delivered": gap.is_delivered,
-        "missing_from": rfc3339(gap.after.time_ns),
-        "missing_until": rfc3339(gap.resumes_at.time_ns),
+        "missing_from": rfc3339(ctx.to_wall(gap.after.time_ns)),
+        "missing_until": rfc3339(ctx.to_wall(gap.resumes_at.time_ns)),
     }
 
 
-def _time(time_ns: int) -> str | None:
-    return rfc3339(time_ns) if time_ns else None
+def _time(ctx: RequestContext, time_ns: int) -> str | None:
+    return rfc3339(ctx.to_wall(time_ns)) if time_ns else None

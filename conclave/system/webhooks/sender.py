@@ -306,7 +306,7 @@ class Sender:
                 await receiver.aclose()
             receiver = self._receiver = Receiver(settings.url, webhook.ca_cert)
         began = time.perf_counter()
-        headers = message.headers(webhook.secrets_at(view.now_ns), view.now_ns)
+        headers = message.headers(webhook.secrets_at(view.now_ns), view.wall_ns)
         result = await receiver.post(message.body, headers, self._rules())
         metrics = self._node.pipeline.metrics
         metrics.webhook_duration.observe((time.perf_counter() - began) * 1e3)

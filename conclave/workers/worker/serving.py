@@ -200,8 +200,8 @@ class Serving:
         if isinstance(result, (Response, RequestError)):
             if subject is None:
                 return result
-            return self._release(_Read(request, done, subject, view.now_ns, self._version), result)
-        task = asyncio.create_task(self._finish(_Read(request, done, subject, view.now_ns, self._version), result))
+            return self._release(_Read(request, done, subject, view.wall_ns, self._version), result)
+        task = asyncio.create_task(self._finish(_Read(request, done, subject, view.wall_ns, self._version), result))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return None
@@ -230,7 +230,7 @@ class Serving:
             raise NeedsLeader
         if read.subject is None or self._local.recorder is None:
             return outcome
-        records = self._local.recorder.record(read.subject, outcome, read.began_ns, self._local.now_ns())
+        records = self._local.recorder.record(read.subject, outcome, read.began_ns, self._local.wall_ns())
         self._channel.request(
             Record(self._local.generation, records), partial(self._conclude, read.request, read.done, outcome)
         )

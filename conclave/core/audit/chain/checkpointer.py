@@ -95,7 +95,7 @@ class Checkpointer(Keeper):
         """Return a run that follows this node's last one; the caller commits its checkpoints."""
         node, keys = self._node, self._node.keys
         assert keys is not None, "only an unsealed node has devices"
-        key, now_ns = keys.barrier.audit_chain_key(), node.store.now_ns()
+        key, now_ns = keys.barrier.audit_chain_key(), node.store.wall_ns()
         name = log_id(key, device.path, device.type, destination(device.type, device.options))
         known = [each for each in self._ended if each.log == name]
         with contextlib.suppress(StorageError):  # A corrupt checkpoint must not stop the audit log.
@@ -108,7 +108,7 @@ class Checkpointer(Keeper):
     @override
     def ended(self, run: Run) -> None:
         del self._running[run]
-        final = run.checkpoint(self._node.store.now_ns(), is_final=True)
+        final = run.checkpoint(self._node.store.wall_ns(), is_final=True)
         if final is not None:
             self._ended = [*self._ended, final][-ENDED_MAX:]
             if self.is_awake and not self._node.is_stopping:  # It must not wait for the end of the pause.
@@ -117,7 +117,7 @@ class Checkpointer(Keeper):
 
     def of_files(self) -> list[Checkpoint]:
         """Return the present ends of the running file devices. A file has them already, unlike a collector."""
-        now_ns = self._node.store.now_ns()
+        now_ns = self._node.store.wall_ns()
         found = (run.checkpoint(now_ns) for run, device in self._running.items() if device.type == "file")
         return [each for each in found if each is not None]
 
@@ -160,7 +160,7 @@ class Checkpointer(Keeper):
         self._node.audit_broker.metrics.audit_checkpoint.add()
 
     def _due(self) -> list[Checkpoint]:
-        now_ns = self._node.store.now_ns()
+        now_ns = self._node.store.wall_ns()
         known = [*self._ended, *filter(None, (run.checkpoint(now_ns) for run in self._running))]
         self._committed = {each.run: self._committed.get(each.run, 0) for each in known}
         return [each for each in known if each.records > self._committed[each.run]]

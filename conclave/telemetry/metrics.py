@@ -272,6 +272,9 @@ class Metrics:
         self.handle_request = Summary("core.handle_request", "Time from a request's last byte to its response.")
         self.handle_login_request = Summary("core.handle_login_request", "Duration of a login.")
         self.routes = Routes(self.handle_login_request)
+        self.requests_shed = Counter(
+            "core.requests_shed", "Requests rejected because of overload or too many connections."
+        )
         self.in_flight = Gauge("core.in_flight_requests", "Requests in progress.")
         self.active = Gauge("core.active", "1 on the active node.")
         self.unsealed = Gauge("core.unsealed", "1 while this node is unsealed.")

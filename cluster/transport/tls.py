@@ -23,6 +23,7 @@ Rules enforced here:
 import asyncio
 import contextlib
 import logging
+import resource
 import socket
 import ssl
 import traceback
@@ -61,7 +62,10 @@ HANDSHAKE_SECONDS_MAX: Final = 5.0
 SHUTDOWN_SECONDS_MAX: Final = 1.0
 """How long an orderly close may take; then the connection is aborted."""
 INBOUND_CONNECTIONS_MAX: Final = 256
-"""Limit of accepted connections, so that unauthenticated clients cannot use up all file descriptors."""
+"""Limit of authenticated connections, and of those in their handshake."""
+HANDSHAKES_MIN: Final = 16
+FILES_PER_HANDSHAKE: Final = 16
+"""Anybody can start a handshake, so handshakes get only this fraction of the limit of open files. The oldest makes room."""
 TCP_USER_TIMEOUT_MILLISECONDS: Final = 2000
 """Data that stays unacknowledged for this long breaks a connection, so that a lost machine is noticed."""
 
@@ -466,11 +470,21 @@ class TlsTransport(Transport):
                 accepted, _ = await loop.sock_accept(self._listener)
             except OSError as error:  # out of file descriptors, or the client is gone already
                 log.warning("cannot take a connection", extra={"reason": str(error)})
-                await asyncio.sleep(RECONNECT_SECONDS_MIN)
+                await asyncio.sleep(0 if isinstance(error, ConnectionError) else RECONNECT_SECONDS_MAX)
                 continue
             greeting = loop.create_task(self._greet(accepted), name="greet")
             self._greeting[greeting] = accepted
             greeting.add_done_callback(self._greeting.pop)
+            await self._limit_greetings()
+
+    async def _limit_greetings(self) -> None:
+        files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        count_max = min(max(files_max // FILES_PER_HANDSHAKE, HANDSHAKES_MIN), INBOUND_CONNECTIONS_MAX)
+        while len(self._greeting) > count_max:
+            oldest, accepted = next(iter(self._greeting.items()))
+            with contextlib.suppress(OSError):
+                accepted.shutdown(socket.SHUT_RDWR)
+            await asyncio.wait([oldest])
 
     async def _greet(self, accepted: socket.socket) -> None:
         try:

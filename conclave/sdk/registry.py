@@ -121,7 +121,10 @@ class Registry(MutableMapping[str, type[T]]):
         if not isinstance(entry, str):
             return entry
         if name not in self.plugins:
-            built_in: type[T] = _resolved(entry)
+            try:
+                built_in: type[T] = _resolved(entry)
+            except (OSError, ImportError) as error:  # Without a free descriptor, an extension raises the latter.
+                raise NotLoaded(f'this node cannot load "{name}" now; its log has the reason') from error
             self._entries[name] = built_in
             return built_in
         attempt = self._attempt(name)

@@ -1,10 +1,10 @@
-"""Connections that start with something other than HTTP: a PROXY protocol header, TLS, or both.
+"""Accepts connections, and handles what precedes HTTP: a PROXY protocol header, TLS, or both.
 
     accepted ──▶ PROXY header? ──▶ TLS? ──▶ a connection like any other
 
 The first bytes are read without removing them from the socket, so that TLS gets the complete handshake. A client that speaks
 plain HTTP to a TLS port gets an explanation in plain HTTP. Each step before HTTP has a limit of
-`HANDSHAKE_SECONDS_MAX`, and the number of connections in this phase is limited.
+`HANDSHAKE_SECONDS_MAX`. Connections count towards the limit from the start (`load/capacity.py`).
 
 A new TLS context applies to new connections; open connections keep theirs.
 """
@@ -12,27 +12,31 @@ A new TLS context applies to new connections; open connections keep theirs.
 import asyncio
 import contextlib
 import logging
+import math
 import socket
 import ssl
+import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
+from typing_extensions import override
 
 from conclave.api.connection import Connection
-from conclave.api.listener_context import Address, ListenerContext, Passage
-from conclave.api.moving import MovableConnection
+from conclave.api.listener_context import Address, ListenerContext
+from conclave.api.load.admission import Admission
+from conclave.api.load.capacity import Intake, Occupant
+from conclave.api.moving import MovableConnection, NewConnection
 from conclave.api.protocol.proxy_headers import Networks
 from conclave.api.protocol.proxy_protocol import HEADER_BYTES_MAX, BadProxyHeader, read_header
+from conclave.api.sockets.tls_transport import TlsTransport
+from conclave.sdk.errors import forget_frames
 
 log = logging.getLogger(__name__)
 
 HANDSHAKE_SECONDS_MAX: Final = 10.0
 """Time limit for each step before HTTP: the PROXY header, the first byte of TLS, the handshake."""
-HANDSHAKES_MAX: Final = 4096
-"""Limit of connections in this phase; further ones are closed."""
-RETRY_SECONDS: Final = 0.5
-"""Pause after a failed accept, which most probably means that there are no free file descriptors."""
 LINGER_SECONDS_MAX: Final = 1.0
 """How long to read from a rejected client: closing earlier would discard the response before the client has read it."""
 
@@ -89,71 +93,75 @@ class Acceptor:
         self._sockets = sockets
         self._tls_context = tls_context
         self._proxy = proxy
-        self._accepting: list[asyncio.Task[None]] = []
+        self._intakes: list[Intake] = []
         self._handshakes: set[asyncio.Task[None]] = set()
 
     def start(self, backlog: int) -> None:
-        loop = asyncio.get_running_loop()
         for each in self._sockets:
             each.listen(backlog)
-            self._accepting.append(loop.create_task(self._accept(each), name="accept"))
+            self._intakes.append(Intake(self._context.capacity, each, partial(self._accept, each)))
 
     async def stop(self) -> None:
         """Stop accepting, and close connections that have not reached HTTP."""
-        tasks = [*self._accepting, *self._handshakes]
-        for task in tasks:
+        for intake in self._intakes:
+            intake.stop()
+        await asyncio.sleep(0)  # A task that has not started would not close its socket.
+        for task in self._handshakes:
             task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-        for each in self._sockets:
-            each.close()
+        await asyncio.gather(*self._handshakes, return_exceptions=True)
 
-    async def _accept(self, listening: socket.socket) -> None:
-        loop = asyncio.get_running_loop()
-        while True:
-            try:
-                accepted, address = await loop.sock_accept(listening)
-            except OSError as error:
-                log.warning("cannot accept a connection", extra={"reason": str(error)})
-                await asyncio.sleep(RETRY_SECONDS)
-                continue
-            if self.expected:
-                self.expected -= 1
-                self.adopt(accepted, address, self._context.passage)
-            elif self._context.hand_over is not None and self._context.hand_over(accepted.fileno(), None):
-                accepted.close()
-            else:
-                self.adopt(accepted, address, None)
+    def _accept(self, listening: socket.socket) -> None:
+        accepted, address = listening.accept()
+        context = self._context
+        if context.passage is None or context.hand_over is None:
+            self._prepare(accepted, address, Connection(context))
+        elif self._is_plain:
+            self._prepare(accepted, address, NewConnection(context, context.passage))
+        elif self.expected:
+            self.expected -= 1
+            self.adopt(accepted, address)
+        elif context.hand_over(accepted.fileno(), None):
+            accepted.close()
+        else:
+            self._prepare(accepted, address, Connection(context))
+
+    @property
+    def _is_plain(self) -> bool:
+        return self._proxy is None and self._tls_context() is None
 
     @property
     def is_idle(self) -> bool:
-        """Whether no connection is on its way to HTTP."""
-        return not self._handshakes
+        """Whether no connection is in a handshake."""
+        return self._is_plain or not self._handshakes
 
-    def adopt(self, accepted: socket.socket, peer: object, passage: Passage | None) -> None:
-        """Prepare an accepted, non-blocking connection with this peer name; it may leave through the passage."""
-        if len(self._handshakes) >= HANDSHAKES_MAX:
-            accepted.close()
-            return
+    def adopt(self, accepted: socket.socket, peer: object) -> None:
+        """Prepare a connection with this peer name that another process has passed on; it may move again."""
+        context = self._context
+        assert context.passage is not None, "there is another process"
+        self._prepare(accepted, peer, MovableConnection(context, context.passage, is_plain=self._is_plain))
+
+    def _prepare(self, accepted: socket.socket, peer: object, connection: Connection) -> None:
+        accepted.setblocking(False)
         address = (str(peer[0]), int(peer[1])) if isinstance(peer, tuple) else ("", 0)
-        task = asyncio.create_task(self._begin(accepted, address, passage), name="begin")
+        self._context.capacity.occupants[connection] = _Arrival(accepted, self._context.admission)
+        task = asyncio.create_task(self._begin(accepted, address, connection), name="begin")
         self._handshakes.add(task)
         task.add_done_callback(self._handshakes.discard)
 
-    async def _begin(self, accepted: socket.socket, address: Address, passage: Passage | None) -> None:
+    async def _begin(self, accepted: socket.socket, address: Address, connection: Connection) -> None:
         """Prepare one connection for HTTP, or close it."""
-        is_open = False
+        is_passed_on = False
         try:
-            client = await self._client(accepted, address)
-            tls_context = self._tls_context()
-            if tls_context is None or await _speaks_tls(accepted):
-                await self._open(accepted, client, tls_context, passage)
-                is_open = True
-            else:
-                await _reject_plain_http(accepted)
+            connection.set_client(await self._client(accepted, address))
+            is_passed_on = self._tls_context() is None or await _speaks_tls(accepted)
+            await (self._open(accepted, connection) if is_passed_on else _reject_plain_http(accepted))
         except (OSError, TimeoutError, BadProxyHeader) as error:  # ssl.SSLError is an OSError
             log.debug("a connection failed before HTTP", extra={"reason": str(error) or type(error).__name__})
+            forget_frames(error)
         finally:
-            if not is_open:
+            if connection not in self._context.connections:
+                self._context.capacity.occupants.pop(connection, None)
+            if not is_passed_on:
                 accepted.close()
 
     async def _client(self, accepted: socket.socket, address: Address) -> Address:
@@ -170,18 +178,40 @@ class Acceptor:
             named = await _take_proxy_header(accepted)
         return named if named is not None and self._proxy.trusts(address[0]) else address
 
-    async def _open(
-        self, accepted: socket.socket, client: Address, tls_context: ssl.SSLContext | None, passage: Passage | None
-    ) -> None:
-        context, is_plain = self._context, tls_context is None and self._proxy is None
-        connection = Connection(context) if passage is None else MovableConnection(context, passage, is_plain=is_plain)
-        connection.set_client(client)
-        await asyncio.get_running_loop().connect_accepted_socket(
-            lambda: connection,
-            accepted,
-            ssl=tls_context,
-            ssl_handshake_timeout=None if tls_context is None else HANDSHAKE_SECONDS_MAX,
-        )
+    async def _open(self, accepted: socket.socket, connection: Connection) -> None:
+        """Give the socket to the event loop, which closes it in any case."""
+        loop, tls_context = asyncio.get_running_loop(), self._tls_context()
+        if tls_context is None:
+            await loop.connect_accepted_socket(lambda: connection, accepted)
+            return
+        tls = TlsTransport(tls_context, connection, self._context.admission.handshakes.run)
+        await loop.connect_accepted_socket(lambda: tls, accepted)
+        try:
+            async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
+                failure = await tls.handshake
+        finally:
+            if tls.handshake.cancelled():
+                tls.abort()
+        if failure:
+            raise ConnectionError(failure)
+
+
+class _Arrival(Occupant):
+    """A connection that has not reached HTTP."""
+
+    def __init__(self, accepted: socket.socket, admission: Admission) -> None:
+        self._accepted = accepted
+        self._handshakes = admission.handshakes
+        self._accepted_seconds = time.perf_counter()
+
+    @override
+    def idle_since(self) -> float:
+        return math.inf if self._handshakes.waiting else self._accepted_seconds  # It may be waiting for this process.
+
+    @override
+    def abort(self, reason: str) -> None:
+        with contextlib.suppress(OSError):  # the client may have left
+            self._accepted.shutdown(socket.SHUT_RDWR)
 
 
 async def _take_proxy_header(accepted: socket.socket) -> Address | None:

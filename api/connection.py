@@ -21,6 +21,7 @@ This module handles the connection itself:
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,19 +33,18 @@ from typing_extensions import override
 
 from conclave.api.handler import new_request_id, too_late
 from conclave.api.listener_context import Address, Caller, ClientStream, ListenerContext, OpenConnection
+from conclave.api.load.admission import ESSENTIAL_PATHS
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.body import Body, Malformed
+from conclave.api.protocol.collecting import SMALL_BODY_BYTES, Collected
 from conclave.api.protocol.envelope import HeaderList, HttpResponse
 from conclave.api.protocol.head import Fault, Head, Headers, read_head
 from conclave.api.protocol.translate import (
-    FORM_BYTES_MAX,
     PREFIX,
     UI_PREFIX,
     RequestHeaders,
     audited_headers_of,
     check_length,
-    form_too_large,
-    is_form,
     is_special,
     request_headers_of,
     request_of,
@@ -53,7 +53,6 @@ from conclave.api.protocol.translate import (
 from conclave.api.streaming import Streaming
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
-from conclave.sdk.body_check import ValueCount
 from conclave.sdk.engine import Request, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.registry import Registry
@@ -65,19 +64,14 @@ log = logging.getLogger(__name__)
 
 BODY_BYTES_PER_SECOND_MIN: Final = 1024
 """The minimum average speed of a body, once the time limit for any message has passed."""
-SMALL_BODY_BYTES: Final = 64 * 1024
-"""If a request is rejected by its head, a body up to this size is still read, so that the connection stays usable."""
 LARGE_BODY_BYTES: Final = 1 << 20
 """Each processing step of a larger body takes milliseconds, so other requests run between the steps."""
 PIPELINED_BYTES_MAX: Final = 256 * 1024
 """Limit of bytes that may wait for the current response; then reading pauses."""
-CONNECTIONS_MAX: Final = 8192
-"""Open connections per listener; further ones are rejected."""
 LINGER_SECONDS_MAX: Final = 30
 """How long a rejected client may continue to send."""
 LINGER_QUIET_SECONDS_MAX: Final = 2
 """How long it may be silent before it is disconnected."""
-STOPPED: Final = "this node is stopping, and has no response yet; read before you repeat a write"
 
 _CLOSE: Final = b"connection: close\r\n"
 _KEEP: Final = b"connection: keep-alive\r\n"
@@ -117,15 +111,14 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._passed_names: object = None
         self._client = ("", 0)  # of `_known`: the remote address, or the one reported by a proxy
         self._body: Body | None = None  # the incomplete one
-        self._pending: Request | HttpResponse | None = None  # the request of this body
-        self._collected = bytearray()  # the received part of the body, unless it goes to the ASGI bridge
-        self._count: ValueCount | None = None  # counts the body's values; a form has none
+        self._collected: Collected | None = None  # unless the body goes to the ASGI bridge
         self._held_bytes = 0  # size of the unfinished message
 
         self._request: Request | None = None  # the current request
         self._bridge: AsgiBridge | None = None  # if it serves the current request
         self._streaming: Streaming | None = None
-        self._began_seconds = 0.0
+        self._began_seconds = time.perf_counter()  # of the current request, or of the pause after it
+        self._is_surplus = False  # accepted beyond the limit (`load/capacity.py`)
         self._method = b""
         self._is_last = False
         self._added: HeaderList = ()  # headers added to the response
@@ -140,7 +133,6 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start; reject the connection if there are too many."""
         self.transport = cast("asyncio.Transport", transport)
         peer = transport.get_extra_info("peername")
         if isinstance(peer, (tuple, list)) and not self._remote[0]:
@@ -149,9 +141,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._certificates = certificates or ()
         self._skipped_certificates = certificates is None and self._context.can_request_certificates
         self._context.connections.add(self)
-        if len(self._context.connections) > CONNECTIONS_MAX:
-            self._is_last = True
-            self._send(envelope.rejection(Unavailable("too many open connections")))
+        self._context.capacity.occupants[self] = self
+        self._is_surplus = self._context.capacity.is_exceeded
 
     def set_client(self, address: Address) -> None:
         """Set the client's address before the connection is made, if it may come from a proxy."""
@@ -160,6 +151,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._context.connections.discard(self)
+        self._context.capacity.occupants.pop(self, None)
         self._when_idle = None
         self._drop_body()
         self._drop_request(exc)
@@ -224,10 +216,20 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._close()
 
     @override
-    def abort(self) -> None:
+    def abort(self, reason: str) -> None:
         if self._state in (State.RECEIVING, State.RESPONDING) and not self.transport.is_closing():
-            self._reject(envelope.rejection(Unavailable(STOPPED)))
+            self._reject(envelope.rejection(Unavailable(reason)))
+        self._context.outgoing.flush()
         self.transport.abort()
+
+    @override
+    def idle_since(self) -> float:
+        if self._body is not None:
+            is_idle = self._is_surplus or (self._is_reading and self._quiet_seconds > LINGER_QUIET_SECONDS_MAX)
+        else:
+            has_sent_all = self._is_surplus or not self.transport.get_write_buffer_size()
+            is_idle = has_sent_all and self._state in (State.IDLE, State.LINGERING)
+        return self._began_seconds if is_idle else math.inf
 
     @override
     def in_flight(self) -> InFlight | None:
@@ -356,6 +358,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     def _translate(self, head: Head) -> Request | HttpResponse | None:
         """Return the request without its body, or the response if the head is sufficient; None for the ASGI bridge."""
+        if self._is_surplus and (rejection := self._check_surplus(head)) is not None:
+            return rejection
         if head.method == b"OPTIONS" or (not head.path.startswith(PREFIX) and self._is_page(head)):
             return None
         rules = self._context.rules
@@ -387,6 +391,15 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         request.passed_headers = self._passed
         return request
 
+    def _check_surplus(self, head: Head) -> HttpResponse | None:
+        """Allow only one essential request, unless other connections have made room."""
+        self._is_surplus = self._context.capacity.is_exceeded
+        self._is_last |= self._is_surplus
+        if not self._is_surplus or head.path.removeprefix(PREFIX).decode("latin-1") in ESSENTIAL_PATHS:
+            return None
+        self._context.metrics.requests_shed.add()
+        return envelope.rejection(Unavailable("too many open connections"))
+
     def _is_page(self, head: Head) -> bool:
         return head.method in _PAGE_METHODS or (self._context.has_ui and head.path.startswith(UI_PREFIX))
 
@@ -398,7 +411,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             self._reject(parsed)
             return
         body = self._body = Body(headers.body_bytes)
-        self._pending = parsed
+        self._collected = Collected(parsed, self._context.request_bytes_max)
         self._state = State.RECEIVING
         self.read(wants_more=True)
         if headers.expects_continue:
@@ -416,9 +429,13 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             return
         if self._bridge is not None:
             self._feed_bridge(piece, body)
-        elif self._collect(piece) and body.is_complete:
+            return
+        assert self._collected is not None, "a body belongs to a request"
+        if (rejection := self._collected.add(piece)) is not None:
+            self._reject(rejection)
+        elif self._hold(len(self._collected.data)) and body.is_complete:
             self._received = body.rest
-            if len(self._collected) > LARGE_BODY_BYTES:
+            if len(self._collected.data) > LARGE_BODY_BYTES:
                 self._body = None
                 self._state = State.RESPONDING
                 self._loop.call_soon(self._serve_collected)
@@ -429,42 +446,24 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         """Serve a request whose body is complete. A large one is copied, checked and served in separate loop iterations."""
         if self.is_closing():
             return
-        assert self._pending is not None, "a body belongs to a request"
-        collected, is_counted = bytes(self._collected), self._count is not None
+        assert self._collected is not None, "a body belongs to a request"
+        parsed, body, is_counted = (
+            self._collected.parsed,
+            bytes(self._collected.data),
+            self._collected.count is not None,
+        )
         self._drop_body()
-        if len(collected) > LARGE_BODY_BYTES:
-            self._loop.call_soon(self._serve_large, self._pending, collected, is_counted)
+        if len(body) > LARGE_BODY_BYTES:
+            self._loop.call_soon(self._serve_large, parsed, body, is_counted)
         else:
             self._state = State.IDLE
-            self._serve(self._pending, collected, is_counted=is_counted)
+            self._serve(parsed, body, is_counted=is_counted)
 
     def _serve_large(self, parsed: Request | HttpResponse, body: bytes, is_counted: bool) -> None:
         if not self.is_closing():
             self._state = State.IDLE
             self._serve(parsed, body, is_counted=is_counted)
             self._advance()
-
-    def _collect(self, piece: bytes) -> bool:
-        """Keep a piece of a body; return False if a limit was exceeded and the request rejected."""
-        if not self._collected:
-            is_json = isinstance(self._pending, Request) and not is_form(self._pending, piece)
-            self._count = ValueCount() if is_json else None
-        self._collected += piece
-        length = len(self._collected)
-        try:
-            if isinstance(self._pending, Request):
-                check_length(self._pending, length, self._context.request_bytes_max)
-            if self._count is not None:
-                self._count.take(piece)
-            elif length > FORM_BYTES_MAX and isinstance(self._pending, Request):
-                raise form_too_large()
-        except RequestError as error:
-            self._reject(envelope.rejection(error))
-            return False
-        if length > SMALL_BODY_BYTES and isinstance(self._pending, HttpResponse):
-            self._reject(self._pending)
-            return False
-        return self._hold(length)
 
     def _hold(self, length: int) -> bool:
         """Count the bytes of an unfinished message; if all connections together hold too many, reject it and return False."""
@@ -479,8 +478,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     def _drop_body(self) -> None:
         """Drop a body, complete or not."""
         self._hold(0)
-        self._collected = bytearray()
-        self._body = None
+        self._body = self._collected = None
 
     # -- responses --
 
@@ -505,7 +503,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             return
         if self._request is not request:
             return
-        self._context.metrics.handle_request.observe((time.perf_counter() - self._began_seconds) * 1e3)
+        began_seconds, self._began_seconds = self._began_seconds, time.perf_counter()
+        self._context.metrics.handle_request.observe((self._began_seconds - began_seconds) * 1e3)
         self._request = None
         self._state = State.IDLE
         self._seconds = 0
@@ -539,6 +538,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._request = None
         if self._streaming is not None:
             self._streaming.close()
+            self._streaming = None
         if self._bridge is not None:
             bridge, self._bridge = self._bridge, None
             bridge.connection_lost(exc)
@@ -607,7 +607,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         """Begin at once, or after the bridge was imported in a thread; received bytes wait until then."""
         self._state = State.RESPONDING
         self._seconds = 0
-        if _BRIDGES.is_loading(_ASGI):
+        if isinstance(_BRIDGES.peek(_ASGI), str):
             task = self._loop.create_task(self._await_bridge(head), name="import the ASGI bridge")
             self._context.tasks.add(task)
             task.add_done_callback(self._context.tasks.discard)
@@ -620,6 +620,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
             return
         try:
             self._begin_bridge(head)
+        except RequestError as error:
+            self._reject(envelope.rejection(error))
         except Exception:  # the edge of this task: without a response, the client would wait for ever
             log.exception("the ASGI bridge cannot start")
             self._fail(500, "internal error")
@@ -654,7 +656,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
     def _bridge_done(self) -> None:
         if self._bridge is None:
             return
-        self._bridge = None
+        self._bridge, self._began_seconds = None, time.perf_counter()
         self._state = State.IDLE
         self._seconds = 0
         self._advance()

@@ -4,8 +4,7 @@ Every listener is a server in this event loop, with its own limits. `prepare` re
 appear before the node starts; `start` accepts clients. This module handles no signals. Stopping takes limited time: idle
 connections close at once, those with a pending response within `DRAIN_SECONDS_MAX`; then the response is 503.
 
-Plain connections come directly from the event loop; those with TLS or the PROXY protocol come through `acceptor.py`. Reloaded
-TLS files apply to new connections, and only if all of them are valid.
+Connections come through `acceptor.py`. Reloaded TLS files apply to new connections, and only if all of them are valid.
 """
 
 import asyncio
@@ -22,7 +21,6 @@ from typing import Final, NamedTuple
 from msgspec import Struct, field, structs
 
 from conclave.api.acceptor import Acceptor, ProxyRules
-from conclave.api.connection import Connection
 from conclave.api.handler import Handler
 from conclave.api.listener_context import (
     HEAD_SECONDS_MAX,
@@ -36,13 +34,15 @@ from conclave.api.listener_context import (
     Unfinished,
     Workers,
 )
-from conclave.api.moving import NewConnection
+from conclave.api.load.admission import Admission
+from conclave.api.load.capacity import Capacity
 from conclave.api.protocol.custom_headers import HeaderTable, headers_by_status
 from conclave.api.protocol.proxy_headers import ForwardedFor
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
 from conclave.api.restrictions import Rules, restricted
 from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
 from conclave.api.sockets.tls import TlsFiles, TlsSettings, new_context, read_files
+from conclave.cluster.health import Health
 from conclave.core.state.http_settings import HttpRules
 from conclave.telemetry.metrics import Metrics
 
@@ -51,6 +51,7 @@ log = logging.getLogger(__name__)
 DRAIN_SECONDS_MAX: Final = 5.0
 """How long to wait for pending responses when the server stops."""
 SWEEP_SECONDS: Final = 1.0
+STOPPED: Final = "this node is stopping, and has no response yet; read before you repeat a write"
 _POLL_SECONDS: Final = 0.01
 
 
@@ -90,6 +91,7 @@ class Listeners:
         settings: one for each listener.
         metrics: counts requests.
         rules: the cluster's HTTP settings.
+        health: gets the conditions of connections and file descriptors.
     """
 
     def __init__(
@@ -98,10 +100,16 @@ class Listeners:
         settings: Sequence[ListenerSettings],
         metrics: Metrics | None = None,
         rules: HttpRules | None = None,
+        health: Health | None = None,
     ) -> None:
         self.metrics = metrics or Metrics()
         unfinished = Unfinished()
-        self._listeners = [_Listener(handler, each, self.metrics, rules, unfinished) for each in settings]
+        self.capacity = Capacity(len(settings), health)
+        admission = Admission(handler, self.capacity.occupants, self.metrics.requests_shed)
+        self._listeners = [
+            _Listener(admission, each, self.metrics, rules, unfinished=unfinished, capacity=self.capacity)
+            for each in settings
+        ]
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
@@ -128,7 +136,7 @@ class Listeners:
         await self.prepare()
         loop = asyncio.get_running_loop()
         for listener in self._listeners:
-            await listener.start()
+            listener.start()
             if listener.is_watched:
                 self._tasks.append(loop.create_task(listener.watch_files(), name="watch certificates"))
         self._tasks.append(loop.create_task(self._sweep(), name="listeners"))
@@ -138,6 +146,7 @@ class Listeners:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        self.capacity.descriptors.release()
         await asyncio.gather(*(listener.stop() for listener in self._listeners))
 
     async def reload(self, settings: Sequence[ListenerSettings]) -> None:
@@ -199,6 +208,7 @@ class Listeners:
 
     async def _sweep(self) -> None:
         while True:
+            self.capacity.sweep()
             await asyncio.sleep(SWEEP_SECONDS)
             for listener in self._listeners:
                 listener.sweep()
@@ -209,20 +219,23 @@ class _Listener:
 
     def __init__(
         self,
-        handler: Handler,
+        admission: Admission,
         settings: ListenerSettings,
         metrics: Metrics,
         rules: HttpRules | None,
+        *,
         unfinished: Unfinished,
+        capacity: Capacity,
     ) -> None:
         self.settings = settings
-        self._handler = handler
         size = settings.max_request_size or REQUEST_BYTES_MAX
         self._context = ListenerContext(
-            handler,
+            admission,
             metrics,
             rules=rules,
             unfinished=unfinished,
+            capacity=capacity,
+            admission=admission,
             request_bytes_max=size if size > 0 else sys.maxsize,
             request_seconds_max=ceil(settings.max_request_duration_seconds) or REQUEST_SECONDS_MAX,
             head_seconds_max=ceil(settings.head_seconds_max),
@@ -235,7 +248,6 @@ class _Listener:
         )
         self._use_rules(settings)
         self._sockets: list[socket.socket] = []
-        self._servers: list[asyncio.Server] = []
         self._acceptor: Acceptor | None = None
         self._tls_context: ssl.SSLContext | None = None
         self.files: TlsFiles | None = None  # the files behind the current context
@@ -268,21 +280,10 @@ class _Listener:
         host, _, port = self.settings.address.rpartition(":")
         return tcp_sockets(host.strip("[]"), int(port))
 
-    async def start(self) -> None:
+    def start(self) -> None:
         self._context.set_date(_date())
-        loop = asyncio.get_running_loop()
-        if self._tls_context is not None or self.settings.proxy is not None:
-            self._acceptor = Acceptor(self._context, self._sockets, lambda: self._tls_context, self.settings.proxy)
-            self._acceptor.start(BACKLOG)
-            return
-        self._acceptor = Acceptor(self._context, (), lambda: None, None)  # for connections that workers return
-        create_server = loop.create_unix_server if self.settings.unix else loop.create_server
-        for each in self._sockets:
-            self._servers.append(await create_server(self._new_connection, sock=each, backlog=BACKLOG))
-
-    def _new_connection(self) -> Connection:
-        context = self._context
-        return Connection(context) if context.passage is None else NewConnection(context, context.passage)
+        self._acceptor = Acceptor(self._context, self._sockets, lambda: self._tls_context, self.settings.proxy)
+        self._acceptor.start(BACKLOG)
 
     def share(self, number: int, workers: Workers) -> None:
         def hand_over(descriptor: int, connection: OpenConnection | None) -> bool:
@@ -304,8 +305,7 @@ class _Listener:
     def adopt(self, accepted: socket.socket) -> None:
         assert self._acceptor is not None, "start() or start_as_worker() comes first"
         try:
-            accepted.setblocking(False)
-            self._acceptor.adopt(accepted, accepted.getpeername(), self._context.passage)
+            self._acceptor.adopt(accepted, accepted.getpeername())
         except OSError:  # the client has already left
             accepted.close()
 
@@ -322,8 +322,6 @@ class _Listener:
     async def stop(self) -> None:
         if self._acceptor is not None:
             await self._acceptor.stop()
-        for server in self._servers:
-            server.close()
         for each in self._sockets:
             each.close()
         if self.settings.unix is not None and self._sockets:
@@ -339,7 +337,7 @@ class _Listener:
             await asyncio.sleep(_POLL_SECONDS)
         self._context.outgoing.flush()
         for connection in list(self._context.connections):
-            connection.abort()
+            connection.abort(STOPPED)
         for task in list(self._context.tasks):
             task.cancel()
         await asyncio.gather(*self._context.tasks, return_exceptions=True)
@@ -357,7 +355,7 @@ class _Listener:
 
     def _use_rules(self, settings: ListenerSettings) -> None:
         self._context.response_headers = headers_by_status(settings.response_headers)
-        self._context.handler = restricted(self._handler, settings.rules)
+        self._context.handler = restricted(self._context.admission, settings.rules)
         self._context.has_open_metrics = self.settings.has_open_metrics and not settings.rules.disallows_metrics
 
     async def watch_files(self) -> None:

@@ -7,6 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from conclave.api.handler import Handler
+from conclave.api.load.admission import Admission
+from conclave.api.load.capacity import Capacity, Occupant
 from conclave.api.outgoing import Outgoing
 from conclave.api.protocol.custom_headers import headers_by_status
 from conclave.api.protocol.head import Headers
@@ -59,7 +61,7 @@ class ClientStream(Protocol):
         """Whether the connection no longer accepts data."""
 
 
-class OpenConnection(Protocol):
+class OpenConnection(Occupant, Protocol):
     """A connection as its listener sees it."""
 
     def sweep(self) -> None:
@@ -70,9 +72,6 @@ class OpenConnection(Protocol):
 
     def shutdown(self) -> None:
         """Close at once if idle, else after the pending response."""
-
-    def abort(self) -> None:
-        """Close at once, because the node cannot wait any longer; a request without a response gets 503."""
 
 
 class MetricsPage(Protocol):
@@ -141,7 +140,7 @@ class ListenerContext:
         handler: serves requests.
         metrics: counts requests.
         rules: the cluster's HTTP settings.
-        unfinished: shared by all listeners of a node.
+        unfinished, capacity, admission: shared by all listeners of a process.
         request_bytes_max: the limit of a body.
         request_seconds_max: the time limit for a response.
         head_seconds_max: the time limit for a request's headers.
@@ -161,6 +160,8 @@ class ListenerContext:
         *,
         rules: HttpRules | None = None,
         unfinished: Unfinished | None = None,
+        capacity: Capacity | None = None,
+        admission: Admission | None = None,
         request_bytes_max: int = REQUEST_BYTES_MAX,
         request_seconds_max: int = REQUEST_SECONDS_MAX,
         head_seconds_max: int = HEAD_SECONDS_MAX,
@@ -175,6 +176,8 @@ class ListenerContext:
         self.metrics = metrics
         self.rules = rules or HttpRules()
         self.unfinished = unfinished or Unfinished()
+        self.capacity = capacity or Capacity()
+        self.admission = admission or Admission(handler, self.capacity.occupants, metrics.requests_shed)
         self.request_bytes_max = request_bytes_max
         self.request_seconds_max = request_seconds_max
         self.head_seconds_max = head_seconds_max

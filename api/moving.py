@@ -65,6 +65,8 @@ class MovableConnection(Connection):
         if not self._is_plain and self._is_due() and not (self._is_last or self._received):
             self._is_last = self._must_reconnect = self._passage.send(None)
         super()._serve(parsed, body, is_counted=is_counted)
+        if self._context.admission.requests.waiting:  # Then every request waits, in any process.
+            return
         points = self._rule.waiting_points if self._request is parsed else self._rule.prompt_points
         self._score = max(0, min(self._score_max, self._score + points))
         self._when_idle = self._move if self._is_plain and self._is_due() else None

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-BACKLOG: Final = 1024
+BACKLOG: Final = 4096
 """Connections that may wait to be accepted."""
 EVERYWHERE: Final = frozenset({"", "::"})
 """Hosts that mean every interface, with IPv4 and IPv6, as in Go; "0.0.0.0" is IPv4 only."""

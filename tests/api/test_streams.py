@@ -237,7 +237,7 @@ def test_only_an_endless_download_ends_with_the_clients_input(
         await served.until(lambda: accepted._is_half_closed)
         accepted.sweep()
         assert accepted.is_closing() is is_closed
-        accepted.abort()
+        accepted.abort("")
         await served.until(lambda: download.is_closed)
 
     serve(scenario)

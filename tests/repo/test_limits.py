@@ -8,6 +8,7 @@ import pytest
 from conclave.agent import subscription
 from conclave.agent.proxy import cache, listeners
 from conclave.api import connection, listener_context, streaming, websocket
+from conclave.api.load import capacity
 from conclave.api.protocol import head, translate
 from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
@@ -141,7 +142,7 @@ FIGURES: dict[str, list[float]] = {
     "speed of a body": [connection.BODY_BYTES_PER_SECOND_MIN],
     "duration of a request": [REQUEST_SECONDS_MAX],
     "partly received requests": [listener_context.UNFINISHED_BYTES_MAX],
-    "connections": [connection.CONNECTIONS_MAX],
+    "connections": [capacity.CONNECTIONS_MAX],
     "[workers](../guides/operate/workers.md)": [WORKERS_MAX, DEFAULT_WORKERS_MAX, PROCESS_BYTES],
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from conclave.api.load.capacity import CONNECTIONS_MAX, SURPLUS_MAX
+from conclave.api.load.descriptors import connections_within
 from conclave.config.schema import ExternalStorage, ServerConfig
 from conclave.core.audit.file_device import DISCARD, STANDARD_STREAMS
 from conclave.server.declared_audit import check
@@ -14,8 +16,6 @@ from conclave.server.directories import cache_parent
 from conclave.server.process import open_files_limit
 from conclave.server.settings import declared_devices
 
-OPEN_FILES_MIN: Final = 4096
-"""Each connection takes one; the usual default of 1,024 is reached by a moderate number of clients."""
 FREE_BYTES_MIN: Final = 1 << 30
 FREE_PERCENT_MIN: Final = 5
 FULL_BYTES: Final = 16 << 20
@@ -26,9 +26,10 @@ _STREAMS: Final = (*STANDARD_STREAMS, DISCARD)
 def open_files(_config: ServerConfig, name: str) -> Iterator[Result]:
     """Check the limit that a server would have, if it were started in the same way."""
     limit = open_files_limit()
-    if 0 <= limit < OPEN_FILES_MIN:
+    if limit >= 0 and connections_within(limit) < CONNECTIONS_MAX + SURPLUS_MAX:
         advice = "Raise it: LimitNOFILE=65536 for systemd, or ulimit -n 65536."
-        yield Result(name, Status.WARN, f"only {limit} files and connections can be open", advice)
+        message = f"only {limit} files and connections can be open, {connections_within(limit)} of them for clients"
+        yield Result(name, Status.WARN, message, advice)
     else:
         yield Result(name, Status.OK, f"the limit is {limit}" if limit > 0 else "there is no limit")
 

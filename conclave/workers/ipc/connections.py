@@ -3,13 +3,13 @@
 A message without a descriptor says that a client will connect to that listener again, and should stay with the receiver.
 """
 
-import logging
+import errno
 import socket
+from collections.abc import Callable
 from typing import Final
 
 from conclave.api.listener import Listeners
-
-log = logging.getLogger(__name__)
+from conclave.api.load.capacity import Intake
 
 _MESSAGE_BYTES_MAX: Final = 8
 
@@ -26,17 +26,39 @@ def send(to: socket.socket, listener: int, descriptor: int | None) -> bool:
     return True
 
 
-def receive(source: socket.socket, listeners: Listeners) -> bool:
-    """Give the next connection, if there is one, to its listener; return False if no more will come."""
+def receive(
+    source: socket.socket,
+    listeners: Listeners,
+    *,
+    ended: Callable[[], None] = lambda: None,
+    arrived: Callable[[], object] = lambda: None,
+) -> Intake:
+    """Give connections to their listeners while this process has room.
+
+    Args:
+        ended: called when no more will come.
+        arrived: called after each one.
+    """
+
+    def take() -> None:
+        if _receive_one(source, listeners):
+            arrived()
+        else:
+            intake.stop()
+            ended()
+
+    intake = Intake(listeners.capacity, source, take)
+    return intake
+
+
+def _receive_one(source: socket.socket, listeners: Listeners) -> bool:
     try:
         number, received, flags, _ = socket.recv_fds(source, _MESSAGE_BYTES_MAX, 1)
-    except BlockingIOError:
-        return True
     except ConnectionError:
         return False
     if flags & socket.MSG_CTRUNC:
-        log.warning("cannot accept a connection", extra={"reason": "too many open files"})
-    elif received:
+        raise OSError(errno.EMFILE, "too many open files")
+    if received:
         accepted = socket.socket(fileno=received[0])
         accepted.set_inheritable(False)
         listeners.adopt(int(number), accepted)

@@ -6,6 +6,7 @@ import traceback
 
 from msgspec import Struct, structs
 
+from conclave.api.load.capacity import Shortage
 from conclave.core.state.http_settings import HttpRules, InFlight
 from conclave.storage.timings import Timings
 from conclave.telemetry import logs
@@ -20,21 +21,25 @@ class Report(Struct, array_like=True):
     samples: list[Samples]
     record_counts: dict[str, int]  # by the attribute of `Timings`
     in_flight: list[InFlight]
+    shed_count: int
+    shortage: Shortage
 
 
-def take_report(metrics: Metrics, timings: Timings, rules: HttpRules) -> Report:
+def take_report(metrics: Metrics, timings: Timings, rules: HttpRules, shortage: Shortage) -> Report:
     """Return a worker's report, and start counting again."""
     counts = {}
     for name in Timings.__slots__:
         timing = getattr(timings, name)
         counts[name], timing.count = timing.count, 0
     in_flight = [structs.replace(each, request=structs.replace(each.request, body=b"")) for each in rules.in_flight()]
-    return Report(metrics.take_requests(), counts, in_flight)
+    shed_count, metrics.requests_shed.value = metrics.requests_shed.value, 0
+    return Report(metrics.take_requests(), counts, in_flight, shed_count, shortage)
 
 
 def add_report(report: Report, metrics: Metrics, timings: Timings) -> None:
     """Add a worker's report to the metrics of the main process."""
     metrics.add_requests(report.samples)
+    metrics.requests_shed.add(report.shed_count)
     for name, count in report.record_counts.items():
         getattr(timings, name).count += count
 

@@ -8,6 +8,7 @@ import socket
 from typing import Final
 
 from conclave.api.listener import Listeners
+from conclave.api.load.capacity import Intake, Shortage
 from conclave.core.state.http_settings import InFlight
 from conclave.workers.ipc import connections
 from conclave.workers.ipc.channel import Channel
@@ -26,16 +27,19 @@ class Child:
         pid: 0 before its start and after its end.
         is_ready: whether it gets new connections.
         in_flight: its open requests, as of its last report.
+        shortage: from the same report.
     """
 
     config_sync: asyncio.WriteTransport
     _connections: socket.socket
+    _intake: Intake
 
     def __init__(self) -> None:
         self.channel = Channel()
         self.pid = 0
         self.is_ready = False
         self.in_flight: list[InFlight] = []
+        self.shortage = Shortage()
         self._open = contextlib.ExitStack()
 
     async def start(self, fork_server: ForkServer, listeners: Listeners) -> None:
@@ -64,23 +68,17 @@ class Child:
         self._open.callback(transport.abort)
         self.config_sync, _ = await loop.connect_accepted_socket(asyncio.Protocol, config_sync)
         self._open.callback(self.config_sync.abort)
-        loop.add_reader(self._connections.fileno(), self._adopt, listeners)
-        self._open.callback(self._stop_adopting)
-
-    def _adopt(self, listeners: Listeners) -> None:
-        if not connections.receive(self._connections, listeners):
-            self._stop_adopting()
-
-    def _stop_adopting(self) -> None:
-        asyncio.get_running_loop().remove_reader(self._connections.fileno())
+        self._intake = connections.receive(self._connections, listeners)
+        self._open.callback(self._intake.stop)
 
     def take(self, listener: int, descriptor: int) -> bool:
         """Pass an accepted connection to the worker; return False if it cannot take one at the moment."""
-        return self.is_ready and connections.send(self._connections, listener, descriptor)
+        is_able = self.is_ready and not self.shortage.is_exhausted
+        return is_able and connections.send(self._connections, listener, descriptor)
 
     def stop(self) -> None:
         """Tell the worker that no more connections come or may be returned; it finishes its requests and ends."""
-        self._stop_adopting()
+        self._intake.stop()
         self._connections.shutdown(socket.SHUT_RDWR)
 
     async def end(self) -> int:

@@ -88,6 +88,7 @@ class Pool:
         vault.http_rules.listeners.append(lambda: (each for child in self._children for each in child.in_flight))
         vault.http_rules.poll_workers = self._gather
         vault.pipeline.metrics.workers.follow(lambda: self._is_sharing + sum(each.is_ready for each in self._children))
+        listeners.capacity.worker_shortages = lambda: (child.shortage for child in self._children)
         listeners.share(self)
 
     async def start(self) -> None:
@@ -230,7 +231,7 @@ class Pool:
             if reply.verdict is Verdict.DONE:
                 report, keys = msgspec.msgpack.decode(reply.data, type=Report), self._vault.keys
                 add_report(report, self._vault.pipeline.metrics, Timings() if keys is None else keys.barrier.timings)
-                child.in_flight = report.in_flight
+                child.in_flight, child.shortage = report.in_flight, report.shortage
 
         child.channel.request(Poll(self.has_spare_cores()), replied)
         return reported

@@ -97,12 +97,13 @@ class Worker:
         stop_traces = self._start_traces()
         self._listeners.start_as_worker(self._local.status, self._metrics_page, self._passage)
         loop.add_reader(self._config_sync.fileno(), self._config_arrived)
-        loop.add_reader(self._connections.fileno(), self._adopt, stopping)
+        # A handshake, which starts in a later iteration, needs the newest certificates.
+        intake = connections.receive(self._connections, self._listeners, ended=stopping.set, arrived=self._local.status)
         tasks = [
             loop.create_task(each) for each in (self._local.keep_up(), stopping.wait(), self._channel.closed.wait())
         ]
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        loop.remove_reader(self._connections.fileno())
+        intake.stop()
         self._connections.close()
         await self._listeners.stop()
         if stop_traces is not None:
@@ -127,11 +128,6 @@ class Worker:
         except ValueError as error:  # A file has changed since the start of the node.
             log.warning("cannot export traces", extra={"reason": str(error)})
             return None
-
-    def _adopt(self, stopping: asyncio.Event) -> None:
-        if not connections.receive(self._connections, self._listeners):
-            stopping.set()
-        self._local.status()  # the handshake, which starts in a later iteration, needs the newest certificates
 
     def _passage(self, listener: int) -> Passage:
         send = partial(connections.send, self._connections, listener)
@@ -163,7 +159,7 @@ class Worker:
             self._channel.tell(used)
         local = self._local
         timings = Timings() if local.barrier is None else local.barrier.timings
-        report = take_report(local.pipeline.metrics, timings, local.http_rules)
+        report = take_report(local.pipeline.metrics, timings, local.http_rules, self._listeners.capacity.shortage)
         reply(messages.Reply(messages.Verdict.DONE, msgspec.msgpack.encode(report)))
 
     async def _metrics_page(self, *, is_prometheus: bool) -> bytes:

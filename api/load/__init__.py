@@ -1,0 +1,1 @@
+"""How much load one process takes: connections (`capacity.py`, `descriptors.py`) and requests (`admission.py`)."""

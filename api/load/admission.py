@@ -1,0 +1,167 @@
+"""Decides when the requests of one process start, and rejects them under overload.
+
+* An iteration of the event loop gives each kind of work one slice of time. The rest waits, so heartbeats stay on time.
+* A queue is overloaded if it is both long and slow. A burst is only long, and a slow machine with few clients is only slow.
+* Started requests are a queue for each mount and operation, so a slow database or slow logins do not affect other requests.
+* A rejected request has not started. The requests that operate a node have their own slices, and are never rejected.
+"""
+
+import asyncio
+from collections import OrderedDict, deque
+from collections.abc import Callable, Hashable, Sized
+from functools import partial
+from time import perf_counter
+from typing import Final, TypeAlias
+
+from conclave.api.handler import Handler
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.engine import Operation, Request
+from conclave.sdk.errors import Unavailable
+from conclave.telemetry.metrics import Counter
+
+SLICE_SECONDS: Final = 0.02
+"""Less than half the interval of heartbeats."""
+LONG_QUEUE: Final = 1024
+LONG_QUEUE_SECONDS_MAX: Final = 1.0
+SHORT_QUEUE: Final = 256
+SHORT_QUEUE_SECONDS_MAX: Final = 5.0
+"""A queue with more requests is overloaded if its oldest has waited longer."""
+REJECTION_SECONDS: Final = 0.001
+REJECTION_SECONDS_MAX: Final = 0.5
+"""The delay of a rejection for each pending one, and in total. It slows down clients that retry at once."""
+ESSENTIAL_PATHS: Final = frozenset(
+    f"sys/{name}" for name in ("health", "leader", "metrics", "seal", "seal-status", "step-down", "unseal")
+)
+OVERLOADED: Final = "this node is overloaded, and has not started the request; try again later"
+
+_READ: Final = Operation.READ
+_Done: TypeAlias = Callable[[Outcome], None]
+_Work: TypeAlias = Callable[[], None]
+
+
+def is_overloaded(length: int, waited_seconds: float) -> bool:
+    """Judge a queue by its length, and by the age of its oldest request."""
+    seconds_max = LONG_QUEUE_SECONDS_MAX if length > LONG_QUEUE else SHORT_QUEUE_SECONDS_MAX
+    return length > SHORT_QUEUE and waited_seconds > seconds_max
+
+
+class Slices:
+    """Runs one kind of work in order, for a limited time in each iteration of the event loop.
+
+    Attributes:
+        open_until: before this time, work may run at once.
+    """
+
+    def __init__(self) -> None:
+        self.open_until = 0.0
+        self.waiting: deque[_Work] = deque()
+        self._has_begun = False  # a slice, in this iteration
+
+    def run(self, work: _Work) -> None:
+        """Run work at once, or in a later iteration."""
+        if perf_counter() < self.open_until:
+            work()
+        elif self._has_begun:
+            self.waiting.append(work)
+        else:
+            self.open_until = self._begin()
+            work()
+
+    def _begin(self) -> float:
+        self._has_begun = True
+        asyncio.get_running_loop().call_soon(self._next_iteration)
+        return perf_counter() + SLICE_SECONDS
+
+    def _next_iteration(self) -> None:
+        self._has_begun = False
+        if not self.waiting:
+            return
+        end = self._begin()
+        while self.waiting:
+            self.waiting.popleft()()
+            if perf_counter() >= end:
+                return
+        self.open_until = end
+
+
+class Admission:
+    """A `Handler` in front of another one.
+
+    Args:
+        connections: those of the process.
+        shed: counts the rejections.
+    """
+
+    def __init__(self, handler: Handler, connections: Sized, shed: Counter) -> None:
+        self.requests, self.handshakes, self._essential = Slices(), Slices(), Slices()
+        self._handler = handler
+        self._connections = connections
+        self._shed = shed
+        self._started: dict[Hashable, OrderedDict[object, float]] = {}  # start times, by kind and request
+        self._pending_rejections = 0
+
+    def handle(self, request: Request, done: _Done, /) -> None:
+        now = perf_counter()
+        is_open = now < self.requests.open_until
+        if is_open and request.operation is _READ and len(self._connections) <= SHORT_QUEUE:
+            self._handler.handle(request, done)  # The most frequent case needs no bookkeeping.
+        elif request.path in ESSENTIAL_PATHS:
+            self._essential.run(partial(self._handler.handle, request, done))
+        elif is_open:
+            self._start(request, done, now)
+        else:
+            self.requests.run(partial(self._dequeued, request, done, now))
+
+    def _dequeued(self, request: Request, done: _Done, arrived: float) -> None:
+        now = perf_counter()
+        if is_overloaded(len(self.requests.waiting), now - arrived):
+            self._reject(done)
+        else:
+            self._start(request, done, now)
+
+    def _start(self, request: Request, done: _Done, now: float) -> None:
+        if self._started and self._is_behind(request, now):
+            delay_seconds = min(self._pending_rejections * REJECTION_SECONDS, REJECTION_SECONDS_MAX)
+            self._pending_rejections += 1
+            asyncio.get_running_loop().call_later(delay_seconds, self._reject_pending, done)
+            return
+        kind: Hashable = None
+        ticket, is_done = object(), False
+
+        def finished(outcome: Outcome) -> None:
+            nonlocal is_done
+            if kind is not None and not is_done:
+                queue = self._started[kind]
+                del queue[ticket]
+                if not queue:
+                    del self._started[kind]
+            is_done = True
+            done(outcome)
+
+        self._handler.handle(request, finished)
+        if not is_done:
+            kind = _kind_of(request)
+            if kind not in self._started:
+                self._started[kind] = OrderedDict()
+            self._started[kind][ticket] = now
+
+    def _is_behind(self, request: Request, now: float) -> bool:
+        queue = self._started.get(_kind_of(request))
+        if queue is None or len(queue) <= SHORT_QUEUE:
+            return False
+        return is_overloaded(len(queue), now - next(iter(queue.values())))
+
+    def _reject_pending(self, done: _Done) -> None:
+        self._pending_rejections -= 1
+        self._reject(done)
+
+    def _reject(self, done: _Done) -> None:
+        self._shed.add()
+        done(Unavailable(OVERLOADED))
+
+
+def _kind_of(request: Request) -> Hashable:
+    """Return what similar requests have in common. The start of the path stands for the mount."""
+    first, _, rest = request.path.partition("/")
+    second = rest.partition("/")[0] if first in {"auth", "sys"} else ""
+    return request.namespace, first, second, request.operation is _READ

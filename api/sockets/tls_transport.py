@@ -1,0 +1,205 @@
+"""The server's side of TLS, between a plain transport and a protocol.
+
+The event loop's own TLS has three buffers for each connection, which keep the size of the largest message. Here OpenSSL gets
+and returns data in small pieces, so an idle connection takes the same memory whatever it has transferred. Unsent data waits
+in the plain transport, which also controls the flow.
+
+Source: RFC 8446, section 6.1 (closure).
+"""
+
+import asyncio
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, cast
+
+from typing_extensions import override
+
+PIECE_BYTES: Final = 8 * 1024
+"""The size that each of a connection's two buffers reaches."""
+CLOSING_SECONDS_MAX: Final = 30.0
+"""How long a client has to close its side. Closing first could cause a reset that cuts the last response off."""
+_RECORD_BYTES_MAX: Final = 16 * 1024
+
+
+class TlsTransport(asyncio.Transport, asyncio.Protocol):
+    """The protocol of a plain transport, and the transport of `protocol` once the handshake is complete.
+
+    Args:
+        schedule: runs a step of the handshake, at once or later.
+
+    Attributes:
+        handshake: ends with the reason of its failure, or empty. The caller limits its time.
+    """
+
+    _plain: asyncio.Transport
+
+    def __init__(
+        self, context: ssl.SSLContext, protocol: asyncio.Protocol, schedule: Callable[[Callable[[], None]], None]
+    ) -> None:
+        self.handshake: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._session = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._details = {"sslcontext": context, "ssl_object": self._session}
+        self._protocol = protocol
+        self._schedule = schedule
+        self._is_established = False
+        self._closing: asyncio.TimerHandle | None = None
+
+    # -- called by the plain transport --
+
+    @override
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._plain = cast("asyncio.Transport", transport)
+
+    @override
+    def connection_lost(self, exc: Exception | None) -> None:
+        protocol, self._protocol = self._protocol, asyncio.Protocol()  # The two refer to each other.
+        if self._closing is not None:
+            self._closing.cancel()
+        if self._is_established:
+            protocol.connection_lost(exc)
+        self._end_handshake("the client closed the connection during the TLS handshake")
+
+    @override
+    def data_received(self, data: bytes) -> None:
+        if not self._is_established:
+            self._plain.pause_reading()
+            self._schedule(partial(self._continue_handshake, data))
+            return
+        records: list[bytes] = []
+        try:
+            if len(data) <= PIECE_BYTES:
+                is_open = self._decrypt(data, records)
+            else:
+                is_open = all(self._decrypt(piece, records) for piece in _pieces(data))
+        except ssl.SSLError:
+            self.abort()
+            return
+        if self._outgoing.pending:
+            self._flush()
+        if records and self._closing is None:
+            self._protocol.data_received(b"".join(records))
+        if not is_open:
+            self._protocol.eof_received()
+            self.close()
+            self._plain.close()
+
+    @override
+    def pause_writing(self) -> None:
+        if self._is_established:
+            self._protocol.pause_writing()
+
+    @override
+    def resume_writing(self) -> None:
+        if self._is_established:
+            self._protocol.resume_writing()
+
+    def _continue_handshake(self, data: bytes) -> None:
+        if self._plain.is_closing():
+            return
+        self._plain.resume_reading()
+        for end, piece in enumerate(_pieces(data), 1):
+            self._incoming.write(piece)
+            try:
+                self._session.do_handshake()
+            except ssl.SSLWantReadError:
+                continue
+            except ssl.SSLError as error:
+                self._end_handshake(str(error))
+                return
+            finally:
+                self._flush()
+            self._is_established = True
+            self._end_handshake("")
+            self._protocol.connection_made(self)
+            self.data_received(data[end * PIECE_BYTES :])
+            return
+
+    def _end_handshake(self, failure: str) -> None:
+        if not self.handshake.done():
+            self.handshake.set_result(failure)
+        if failure:
+            self._plain.close()
+
+    def _decrypt(self, piece: bytes | memoryview, records: list[bytes]) -> bool:
+        """Add the records that a piece completes; return False after the client's `close_notify`."""
+        incoming = self._incoming
+        incoming.write(piece)
+        try:
+            while incoming.pending:
+                record = self._session.read(_RECORD_BYTES_MAX)
+                if not record:
+                    return False
+                records.append(record)
+        except ssl.SSLWantReadError:
+            return True
+        except ssl.SSLZeroReturnError:
+            return False
+        return True
+
+    def _flush(self) -> None:
+        if not self._plain.is_closing():
+            self._plain.write(self._outgoing.read())
+
+    # -- called by the protocol --
+
+    @override
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        if not data or self._closing is not None or self._plain.is_closing():
+            return
+        try:
+            encrypted = self._encrypt(data) if len(data) <= PIECE_BYTES else b"".join(map(self._encrypt, _pieces(data)))
+        except ssl.SSLError:
+            self.abort()
+        else:
+            self._plain.write(encrypted)
+
+    def _encrypt(self, piece: bytes | bytearray | memoryview) -> bytes:
+        while (count := self._session.write(piece)) < len(piece):  # A client may have asked for smaller records.
+            piece = piece[count:]
+        return self._outgoing.read()
+
+    @override
+    def close(self) -> None:
+        if self.is_closing():
+            return
+        self._closing = asyncio.get_running_loop().call_later(CLOSING_SECONDS_MAX, self._plain.abort)
+        self._plain.resume_reading()
+        with suppress(ssl.SSLError):  # It reports that the client's `close_notify` is missing.
+            self._session.unwrap()
+        self._flush()
+
+    @override
+    def abort(self) -> None:
+        self._plain.abort()
+
+    @override
+    def is_closing(self) -> bool:
+        return self._closing is not None or self._plain.is_closing()
+
+    @override
+    def pause_reading(self) -> None:
+        self._plain.pause_reading()
+
+    @override
+    def resume_reading(self) -> None:
+        self._plain.resume_reading()
+
+    @override
+    def can_write_eof(self) -> bool:
+        return False
+
+    @override
+    def get_write_buffer_size(self) -> int:
+        return self._plain.get_write_buffer_size()
+
+    @override
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return self._details[name] if name in self._details else self._plain.get_extra_info(name, default)
+
+
+def _pieces(data: bytes | bytearray | memoryview) -> list[memoryview]:
+    whole = memoryview(data)
+    return [whole[start : start + PIECE_BYTES] for start in range(0, len(whole), PIECE_BYTES)]

@@ -71,7 +71,7 @@ screenshots: tools ## regenerate the pictures of the web interface
 	$(BIN)/python -m tests.e2e.ui.screenshots
 
 ##@ Simulate and inject faults
-.PHONY: simulate chaos kills failover orphans seals steady revocations fuzz-import
+.PHONY: simulate chaos kills failover soak orphans seals steady revocations fuzz-import
 
 simulate: tools ## run more seeds of the simulator (SEEDS or HOURS)
 	$(BIN)/python -m tests.simulator $(if $(HOURS),--hours $(HOURS),--seeds $(SEEDS))
@@ -90,6 +90,9 @@ kills: tools ## kill random nodes (KILLS)
 
 failover: tools ## lose the leader in each way, and check the time to recover (ROUNDS)
 	$(BIN)/python -m tests.e2e.processes --failover $(ROUNDS)
+
+soak: tools ## check that memory, descriptors and disk level off under load (MINUTES, by default 30)
+	$(BIN)/python -m tests.e2e.soak $(if $(filter-out file,$(origin MINUTES)),--minutes $(MINUTES))
 
 orphans: tools ## look for orphaned accounts after faults (ROUNDS, ACCOUNTS)
 	PATH=$$(scripts/programs providers consul=1.7 mongodb=8 nomad=1.11):$$PATH \

@@ -140,7 +140,9 @@ class Server:
         self.vault.subscribe(Event.ACTIVE, Gauges(self.vault, self.metrics, has_votes=config.storage.takes_joins).start)
         self._pod_labels = _pod_labels(config, self.lifecycle)
         self.system.watch_log = logs.watch
-        self.listeners = Listeners(self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules)
+        self.listeners = Listeners(
+            self.vault, listener_settings(config, node_id), self.metrics, self.vault.http_rules, self.vault.health
+        )
         self._stop_traces: Callable[[], Awaitable[None]] | None = None
         self._pool: Pool | None = None
         if fork_server is not None:

@@ -1,0 +1,81 @@
+"""The descriptors and the memory of a real node."""
+
+import asyncio
+import contextlib
+import resource
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.processes.nodes import Node, wait_until
+from tests.e2e.soak.clients import LARGE, LARGE_PATH, idle_clients_mb
+from tests.e2e.soak.nodes import TlsCluster, pids_of
+
+
+@pytest.fixture(scope="module", params=[pytest.param("1", marks=pytest.mark.long), "2"])
+def single(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsCluster]:
+    cluster = TlsCluster(tmp_path_factory.mktemp("single"), "a", workers=request.param)
+    try:
+        cluster.start()
+        assert cluster.write(cluster.nodes[0], "large", **LARGE)[0] == 200
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@contextlib.contextmanager
+def limited(pids: list[int], files_max: int) -> Iterator[None]:
+    before = resource.prlimit(pids[0], resource.RLIMIT_NOFILE)
+    for pid in pids:
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (files_max, before[1]))
+    try:
+        yield
+    finally:
+        for pid in pids:
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, before)
+
+
+def wait_for_health(node: Node, status: int, *conditions: str) -> None:
+    def is_so() -> bool:
+        found, body = node.request("GET", "sys/health")
+        return found == status and tuple(each["name"] for each in body.get("conditions", ())) == conditions
+
+    wait_until(is_so, f"health is {status} with {conditions}", poll_seconds=0.2)
+
+
+@pytest.mark.parametrize(("path", "body"), [(LARGE_PATH, None), ("sys/tools/hash", {"input": LARGE["value"]})])
+def test_idle_clients_do_not_keep_the_size_of_their_messages(single: TlsCluster, path: str, body: object) -> None:
+    asyncio.run(idle_clients_mb(single.members[0], single.token, 16, path, body))
+
+    assert asyncio.run(idle_clients_mb(single.members[0], single.token, 100, path, body)) < 25
+
+
+def test_idle_connections_on_both_ports_leave_descriptors_for_the_log(single: TlsCluster) -> None:
+    node = single.nodes[0]
+    with limited(pids_of(node), 200), contextlib.ExitStack() as held:
+        for port in [node.api_port] * 420 + [node.cluster_port] * 120:
+            held.enter_context(socket.create_connection(("127.0.0.1", port)))
+
+        wait_for_health(node, 200, "connections")
+        for _ in range(36):  # more than a segment
+            wait_until(lambda: single.write(node, "large", **LARGE)[0] == 200, "a write passes")
+
+        assert node.request("GET", "sys/metrics", token=single.token)[0] == 200
+        assert "the disk failed" not in node.log.read_text()
+
+
+@pytest.mark.long
+def test_a_node_without_descriptors_says_so_and_resumes(single: TlsCluster) -> None:
+    node = single.nodes[0]
+    main = pids_of(node)[0]
+    wait_for_health(node, 200)
+
+    with limited([main], next(n for n in range(1000) if not Path(f"/proc/{main}/fd/{n}").is_symlink())):
+        wait_for_health(node, 474, "file_descriptors")
+    with limited([main], 3):
+        assert node.health() == 0
+
+    wait_for_health(node, 200)
+    assert node.request("POST", "sys/mounts/totp", {"type": "totp"}, single.token)[0] == 204

@@ -74,8 +74,12 @@ class Database(Engine):
     # -- connections --
 
     @operation("config/{name}", update=WriteConnection)
-    async def configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Step:
+    async def configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Response:
         """Create or change a connection."""
+        async with rotation.lock(ctx, connection_path(name)):
+            return await self._configure(ctx, name, body)
+
+    async def _configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Response:
         before = ctx.storage.get(connection_path(name), Connection)
         await DATABASES.load(body.plugin_name or (before.plugin if before else ""))
         connection = changed_connection(before, body)
@@ -108,7 +112,7 @@ class Database(Engine):
             step.emit("database/config-write", f"config/{name}", name=name)
             return Response()
 
-        return keep
+        return await ctx.atomically(keep)
 
     @operation("config/{name}", read=True)
     def read_connection(self, ctx: Context, name: str) -> Response:
@@ -116,11 +120,16 @@ class Database(Engine):
         return Response(described_connection(_found(ctx, connection_path(name), Connection)))
 
     @operation("config/{name}", delete=True)
-    def delete_connection(self, ctx: Context, name: str) -> Response:
+    async def delete_connection(self, ctx: MountContext, name: str) -> Response:
         """Delete a connection. Accounts that were created through it cannot be deleted any more."""
-        if ctx.storage.delete(connection_path(name)):
-            ctx.emit("database/config-delete", f"config/{name}", name=name)
-        return Response()
+
+        def delete(step: MountContext) -> Response:
+            if step.storage.delete(connection_path(name)):
+                step.emit("database/config-delete", f"config/{name}", name=name)
+            return Response()
+
+        async with rotation.lock(ctx, connection_path(name)):
+            return await ctx.atomically(delete)
 
     @operation("config", list=True)
     @hints(title="Connections")
@@ -163,9 +172,10 @@ class Database(Engine):
         belongs_to="config",
         destroys="The current password stops working. Only this mount knows the new one, and nobody can read it.",
     )
-    async def rotate_root(self, ctx: MountContext, name: str) -> Step:
+    async def rotate_root(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of the engine's own account. Nobody can read the new one."""
-        return await rotation.rotate_root(ctx, name)
+        async with rotation.lock(ctx, connection_path(name)):
+            return await rotation.rotate_root(ctx, name)
 
     # -- dynamic accounts --
 
@@ -220,10 +230,10 @@ class Database(Engine):
         lease = await ctx.begin_lease(
             account, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=role.db_name
         )
+        # Settings from before a rotation would close the connections that the rotation uses.
+        opened = await self._open(ctx, role.db_name)
         try:
-            await database(ctx, role.db_name, connection).create(
-                account.name, password, ctx.to_wall(lease.expires_ns), statements
-            )
+            await opened.create(account.name, password, ctx.to_wall(lease.expires_ns), statements)
         except NameTaken:
             await ctx.atomically(lambda step: _mark_preexisting(step, lease.lease_id))
             raise
@@ -275,20 +285,21 @@ class Database(Engine):
     # -- existing accounts --
 
     @operation("static-roles/{name}", update=WriteStaticRole)
-    async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
+    async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
         """Create a static role, which takes over an account's password, or change it."""
-        if ctx.storage.exists(f"role/{name}"):
-            raise InvalidRequest(UNIQUE)
-        before = ctx.storage.get(static_path(name), StaticRole)
-        role = changed_static_role(before, body)
-        if is_new_form(body.rotation_schedule or ""):
-            ctx.require(Feature.VAULT_FIELDS)
-        if before is None or not before.rotated_ns:
+        async with rotation.lock(ctx, static_path(name)):
+            if ctx.storage.exists(f"role/{name}"):
+                raise InvalidRequest(UNIQUE)
+            before = ctx.storage.get(static_path(name), StaticRole)
+            role = changed_static_role(before, body)
+            if is_new_form(body.rotation_schedule or ""):
+                ctx.require(Feature.VAULT_FIELDS)
+            if before is not None and before.rotated_ns:
+                return await ctx.atomically(lambda step: rotation.keep_changed(step, name, role))
             skips = rotation.connection_of(ctx, role.db_name, name).skips_import_rotation
             if before is None and (skips if body.skip_import_rotation is None else body.skip_import_rotation):
-                return lambda step: rotation.keep_imported(step, name, role)
+                return await ctx.atomically(lambda step: rotation.keep_imported(step, name, role))
             return await rotation.rotate(ctx, name, new_role=role)
-        return lambda step: rotation.keep_changed(step, name, role)
 
     @operation("static-roles/{name}", read=True)
     def read_static_role(self, ctx: Context, name: str) -> Response:
@@ -296,12 +307,17 @@ class Database(Engine):
         return Response(described_static_role(rotation.static_role(ctx, name)))
 
     @operation("static-roles/{name}", delete=True)
-    def delete_static_role(self, ctx: MountContext, name: str) -> Response:
+    async def delete_static_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a static role. The account stays, with its last password."""
-        ctx.unschedule(rotation.STATIC_TASK + name)
-        if ctx.storage.delete(static_path(name)):
-            ctx.emit("database/static-role-delete", f"static-roles/{name}", name=name)
-        return Response()
+
+        def delete(step: MountContext) -> Response:
+            step.unschedule(rotation.STATIC_TASK + name)
+            if step.storage.delete(static_path(name)):
+                step.emit("database/static-role-delete", f"static-roles/{name}", name=name)
+            return Response()
+
+        async with rotation.lock(ctx, static_path(name)):
+            return await ctx.atomically(delete)
 
     @operation("static-roles", list=True)
     def list_static_roles(self, ctx: Context) -> Response:
@@ -322,17 +338,18 @@ class Database(Engine):
     @hints(
         title="Rotate the password", belongs_to="static-roles", destroys="The account's current password stops working."
     )
-    async def rotate_role(self, ctx: MountContext, name: str) -> Step:
+    async def rotate_role(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of a static role now."""
-        role = ctx.storage.get(static_path(name), StaticRole)
-        if role is None or not role.rotated_ns:
-            raise InvalidRequest("no static role found for role name")
-        return await rotation.rotate(ctx, name)
+        async with rotation.lock(ctx, static_path(name)):
+            role = ctx.storage.get(static_path(name), StaticRole)
+            if role is None or not role.rotated_ns:
+                raise InvalidRequest("no static role found for role name")
+            return await rotation.rotate(ctx, name)
 
     @override
-    async def run_task(self, ctx: MountContext, task: str) -> Step | None:
+    async def run_task(self, ctx: MountContext, task: str) -> None:
         """Change a password that is due, or finish what was interrupted."""
-        return await rotation.run_task(ctx, task)
+        await rotation.run_task(ctx, task)
 
 
 def _found(ctx: Context, path: str, as_type: Any) -> Any:

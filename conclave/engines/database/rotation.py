@@ -6,8 +6,11 @@
 
 If the work stops after step 1, either password may be valid. The task then sets the new password again. After two failures it
 takes another one, because a database may reject a password for good. The engine's own account tries both passwords.
+
+A rotation holds the lock of its role or connection through all three steps. Writes and deletions take it, too.
 """
 
+from contextlib import AbstractAsyncContextManager
 from typing import Any, Final
 
 from msgspec import structs
@@ -15,7 +18,8 @@ from msgspec import structs
 from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
 from conclave.engines.database.plugins import load_plugin, open_plugin
 from conclave.engines.database.records import Connection, StaticRole
-from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Response, Step
+from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Response
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.databases import NotReached, Plugin, Rejected, Settings
 from conclave.sdk.fields.cron import next_ns
 from conclave.sdk.formats import NANOSECONDS
@@ -25,6 +29,8 @@ ROOT_TASK: Final = "root/"
 RESUME_NS: Final = 10 * NANOSECONDS
 """How long after its start an interrupted rotation is resumed."""
 SAME_ATTEMPTS_MAX: Final = 2
+LOCK_SECONDS_MAX: Final = 7.0
+"""Longer than an attempt to connect, so that an operator can correct a connection whose rotation keeps failing."""
 
 
 def connection_path(name: str) -> str:
@@ -35,6 +41,11 @@ def connection_path(name: str) -> str:
 def static_path(name: str) -> str:
     """Return where a static role is stored."""
     return f"static-role/{name}"
+
+
+def lock(ctx: MountContext, path: str) -> AbstractAsyncContextManager[None]:
+    """Lock a stored connection or static role. Read the record only after that."""
+    return locked(ctx, [path], seconds_max=LOCK_SECONDS_MAX)
 
 
 def settings_of(ctx: Context, connection: Connection) -> Settings:
@@ -48,7 +59,7 @@ def settings_of(ctx: Context, connection: Connection) -> Settings:
 
 def database(ctx: MountContext, name: str, connection: Connection) -> Plugin:
     """Return the open database of a connection."""
-    return ctx.resource(name, settings_of(ctx, connection), open_plugin)
+    return ctx.resource(connection_path(name), settings_of(ctx, connection), open_plugin)
 
 
 def connection_of(ctx: Context, name: str, role: str) -> Connection:
@@ -81,8 +92,10 @@ def static_role(ctx: Context, name: str) -> StaticRole:
 # -- static roles --
 
 
-async def rotate(ctx: MountContext, name: str, *, new_role: StaticRole | None = None, is_task: bool = False) -> Step:
-    """Change the password of a static role.
+async def rotate(
+    ctx: MountContext, name: str, *, new_role: StaticRole | None = None, is_task: bool = False
+) -> Response:
+    """Change the password of a static role, whose lock the caller holds.
 
     Args:
         ctx: of the request or task.
@@ -104,7 +117,7 @@ async def rotate(ctx: MountContext, name: str, *, new_role: StaticRole | None = 
         step.storage.put(static_path(name), role)
         if not is_task:
             step.schedule(STATIC_TASK + name, step.now_ns + RESUME_NS, target=role.db_name)
-        return Response({"role": role, "connection": connection})
+        return Response(role)
 
     known = new_role or ctx.storage.get(static_path(name), StaticRole)
     if known is not None:  # without its plugin, a rotation does not even begin
@@ -114,17 +127,16 @@ async def rotate(ctx: MountContext, name: str, *, new_role: StaticRole | None = 
             name=name,
         )
         await load_plugin(connection_of(ctx, known.db_name, name).plugin)
-    written = (await ctx.atomically(write_down)).data
-    role: StaticRole = written["role"]
+    role: StaticRole = (await ctx.atomically(write_down)).data
     try:
-        opened = database(ctx, role.db_name, written["connection"])
+        opened = database(ctx, role.db_name, connection_of(ctx, role.db_name, name))
         await opened.set_password(role.username, role.next_password, role.rotation_statements)
     except (NotReached, Rejected) as error:
         if new_role is not None:
             await ctx.atomically(lambda step: _forget(step, name, role))
             raise InvalidRequest(f"cannot change the password of {role.username!r}: {error}") from None
         raise
-    return lambda step: _finish(step, name, role)
+    return await ctx.atomically(lambda step: _finish(step, name, role))
 
 
 def _forget(ctx: MountContext, name: str, role: StaticRole) -> Response:
@@ -150,11 +162,8 @@ def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
     return Response()
 
 
-def keep_changed(ctx: MountContext, name: str, sent: StaticRole) -> Response:
-    """Store a role whose fields have changed, with the passwords that are valid now."""
-    role = static_role(ctx, name)
-    fields = ("password", "next_password", "attempts", "rotated_ns")
-    role = structs.replace(sent, **{field: getattr(role, field) for field in fields})
+def keep_changed(ctx: MountContext, name: str, role: StaticRole) -> Response:
+    """Store a role whose fields have changed."""
     ctx.storage.put(static_path(name), role)
     ctx.emit("database/static-role-update", f"static-roles/{name}", name=name)
     if not role.next_password:
@@ -164,8 +173,6 @@ def keep_changed(ctx: MountContext, name: str, sent: StaticRole) -> Response:
 
 def keep_imported(ctx: MountContext, name: str, role: StaticRole) -> Response:
     """Store a new role whose account keeps its password until the first change is due."""
-    if ctx.storage.exists(static_path(name)):
-        raise InvalidRequest("another request is creating this role; try again")
     role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
     ctx.storage.put(static_path(name), role)
     ctx.emit("database/static-role-create", f"static-roles/{name}", name=name)
@@ -200,8 +207,8 @@ def shown_credentials(role: StaticRole, now_ns: int) -> dict[str, Any]:
 # -- the engine's own account --
 
 
-async def rotate_root(ctx: MountContext, name: str) -> Step:
-    """Rotate the password of the engine's own account."""
+async def rotate_root(ctx: MountContext, name: str) -> Response:
+    """Rotate the password of the engine's own account. The caller holds the connection's lock."""
     connection = ctx.storage.get(connection_path(name), Connection)
     if connection is None:
         raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
@@ -225,7 +232,7 @@ async def rotate_root(ctx: MountContext, name: str) -> Step:
     changed: Connection = (await ctx.atomically(write_down)).data
     opened = database(ctx, name, changed)
     await opened.set_password(changed.username, changed.next_password, changed.root_rotation_statements)
-    return lambda step: _commit_root(step, name, changed, changed.next_password)
+    return await ctx.atomically(lambda step: _commit_root(step, name, changed, changed.next_password))
 
 
 def _commit_root(ctx: MountContext, name: str, changed: Connection, valid: str) -> Response:
@@ -243,24 +250,37 @@ def _commit_root(ctx: MountContext, name: str, changed: Connection, valid: str) 
 # -- tasks --
 
 
-async def run_task(ctx: MountContext, task: str) -> Step | None:
+async def run_task(ctx: MountContext, task: str) -> None:
     """Do what is due: change a static role's password, or find out which password of the engine's account is valid."""
     if task.startswith(ROOT_TASK):
         name = task.removeprefix(ROOT_TASK)
-        connection = ctx.storage.get(connection_path(name), Connection)
-        if connection is None or not connection.next_password:
-            return None
+        async with lock(ctx, connection_path(name)):
+            await _resume_root(ctx, name)
+    else:
+        name = task.removeprefix(STATIC_TASK)
+        async with lock(ctx, static_path(name)):
+            await _rotate_if_due(ctx, name)
+
+
+async def _resume_root(ctx: MountContext, name: str) -> None:
+    connection = ctx.storage.get(connection_path(name), Connection)
+    if connection is not None and connection.next_password:
         ctx.emit_on_failure("database/root-rotate-fail", f"config/{name}", name=name)
         await load_plugin(connection.plugin)
         valid = await database(ctx, name, connection).verify()
-        return lambda step: _commit_root(step, name, connection, valid)
-    name = task.removeprefix(STATIC_TASK)
+        await ctx.atomically(lambda step: _commit_root(step, name, connection, valid))
+
+
+async def _rotate_if_due(ctx: MountContext, name: str) -> None:
     role = ctx.storage.get(static_path(name), StaticRole)
     if role is None:
-        return None
-    if _is_too_late(role, ctx.now_ns):
-        return lambda step: _schedule_next(step, name)
-    return await rotate(ctx, name, is_task=True)
+        return
+    if not role.next_password and due_ns(role) > ctx.now_ns:  # A request had the lock first.
+        await ctx.atomically(lambda step: _schedule(step, name, role, due_ns(role)))
+    elif _is_too_late(role, ctx.now_ns):
+        await ctx.atomically(lambda step: _schedule(step, name, role, next_ns(role.schedule, step.now_ns)))
+    else:
+        await rotate(ctx, name, is_task=True)
 
 
 def _is_too_late(role: StaticRole, now_ns: int) -> bool:
@@ -270,8 +290,6 @@ def _is_too_late(role: StaticRole, now_ns: int) -> bool:
     return next_ns(role.schedule, now_ns - role.window_seconds * NANOSECONDS - 1) > now_ns
 
 
-def _schedule_next(ctx: MountContext, name: str) -> Response:
-    role = ctx.storage.get(static_path(name), StaticRole)
-    if role is not None:
-        ctx.schedule(STATIC_TASK + name, next_ns(role.schedule, ctx.now_ns), target=role.db_name)
+def _schedule(ctx: MountContext, name: str, role: StaticRole, time_ns: int) -> Response:
+    ctx.schedule(STATIC_TASK + name, time_ns, target=role.db_name)
     return Response()

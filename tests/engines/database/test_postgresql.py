@@ -483,3 +483,40 @@ def test_a_request_for_a_name_that_is_taken_leaves_that_account(world: World) ->
     assert "taken" in rejection(world.vault.read("database/creds/app"))
 
     assert world.is_served(login)
+
+
+def during_rotation(world, path, record, action):
+    """Call `action` once a rotation has stored its next password; return the rotation's outcome."""
+    fake, uuid = world.vault.fake, world.vault.data("sys/mounts/database")["uuid"]
+    before = fake.view().mount_storage(uuid).get(record)
+    rotation = world.vault._loop.create_task(fake.write(f"database/{path}"))
+    world.wait(lambda: fake.view().mount_storage(uuid).get(record) != before)
+    action()
+    world.wait(lambda: rotation.done() and not fake.vault.jobs._running)
+    return rotation.result()
+
+
+SLOW_ROTATION = ["SELECT pg_sleep(0.3)", """ALTER ROLE "{{name}}" PASSWORD '{{password}}'"""]
+
+
+def test_the_task_does_not_discard_the_password_of_a_running_root_rotation(world):
+    world.configure(root_rotation_statements=SLOW_ROTATION)
+
+    assert is_done(during_rotation(world, "rotate-root/db", "config/db", lambda: world.pass_time(11)))
+
+    assert is_done(world.vault.write("database/config/db", {"verify_connection": True}))
+
+
+def test_a_role_that_is_created_again_during_a_rotation_has_the_valid_password(world):
+    world.server.ask("CREATE ROLE again LOGIN")
+    path, fields = "database/static-roles/again", {"db_name": "db", "username": "again", "rotation_period": 3600}
+    world.vault.write(path, fields | {"rotation_statements": SLOW_ROTATION, "skip_import_rotation": True})
+
+    during_rotation(
+        world,
+        "rotate-role/again",
+        "static-role/again",
+        lambda: (world.vault.delete(path), world.vault.write(path, fields)),
+    )
+
+    assert world.is_served(("again", world.vault.data("database/static-creds/again")["password"]))

@@ -15,12 +15,14 @@ from conclave.engines.ldap.dynamic_roles import (
     REPORTED_ROLES,
     DynamicLease,
     DynamicRoleOperations,
-    delete_entries,
     renewed,
+    revoke_entries,
 )
 from conclave.engines.ldap.library import REPORTED_LIBRARIES, LibraryLease, LibraryOperations, renewed_loan, revoke_loan
+from conclave.engines.ldap.ownership import CLAIM_SECONDS, CLAIMS, Claim
 from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRoleOperations
-from conclave.sdk import Context, HeldLease, Lease, MountContext, Step
+from conclave.sdk import Context, HeldLease, Lease, MountContext, Step, Storage
+from conclave.sdk.formats import NANOSECONDS
 
 
 class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, LibraryOperations):
@@ -30,6 +32,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES)
     importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
+    swept = CLAIMS
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
@@ -43,8 +46,13 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
         held = _held(lease)
         if isinstance(held, LibraryLease):
             return await revoke_loan(ctx, held)
-        await delete_entries(ctx, held)
-        return None
+        return await revoke_entries(ctx, lease, held)
+
+    @override
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        claim = storage.get(path, Claim)
+        if claim is not None and claim.issued_ns + CLAIM_SECONDS * NANOSECONDS <= now_ns:
+            storage.delete(path)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:

@@ -4,13 +4,13 @@ A role has three LDIF templates: one creates the entries, one deletes them, and 
 entry is already gone, that is a success. An entry that cannot be deleted loses its password.
 
 The role's current deletion applies. The first one is kept with the lease, for when the role is gone, or has changed so
-that it no longer finds the entries.
+that it no longer finds the entries. `ownership.py` keeps both from removing what a lease has not created.
 """
 
 import binascii
 import hashlib
 from base64 import b64decode
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from itertools import count
 from typing import Annotated, Final, NamedTuple
@@ -22,6 +22,7 @@ from conclave.engines.ldap.calls import TARGET, call_directory, failure
 from conclave.engines.ldap.config import PASSWORD_CHARACTERS, Config, configured, new_password
 from conclave.engines.ldap.ldif import LdifError, parse_ldif
 from conclave.engines.ldap.names import checked
+from conclave.engines.ldap.ownership import Claim, check_absent, failure_path, limited_to, owner_path, owns_entries
 from conclave.sdk import (
     MULTILINE,
     Context,
@@ -36,6 +37,7 @@ from conclave.sdk import (
     Page,
     RequestError,
     Response,
+    Step,
     common,
     hints,
     keeps_omitted,
@@ -44,6 +46,7 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, EntryChange, dn_value
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text, new_base62
 from conclave.sdk.engine.reports import roles_in
@@ -205,7 +208,7 @@ class DynamicRoleOperations(Engine):
 
     @operation("creds/{name...}", read=True, writes=True)
     @hints(title="Generate credentials", belongs_to="role")
-    async def credentials(self, ctx: MountContext, name: str) -> Response:
+    async def credentials(self, ctx: MountContext, name: str) -> Step:
         """Create the entries of a role for a new user."""
         name = checked(name)
         role = ctx.storage.get(f"role/{name}", Role)
@@ -214,37 +217,88 @@ class DynamicRoleOperations(Engine):
         ctx.note_use(REPORTED_ROLES, name)
         config = configured(ctx)
         subject = _subject(ctx, role, name, _writable_password(ctx, config, role))
-        lease = await ctx.begin_lease(
-            DynamicLease(
-                name,
-                subject.changes(role.deletion_ldif),
-                deletion_hash(role.deletion_ldif),
-                replace(subject, password=""),
-            ),
-            ttl_seconds=role.default_ttl,
-            max_ttl_seconds=role.max_ttl,
-            target=TARGET,
-        )
-        subject = replace(subject, expires_ns=ctx.to_wall(lease.expires_ns))
-        creation = subject.changes(role.creation_ldif)
-        rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
-        settings, secrets = config.settings(ctx.now_ns), [subject.password]
-        try:
-            await call_directory(
-                ctx, settings, lambda directory: _create_entries(directory, creation, rollback), secrets=secrets
+        creation, deletion = subject.changes(role.creation_ldif), subject.changes(role.deletion_ldif)
+        leased = DynamicLease(name, deletion, deletion_hash(role.deletion_ldif), replace(subject, password=""))
+        is_owner = owns_entries(creation, deletion)
+        async with locked(ctx, [owner_path(deletion)] if is_owner else [], "the entry"):
+            await _call_to_create(ctx, subject, lambda directory: check_absent(directory, creation))
+            lease = await ctx.begin_lease(
+                leased, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=TARGET
             )
-        except InvalidRequest as error:
-            raise InvalidRequest(f"failed to create user: {error}") from None
-        response = {
-            "distinguished_names": [change.dn for change in creation],
-            "password": subject.password,
-            "username": subject.username,
-        }
-        return Response(response, lease=lease)
+            claim = Claim(lease.lease_id, ctx.now_ns)
+            names = await _create_entries(ctx, role, replace(subject, expires_ns=ctx.to_wall(lease.expires_ns)), claim)
+
+        def respond(step: MountContext) -> Response:
+            """This runs before the next holder of the lock, because nothing is awaited in between."""
+            if is_owner:
+                step.storage.put(owner_path(deletion), claim)
+            data = {"distinguished_names": names, "password": subject.password, "username": subject.username}
+            return Response(data, lease=lease)
+
+        return respond
 
 
-async def delete_entries(ctx: MountContext, leased: DynamicLease) -> None:
-    """Delete the entries of a lease."""
+async def _create_entries(ctx: MountContext, role: Role, subject: TemplateData, claim: Claim) -> list[str]:
+    """Apply a role's creation, and return its DNs. After a failure, store what the lease's revocation has to undo."""
+    creation, deletion = subject.changes(role.creation_ldif), subject.changes(role.deletion_ldif)
+    rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
+    done: list[EntryChange] = []
+
+    def create(directory: Directory) -> None:
+        try:
+            for change in creation:
+                done.append(change)  # Without a response, it may have taken effect.
+                directory.change(change)
+        except DirectoryRejection as rejection:
+            done.pop()
+            failures = _apply_all(directory, limited_to(done, rollback)).failures
+            if not _apply_all(directory, limited_to(done, deletion)).failures:
+                done.clear()
+            if failures:
+                raise DirectoryRejection(
+                    f"{rejection}; failed to roll back: {failures[0][1]}", rejection.code
+                ) from None
+            raise
+
+    def record_failure(step: MountContext) -> Response:
+        step.storage.put(failure_path(claim.lease_id), replace(claim, deletion=limited_to(done, deletion)))
+        return Response()
+
+    try:
+        await _call_to_create(ctx, subject, create)
+    except RequestError:
+        await ctx.atomically(record_failure)
+        raise
+    return [change.dn for change in creation]
+
+
+async def _call_to_create(ctx: MountContext, subject: TemplateData, work: Callable[[Directory], None]) -> None:
+    try:
+        await call_directory(ctx, configured(ctx).settings(ctx.now_ns), work, secrets=[subject.password])
+    except InvalidRequest as error:
+        raise InvalidRequest(f"failed to create user: {error}") from None
+
+
+async def revoke_entries(ctx: MountContext, lease: HeldLease, leased: DynamicLease) -> Step:
+    """Delete the entries that belong to a lease."""
+    path = owner_path(leased.deletion)
+    async with locked(ctx, [path], "the entry"):
+        if failed := ctx.storage.get(failure_path(lease.id), Claim):
+            leased = DynamicLease(leased.role, failed.deletion)
+        owner = ctx.storage.get(path, Claim)
+        is_replaced = owner is not None and owner.lease_id != lease.id and owner.issued_ns >= lease.issued_ns
+        if leased.deletion and not is_replaced:
+            await _delete_entries(ctx, leased)
+
+    def release(step: MountContext) -> Response:
+        if (found := step.storage.get(path, Claim)) and found.lease_id == lease.id:
+            step.storage.delete(path)
+        return Response()
+
+    return release
+
+
+async def _delete_entries(ctx: MountContext, leased: DynamicLease) -> None:
     config, role = configured(ctx), ctx.storage.get(f"role/{leased.role}", Role)
     current = []
     if role is not None and leased.subject is not None and deletion_hash(role.deletion_ldif) != leased.deletion_hash:
@@ -278,16 +332,6 @@ def renewed(ctx: MountContext, lease: HeldLease, leased: DynamicLease) -> Lease:
     if role is None:
         raise InvalidRequest("unable to renew: role does not exist")
     return ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
-
-
-def _create_entries(directory: Directory, creation: Iterable[EntryChange], rollback: Sequence[EntryChange]) -> None:
-    try:
-        for change in creation:
-            directory.change(change)
-    except DirectoryRejection as rejection:
-        if failures := _apply_all(directory, rollback).failures:
-            raise DirectoryRejection(f"{rejection}; failed to roll back: {failures[0][1]}", rejection.code) from None
-        raise
 
 
 class _Applied(NamedTuple):

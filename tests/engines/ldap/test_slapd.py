@@ -5,13 +5,14 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from conclave.sdk.connectors.ldap_client import DirectoryRejection, connected
+from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, connected
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import Unavailable
 from tests.clients import client, is_done, rejection
 from tests.engines.ldap.world import CREATE, DELETE
 from tests.support.fakes import data_of
-from tests.support.slapd import ADMIN, PEOPLE, Slapd, slapd_server
+from tests.support.providers.google_fixtures import pass_time
+from tests.support.slapd import ADMIN, GROUPS, PEOPLE, Slapd, slapd_server
 
 
 @pytest.fixture
@@ -71,3 +72,89 @@ def test_an_entry_that_cannot_be_deleted_loses_its_password_until_the_role_is_co
 
         vault.write("ldap/role/app", {"deletion_ldif": DELETE.replace("dn: ", "dn: ou=own,") + "\n" + DELETE})
         assert is_done(vault.write(f"sys/leases/revoke/{made.lease.lease_id}"))
+
+
+# -- a failed request removes only what it has created --
+
+APP = f"cn=app,{PEOPLE}"
+
+
+@pytest.fixture
+def vault(server):
+    with client() as vault:
+        vault.write("sys/mounts/ldap", {"type": "ldap"})
+        vault.write("ldap/config", {"url": server.url, "binddn": ADMIN[0], "bindpass": ADMIN[1]})
+        write_role(vault, creation_ldif=CREATE, deletion_ldif=DELETE, username_template="{{.RoleName}}")
+        yield vault
+
+
+def write_role(vault, **fields):
+    assert is_done(vault.write("ldap/role/app", fields))
+
+
+def found(server, base, filter_text):
+    with connected(server.settings()) as directory:
+        return [entry.dn for entry in directory.search(base, filter_text)]
+
+
+@pytest.mark.parametrize("may_search", [True, False])
+@pytest.mark.parametrize("has_rollback", [True, False])
+def test_an_existing_entry_outlives_the_rollback(server, vault, monkeypatch, may_search, has_rollback):
+    server.add_person("app")
+    creation, deletion = (each.replace("{{.Username}}", "first") + "\n" + each for each in (CREATE, DELETE))
+    deletion = deletion.replace(",ou=people", ", OU=People")
+    write_role(vault, creation_ldif=creation, deletion_ldif=deletion, rollback_ldif=deletion * has_rollback)
+    if not may_search:
+        monkeypatch.setattr("conclave.engines.ldap.ownership._exists", lambda *_: False)
+
+    assert "Entry Already Exists" in rejection(vault.read("ldap/creds/app"))
+    pass_time(vault, 60)
+
+    assert opens(server, APP, "app-0")
+    assert found(server, PEOPLE, "(objectClass=person)") == [APP]
+
+
+def test_a_rollback_removes_only_the_memberships_that_it_has_added(server, vault):
+    server.add_group("new", ADMIN[0])
+    old = server.add_group("old", ADMIN[0], APP)
+    join = "".join(
+        f"\ndn: cn={each},{GROUPS}\nchangetype: modify\nadd: member\nmember: {APP}\n" for each in ("new", "old")
+    )
+    write_role(vault, creation_ldif=CREATE + join, deletion_ldif=DELETE + join.replace("add:", "delete:"))
+
+    assert "Result Code 20" in rejection(vault.read("ldap/creds/app"))
+    server.add_person("app")
+    pass_time(vault, 60)
+
+    assert found(server, GROUPS, f"(member={APP})") == [old]
+    assert opens(server, APP, "app-0")
+
+
+def test_a_request_that_could_not_log_in_deletes_nothing_later(server, vault):
+    server.add_person("app")
+    vault.write("ldap/config", {"bindpass": "wrong"})
+    rejection(vault.read("ldap/creds/app"))
+
+    vault.write("ldap/config", {"bindpass": ADMIN[1]})
+    pass_time(vault, 60)
+
+    assert opens(server, APP, "app-0")
+
+
+def test_the_rollback_after_a_lost_response_spares_the_entry_of_the_next_request(server, vault, monkeypatch):
+    change = Directory.change
+
+    def lose_response(*arguments):
+        monkeypatch.setattr(Directory, "change", change)
+        change(*arguments)
+        raise Unavailable("no response")
+
+    monkeypatch.setattr(Directory, "change", lose_response)
+    rejection(vault.read("ldap/creds/app"))
+    pass_time(vault, 1)
+    issued = vault.read("ldap/creds/app")
+    pass_time(vault, 60)
+
+    assert opens(server, APP, data_of(issued)["password"])
+    assert is_done(vault.write(f"sys/leases/revoke/{issued.lease.lease_id}"))
+    assert not opens(server, APP, data_of(issued)["password"])

@@ -80,3 +80,16 @@ def test_a_renewal_follows_the_current_role(world):
 )
 def test_an_unusable_role_is_rejected(world, fields, words):
     assert words in rejection(world.vault.write("consul/roles/app", fields))
+
+
+@pytest.mark.parametrize("kind", ["consul", "nomad"])
+def test_a_lease_stays_while_the_mounts_own_token_is_unknown(kind):
+    with acl_world(kind) as world:
+        response = world.credentials()
+        world.mock.management = "another"
+        assert "403" in rejection(world.revoke(response))
+
+        world.configure(token="another")
+
+        assert is_done(world.revoke(response))
+        assert not world.mock.tokens

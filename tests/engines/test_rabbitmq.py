@@ -24,6 +24,8 @@ class Broker:
         self.password = "first"
 
     def respond(self, asked: Asked) -> HttpResponse:
+        if not asked.path.startswith("/api/"):
+            return 404, {"error": "Object Not Found"}
         if asked.basic_login != ("operator", self.password):
             return 401, {"error": "not_authorised", "reason": "Login failed"}
         what, *names = asked.raw_path.removeprefix("/api/").split("/")
@@ -200,3 +202,14 @@ def test_an_https_address_never_falls_back_to_clear_text(world: World) -> None:
     )
 
     assert len(world.server.asked) == asked
+
+
+def test_a_lease_stays_while_the_address_does_not_lead_to_the_api(world):
+    revoke = f"sys/leases/revoke/{world.vault.read('rabbitmq/creds/app').lease.lease_id}"
+    world.configure(connection_uri=f"{world.server.address}/wrong", verify_connection=False)
+    assert "404" in rejection(world.vault.write(revoke))
+
+    world.configure()
+
+    assert is_done(world.vault.write(revoke))
+    assert not world.broker.users

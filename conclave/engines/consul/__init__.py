@@ -44,7 +44,7 @@ HEADER: Final = "X-Consul-Token"
 DEFAULT_ADDRESS: Final = "127.0.0.1:8500"
 TARGET: Final = "consul"
 _NO_SUCH_TOKEN: Final = (b"Cannot find token", b"Consul Enterprise feature")
-"""In responses to a deletion. "ACL not found" is not among them: it is about the engine's own token."""
+"""In responses to a deletion. Consul also responds so if it does not know the engine's own token."""
 _REMOVED_API: Final = frozenset({404, 405, 410})
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
@@ -252,8 +252,9 @@ async def _delete(client: AclClient, token: Token) -> None:
         {name: value for name, value in (("ns", token.namespace), ("partition", token.partition)) if value}
     )
     reply = await client.call("DELETE", f"token/{quote(token.id, safe='')}{'?' if query else ''}{query}")
-    if not any(words in reply.body for words in _NO_SUCH_TOKEN):
-        client.check_revocation(reply)
+    if any(words in reply.body for words in _NO_SUCH_TOKEN):
+        reply = await client.call("GET", "token/self")
+    client.check_revocation(reply)
 
 
 async def _delete_legacy(client: AclClient, token: Token) -> None:

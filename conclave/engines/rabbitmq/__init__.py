@@ -229,9 +229,11 @@ class RabbitMq(Engine):
 
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
-        account = lease.read(Account)
-        reply = await _client(ctx, _connection(ctx)).call("DELETE", f"/api/users/{quote(account.name, safe='')}")
-        if not reply.is_success and reply.status != 404:
+        account, client = lease.read(Account), _client(ctx, _connection(ctx))
+        reply = await client.call("DELETE", f"/api/users/{quote(account.name, safe='')}")
+        if reply.status == 404:  # A wrong address or a proxy without its route responds so, too.
+            reply = await client.call("GET", "/api/users?page=1&page_size=1")
+        if not reply.is_success:
             raise rejected(reply, "deleting the user failed")
 
     @override

@@ -14,6 +14,7 @@ class _Mock:
     """Tokens by accessor. `spoil` replaces the responses to writes, after they had their effect."""
 
     HEADER = ""
+    UNKNOWN_CALLER_DELETES = 403, b"ACL token not found"
 
     def __init__(self):
         self.tokens, self.management, self.spoil = {}, TOKEN, None
@@ -27,7 +28,7 @@ class _Mock:
             self.management = asked.body["BootstrapSecret"]
             response = 200, {"SecretID": self.management}
         elif token is None or token != self.management:
-            return 403, b"ACL not found"
+            return self.UNKNOWN_CALLER_DELETES if asked.method == "DELETE" else (403, b"ACL not found")
         else:
             response = self.serve(asked, path)
         return self.spoil if self.spoil and asked.method == "PUT" else response
@@ -42,6 +43,7 @@ class ConsulMock(_Mock):
     """A current Consul Enterprise, with the legacy API until `has_legacy_api` is cleared."""
 
     HEADER = "x-consul-token"
+    UNKNOWN_CALLER_DELETES = 404, b"Cannot find token to delete"
     has_legacy_api = True
 
     def serve(self, asked, path):

@@ -33,13 +33,15 @@ RATE_LIMIT_RETRIES_MAX: Final = 80
 INTERNAL_ERROR_RETRIES_MAX: Final = 3
 """Vault also has status 500 for some invalid requests, which never succeed."""
 MESSAGE_CHARACTERS_MAX: Final = 400
+_LISTING: Final = {"list": "true"}
 
 
 class Refused(ServerError):
     """The server rejected a request for one path; requests for others may succeed."""
 
     def __init__(self, method: str, path: str, error: Rejected) -> None:
-        said = " ".join(" ".join(error.messages).split()).removeprefix("1 error occurred: * ")
+        self.warnings = _warnings_of(error)
+        said = " ".join(" ".join(error.messages or self.warnings).split()).removeprefix("1 error occurred: * ")
         super().__init__(f"{method} {path}: status {error.status}: {said[:MESSAGE_CHARACTERS_MAX] or 'no message'}")
         self.status = error.status
 
@@ -83,7 +85,8 @@ class Remote:
         try:
             reply = self._send("GET", path, params, None)
         except Refused as error:
-            if error.status == HTTPStatus.NOT_FOUND:
+            # A listing at the wrong path of a kv mount has a warning; that folder need not be empty.
+            if error.status == HTTPStatus.NOT_FOUND and not (error.warnings and params == _LISTING):
                 return None
             raise
         try:
@@ -102,7 +105,7 @@ class Remote:
         A policy of OpenBao can shorten a listing without notice, so this asks for more until there are none.
         """
         found: set[str] = set()
-        params = {"list": "true"}
+        params = dict(_LISTING)
         while page := (self.read(path, dict[str, Any], params) or {}).get("keys"):
             if found.issuperset(page):
                 break
@@ -145,6 +148,13 @@ class Remote:
             return INTERNAL_ERROR_RETRIES_MAX
         is_upgrading = any("Upgrading from non-versioned" in message for message in error.messages)  # a new kv mount
         return RETRIES_MAX if is_upgrading or _is_unavailable(error) else 0
+
+
+def _warnings_of(error: Rejected) -> list[str]:
+    try:
+        return [str(each) for each in msgspec.json.decode(error.body)["warnings"]] if isinstance(error, Missing) else []
+    except (ValueError, LookupError, TypeError, RecursionError):
+        return []
 
 
 def _is_unavailable(error: Rejected) -> bool:

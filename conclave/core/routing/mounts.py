@@ -119,7 +119,14 @@ class Mount(Struct, array_like=True, frozen=True):
     @property
     def engine_key(self) -> str:
         """The key of its engine in the registry: its type, but "kv-v2" for a versioned kv."""
-        return "kv-v2" if self.is_versioned else engine_key_of(self.type, self.options)
+        return "kv-v2" if self.is_versioned else engine_key_of(self.type, self.shown_options)
+
+    @property
+    def shown_options(self) -> dict[str, str] | None:
+        """Its options with the version that is in effect, by which clients choose their paths."""
+        if self.type == GENERIC and not self.is_versioned and self.options and self.options.get("version") == "2":
+            return self.options | {"version": "1"}
+        return self.options
 
     def info(self, default_lease_ttl_seconds: int, max_lease_ttl_seconds: int) -> MountInfo:
         """Return the data for its engine, with the system's lifetimes if it has none of its own."""
@@ -142,7 +149,7 @@ class Mount(Struct, array_like=True, frozen=True):
             "description": self.description,
             "external_entropy_access": self.external_entropy_access,
             "local": self.local,
-            "options": self.options,
+            "options": self.shown_options,
             "plugin_version": self.plugin_version,
             "running_plugin_version": running_version,
             "running_sha256": "",
@@ -177,7 +184,7 @@ class Mount(Struct, array_like=True, frozen=True):
         if self.is_auth:
             tuning["token_type"] = self.token_type or "default-service"
         if self.options:
-            tuning["options"] = self.options
+            tuning["options"] = self.shown_options
         if self.lockout is not None:
             tuning |= self.lockout.describe()
         return tuning | self._tuned()
@@ -200,7 +207,7 @@ class Mount(Struct, array_like=True, frozen=True):
 
 def engine_key_of(mount_type: str, options: Mapping[str, str] | None) -> str:
     """Return the key in the registry for a mount's type and options, as the API shows them."""
-    if mount_type == "kv" and (options or {}).get("version") == "2":
+    if mount_type in ("kv", GENERIC) and (options or {}).get("version") == "2":
         return "kv-v2"
     return OLDER_TYPES.get(mount_type) or mount_type.removeprefix(NAMESPACE_TYPE_PREFIX)
 

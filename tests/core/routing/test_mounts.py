@@ -3,8 +3,10 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from conclave.core.leases.revocation import clear_step
+from conclave.core.routing.mounts import engine_key_of, new_mount
 from conclave.system.routes.mounts import MIGRATIONS_MAX
 from tests.clients import DEAD_TOKEN, Client, auth_of, client, is_done, rejection
 from tests.support.fakes import data_of
@@ -518,3 +520,10 @@ def test_policies_and_rate_limits_see_the_trimmed_path() -> None:
         assert rejection(vault.write("m/a/", {"x": 1}, token=token)).startswith("PermissionDenied")
         assert is_done(vault.write("m/b", {"x": 1}, token=token))
         assert rejection(vault.write("m/b/", {"x": 1}, token=token)).startswith("TooManyRequests")
+
+
+@pytest.mark.parametrize(("is_versioned", "key"), [(True, "kv-v2"), (False, "kv")])
+def test_clients_can_tell_whether_a_generic_mount_has_versions(is_versioned, key):
+    mount = replace(new_mount("old/", "generic", bytes, 0, {"version": "2"}), is_versioned=is_versioned)
+
+    assert mount.engine_key == engine_key_of(mount.type, mount.shown_options) == key

@@ -10,9 +10,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from conclave.client.errors import ServerError
+from conclave.core.routing.mounts import engine_key_of
 from conclave.migration.remote import Remote
 from tests.e2e.importing.copy_source import copy_from, fill
 from tests.e2e.importing.moves import PRODUCTS, started_move
+from tests.e2e.processes.nodes import wait_until
 
 READER = 'path "*" { capabilities = ["read", "list"] }\n'
 
@@ -137,3 +139,22 @@ def test_namespaces_are_copied_as_a_tree_or_from_one_of_them(from_bao):
     for top in ("team", "moved"):
         assert target.read(f"{top}/inner/flat/app") == {"a": 1}
         assert target.read(f"{top}/sys/policies/acl/reader")["policy"] == READER
+
+
+def test_a_generic_mount_with_versions_is_copied_or_reported(new_move, monkeypatch):
+    source = new_move.source
+    source.write("sys/mounts/old", type="generic")
+    source.write("sys/mounts/empty", type="generic")
+    source.write("old/app", a="b")
+    source.write("sys/mounts/old/tune", options={"version": "2"})
+    wait_until(lambda: exists(source, "old/data/app"), "the mount is upgraded")
+    with monkeypatch.context() as patched:
+        patched.setattr("conclave.migration.live.mounts.engine_key_of", lambda kind, _: engine_key_of(kind, None))
+        code, report = copy_from(new_move, "-dry-run")
+    assert code == 2
+    assert "Invalid path for a versioned K/V" in reasons(report)["old/"]
+
+    code, report = copy_from(new_move)
+
+    assert code == 0, report
+    assert new_move.target.read("old/data/app")["data"] == {"a": "b"}

@@ -10,8 +10,11 @@ sends the other fields of the record back, unless the declaration says `keeps_om
 import hashlib
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from enum import StrEnum
 from typing import Any, Final
+
+import msgspec
 
 from conclave.api.protocol.envelope import STATUS
 from conclave.api.ui import confidential, filters
@@ -31,13 +34,20 @@ _LONG: Final = re.compile(
     r"(?:\A|_)(?:cert|certificate|csr|pem|pem_bundle|ldif|(?:private|public)_key)\Z|\A(?:policy|template)\Z"
 )
 """Unmarked fields that probably have line breaks, which an input of one line would drop."""
+_WITH_COMMAS: Final = re.compile(
+    r"organization|ou|locality|province|street_address|allowed_organization(?:s|al_units)|policy_identifiers"
+    r"|service_identities"
+)
+"""Lists whose items often have commas: "Example, Inc.", "web:dc1,dc2". None of them denies anything."""
+_OF_ADDRESSES: Final = re.compile(r"(?:_uris|uri_sans|_distribution_points|issuing_certificates)\Z")
+"""Lists in which a comma separates only in front of the next address: "ldap:///cn=ca,dc=example" is one item."""
 
 
 class Widget(StrEnum):
     LINE = "line"
     PASSWORD = "password"  # noqa: S105  (the name of a control)
     TEXT = "text"
-    LINES = "lines"  # a list, one item on each line
+    LINES = "lines"  # a list, with line breaks or commas between its items
     BLOCKS = "blocks"  # a list, with an empty line between its items
     JSON = "json"
     CHECKBOX = "checkbox"
@@ -112,7 +122,9 @@ class Control:
         if self.widget is Widget.JSON:
             return filters.pretty_json(value)
         if isinstance(value, (list, tuple)):
-            separator = {Widget.LINES: "\n", Widget.BLOCKS: "\n\n"}.get(self.widget, ",")
+            if self.widget is Widget.LINES:
+                return "\n".join(_line_of(self.name, str(item)) for item in value)
+            separator = "\n\n" if self.widget is Widget.BLOCKS else ","
             return separator.join(str(item).strip("\n") for item in value)
         return format_short(value) if self.field.is_seconds and isinstance(value, int) else str(value)
 
@@ -150,9 +162,10 @@ class Control:
         return self.text if self.widget in (Widget.PASSWORD, Widget.TEXT) else self._parsed(clean_value(self.text))
 
     def _parsed(self, text: str) -> Any:
-        if self.widget in (Widget.LINES, Widget.BLOCKS):
-            parts = text.splitlines() if self.widget is Widget.LINES else re.split(r"\n[ \t]*\n", text)
-            return [item for part in parts if (item := clean_value(part))]
+        if self.widget is Widget.LINES:
+            return [item for line in text.splitlines() for item in _items_in(self.name, clean_value(line))]
+        if self.widget is Widget.BLOCKS:
+            return [item for part in re.split(r"\n[ \t]*\n", text) if (item := clean_value(part))]
         if self.widget is Widget.JSON:
             try:
                 return decode_json(text) if text else [] if self.field.kind == "array" else {}
@@ -287,6 +300,20 @@ def _widget_of(field: Field, saved: Any) -> Widget:
     if is_multiline or (field.kind == "string" and _LONG.search(field.name)):
         return Widget.TEXT
     return Widget.PASSWORD if confidential.takes_secret(field) else Widget.LINE
+
+
+def _items_in(name: str, line: str) -> list[str]:
+    """Split a line of a list at its commas, as the API does. A line of JSON strings has exactly those items."""
+    if line.startswith('"'):
+        with suppress(ValueError):
+            return msgspec.json.decode(f"[{line}]", type=list[str])
+    separator = r",(?=\s*(?:[\w+.-]+:|\*|\Z))" if _OF_ADDRESSES.search(name) else ","
+    parts = [line] if _WITH_COMMAS.fullmatch(name) else re.split(separator, line)
+    return [item for part in parts if (item := clean_value(part))]
+
+
+def _line_of(name: str, item: str) -> str:
+    return item if _items_in(name, item) == [item] else msgspec.json.encode(item).decode()
 
 
 def _fingerprint(text: str) -> str:

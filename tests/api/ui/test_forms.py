@@ -9,7 +9,7 @@ from msgspec import Struct
 from conclave.api.ui.forms import Form, Widget
 from conclave.api.ui.mounts import Mount
 from conclave.sdk import HIDDEN, MULTILINE, NOT_SECRET, InvalidRequest, common, confidential, keeps_omitted, read_as
-from conclave.sdk.fields.descriptions import fields_of
+from conclave.sdk.fields.descriptions import Field, fields_of
 from conclave.sdk.formats import Seconds
 
 
@@ -81,7 +81,7 @@ def test_typed_text_becomes_values():
         Form(fields_of(Whole)), names=" a \n\nb,c", keys="1\n2\n \n3\n", extra='{"a": [1]}', word=" x ", is_on=""
     )
 
-    assert (values["names"], values["keys"]) == (["a", "b,c"], ["1\n2", "3"])
+    assert (values["names"], values["keys"]) == (["a", "b", "c"], ["1\n2", "3"])
     assert (values["extra"], values["word"]) == ({"a": [1]}, " x ")
 
 
@@ -127,3 +127,25 @@ def test_an_error_goes_to_the_field_that_it_names():
     form.reject(InvalidRequest("the server is busy"))
 
     assert (form.controls["port"].error, form.error) == ("invalid 'port'", "the server is busy")
+
+
+@pytest.mark.parametrize(
+    ("name", "typed", "items"),
+    [
+        ("disallowed_policies", "admin,ops", ["admin", "ops"]),
+        ("disallowed_policies", '"admin", "ops"', ["admin", "ops"]),
+        ("bound_service_account_names", "web , worker,\n\ncron", ["web", "worker", "cron"]),
+        ("allowed_common_names", '"Doe, Jane"\nweb', ["Doe, Jane", "web"]),
+        ("organization", "Example, Inc.", ["Example, Inc."]),
+        ("service_identities", "web:dc1,dc2", ["web:dc1,dc2"]),
+        ("crl_distribution_points", "ldap:///cn=a,dc=b, http://c", ["ldap:///cn=a,dc=b", "http://c"]),
+    ],
+)
+def test_commas_separate_items_unless_they_belong_to_one(name, typed, items):
+    assert taken(Form([Field(name, "array", "string")]), **{name: typed}) == {name: items}
+
+
+def test_stored_items_with_commas_or_quotes_survive_an_edit_of_their_list():
+    form = Form([Field("names", "array", "string")], saved={"names": ["a,b", '"c"']})
+
+    assert taken(form, names=form.controls["names"].text + "\nd,e")["names"] == ["a,b", '"c"', "d", "e"]

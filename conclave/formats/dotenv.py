@@ -20,7 +20,12 @@ SPACES_MAX: Final = 128
 _MANY_SPACES: Final = re.compile(rf"(?<![^\S\n])[^\S\n]{{{SPACES_MAX + 1}}}")
 _KEY: Final = re.compile(r"\w[\w.:/@-]*")
 _TYPOGRAPHIC_QUOTE: Final = re.compile(r"[^=]*=\s*[\u2018-\u201f]")
-_ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n", "\r": r"\r"})
+_ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\""})
+_NOT_IN_SINGLE_QUOTES: Final = re.compile(r"'|\\(?:\\|\Z)")
+"""Shells have no escapes there, while python-dotenv has two."""
+_NOT_IN_DOUBLE_QUOTES: Final = re.compile(r"[$`]")
+"""Shells expand these there, and python-dotenv would keep a backslash in front of them."""
+_NOT_IN_FILES: Final = re.compile("[\0\r]|\n\ufeff")
 
 
 def parse_dotenv(text: str, source: str) -> dict[str, str]:
@@ -70,17 +75,23 @@ def _problem_of(binding: Binding, key: str) -> str:
 
 
 def format_dotenv(variables: Mapping[str, str]) -> str:
-    """Return a file that `parse_dotenv` reads as these variables, one on each line.
+    """Return a file in which `parse_dotenv` and a POSIX shell read exactly these values; the shell expands nothing.
 
     Raises:
-        ValueError: a key cannot be the name of a variable.
+        ValueError: a key cannot be the name of a variable, or no quoting of a value means the same to both.
     """
     for key in variables:
         if not _KEY.fullmatch(key):
             raise ValueError(f'a .env file cannot have the key "{key}"')
-    return "".join(f"{key}={_quoted(value)}\n" for key, value in variables.items())
+    return "".join(f"{key}={_quoted(key, value)}\n" for key, value in variables.items())
 
 
-def _quoted(value: str) -> str:
-    """Prefer single quotes, within which shells and Compose interpolate nothing."""
-    return f'"{value.translate(_ESCAPES)}"' if re.search(r"['\r\n]|\\(?:\\|\Z)", value) else f"'{value}'"
+def _quoted(key: str, value: str) -> str:
+    problem = f'a .env file cannot hold the value of "{key}" safely'
+    if _NOT_IN_FILES.search(value):
+        raise ValueError(f"{problem}: it has a carriage return, a null character or a byte-order mark")
+    if not _NOT_IN_SINGLE_QUOTES.search(value):
+        return f"'{value}'"
+    if _NOT_IN_DOUBLE_QUOTES.search(value):
+        raise ValueError(f"{problem}: it has a dollar sign or backtick together with an apostrophe or backslash")
+    return f'"{value.translate(_ESCAPES)}"'

@@ -1,3 +1,7 @@
+import itertools
+import subprocess
+from contextlib import suppress
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -59,11 +63,45 @@ def test_an_error_names_the_line_but_not_its_text(line, problem):
     assert "hunter2" not in str(raised.value)
 
 
+def writable(variables):
+    kept = {}
+    for key, value in variables.items():
+        with suppress(ValueError):
+            format_dotenv({key: value})
+            kept[key] = value
+    return kept
+
+
 @given(st.dictionaries(st.from_regex(r"\w[\w.-]*", fullmatch=True), st.text() | st.text("\\'\"\r\n\ufeff$# n")))
 def test_a_written_file_is_read_back_exactly(variables):
+    variables = writable(variables)
+
     assert parse_dotenv(format_dotenv(variables), ".env") == variables
 
 
 def test_a_key_that_is_no_variable_is_not_written():
     with pytest.raises(ValueError, match='the key "a b"'):
         format_dotenv({"a b": "1"})
+
+
+@pytest.mark.parametrize("shell", ["/bin/sh", "/bin/bash"])
+def test_a_shell_reads_the_same_values_and_expands_nothing(shell, tmp_path):
+    pieces = ["", "'", '"', "\\", "\n", "\r", "$HOME", "`echo RAN`", "$(echo RAN)", "n !~#*é"]
+    variables = writable({f"V{n}": "".join(each) for n, each in enumerate(itertools.product(pieces, repeat=3))})
+    variables |= {"A": "it's", "B": "$HOME\n`echo RAN`", "C": "ends\\"}
+    text = format_dotenv(variables)
+    (tmp_path / ".env").write_text(text)
+    script = r". ./.env; printf '%s\0' " + " ".join(f'"${key}"' for key in variables)
+
+    printed = subprocess.run([shell, "-c", script], cwd=tmp_path, capture_output=True, check=True).stdout
+
+    assert printed.decode().split("\0")[:-1] == list(variables.values())
+    assert parse_dotenv(text, ".env") == variables
+
+
+@pytest.mark.parametrize("value", ["hunter2'`echo RAN`", "hunter2's $HOME", "$hunter2\\", "hunter2\r\n", "hunter2\0"])
+def test_a_value_that_readers_would_disagree_on_is_refused_by_its_key(value):
+    with pytest.raises(ValueError, match='the value of "A"') as raised:
+        format_dotenv({"A": value})
+
+    assert "hunter2" not in str(raised.value)

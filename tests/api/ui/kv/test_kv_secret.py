@@ -31,9 +31,9 @@ def test_a_value_is_revealed_as_plain_text_from_its_version(admin, secret):
 
 def test_all_keys_are_exported_as_json_or_dotenv(admin, secret):
     assert admin.submit(secret.path, "export", format="json").json() == secret.data
-    assert admin.submit(secret.path, "export", format="dotenv").text == (
-        f"added=\"a\\r\\nb\"\nchanged='true'\nsame='{VALUE}'\n"
-    )
+    assert "carriage return" in text_of(admin.submit(secret.path, "export", format="dotenv"))
+    secret.put({"a": "$a\nb", "b": True})
+    assert admin.submit(secret.path, "export", format="dotenv").text == "a='$a\nb'\nb='true'\n"
     secret.put({"a b": "1"})
     assert "use JSON instead" in text_of(admin.submit(secret.path, "export", format="dotenv"))
 

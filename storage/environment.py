@@ -39,6 +39,16 @@ READERS_MAX: int = 126
 LMDB_FILE: Final = "data.mdb"
 """LMDB's name for its data file."""
 
+_SIGNS_OF_DAMAGE: Final = (
+    lmdb.CorruptedError,
+    lmdb.CursorFullError,
+    lmdb.IncompatibleError,
+    lmdb.InvalidError,
+    lmdb.PageFullError,
+    lmdb.PageNotFoundError,
+    lmdb.VersionMismatchError,
+)
+
 Table: TypeAlias = "lmdb._Database"  # noqa: SLF001  (the only name py-lmdb has for it)
 Transaction: TypeAlias = "lmdb.Transaction[bytes]"
 
@@ -226,7 +236,7 @@ def _translate(error: lmdb.Error, directory: Path) -> StorageError:
         or _was_cut_short(error, directory)
     ):
         return Full(f"{where}: no space left on the device")
-    if isinstance(error, (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError, lmdb.VersionMismatchError)):
+    if isinstance(error, _SIGNS_OF_DAMAGE):
         return Corrupt(f"{where}: {error}")
     return Fenced(f"{where}: {error}")
 

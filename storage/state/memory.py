@@ -79,11 +79,15 @@ class MemoryState(StateStore):
         return self._installer
 
     @override
-    def install(self) -> None:
-        if self._installer.applied is None:
+    def open_installed(self) -> "MemoryState":
+        if self._installer.completed is None:
             raise Corrupt("state: there is no completed snapshot to install")
-        self._tables = (_changed(_NOTHING, self._installer.data), _NOTHING)
-        self._applied = self._installer.applied
+        return self._installer.completed
+
+    @override
+    def install(self) -> None:
+        completed = self.open_installed()
+        self._tables, self._applied = completed._tables, completed._applied  # noqa: SLF001  (of this class)
         self._installer = _MemoryInstaller()
         self.refresh()
 
@@ -139,21 +143,23 @@ class _MemoryInstaller:
 
     def __init__(self) -> None:
         self.data: dict[bytes, bytes] = {}
-        self.applied: Applied | None = None
+        self.completed: MemoryState | None = None
         self._progress: bytes | None = None
 
     def progress(self) -> bytes | None:
         return self._progress
 
     def start(self, progress: bytes) -> None:
-        self.data, self.applied, self._progress = {}, None, progress
+        self.data, self.completed, self._progress = {}, None, progress
 
     def put(self, pairs: list[tuple[bytes, bytes]], progress: bytes) -> None:
         self.data.update(pairs)
         self._progress = progress
 
     def complete(self, applied: Applied, progress: bytes) -> None:
-        self.applied, self._progress = applied.alone(), progress
+        self.completed, self._progress = MemoryState(), progress
+        self.completed.flush(self.data, applied.alone())
+        self.completed.refresh()
 
     def close(self) -> None:
         """Do nothing: the records stay for the next installation."""

@@ -9,6 +9,8 @@ Rules it enforces:
 * The applied index never decreases.
 * There are two tables of records; `Applied` says which one is live. The other one is empty, or holds a snapshot that is being
   restored. The flush that makes it live also empties the old one.
+* The owner verifies the file before it opens it. A state that is marked as damaged stays so until it is replaced; its file is
+  then kept in `<directory>.damaged`, instead of an earlier one.
 
 This module decrypts nothing. Values are encrypted, and their authentication tags detect corruption. The records that a
 sealed node can read are as opaque here as all others.
@@ -19,6 +21,8 @@ Layout (docs/internals/storage.md): tables `data` and `staged`: storage key -> v
 
 import contextlib
 import errno
+import logging
+import os
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -30,13 +34,28 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.storage.checksums import checksum
-from conclave.storage.environment import MAP_BYTES, Environment, GuestEnvironment, Table, Transaction, sync_directory
-from conclave.storage.errors import Corrupt, StorageError, UnsupportedFormat
+from conclave.storage.environment import (
+    LMDB_FILE,
+    MAP_BYTES,
+    Environment,
+    GuestEnvironment,
+    Table,
+    Transaction,
+    lock_directory,
+    make_private_directory,
+    sync_directory,
+)
+from conclave.storage.errors import Corrupt, InUse, StorageError, UnsupportedFormat
+from conclave.storage.state.verification import verify_file
+
+log = logging.getLogger(__name__)
 
 FORMAT_VERSION: Final = 1
 TABLES: Final = ("data", "staged", "meta")
 DATA_TABLES: Final = ("data", "staged")
 """The two tables of records, by number: `int(applied.is_swapped)` is the live one's."""
+DAMAGE_MARKER: Final = "DAMAGED"
+"""A file with the finding. It is in the state's directory, so one rename replaces both."""
 RECENT_RECORDS_MAX: Final = 256
 RECENT_BYTES_MAX: Final = 4096
 """Limits of the record cache. Most requests read the same few: a role, a configuration, a directory's marker."""
@@ -191,6 +210,9 @@ class StateStore(Protocol):
     def open_installer(self) -> StateInstaller:
         """Begin or continue the installation of a snapshot that will replace this state. One at a time."""
 
+    def open_installed(self) -> "StateStore":
+        """Open the completed and closed installation, to bring it up to date. Close it before `install`."""
+
     def install(self) -> None:
         """Replace this state with the completed and closed installation. All readers must be closed.
 
@@ -211,7 +233,7 @@ class LmdbState(StateStore):
         A guest only reads the state of another process.
 
         Raises:
-            Corrupt: the applied record is corrupt, or the directory has another format.
+            Corrupt: the file or the applied record is corrupt, or the directory has another format.
             InUse: the directory is already open.
         """
         self.directory = directory
@@ -221,6 +243,7 @@ class LmdbState(StateStore):
         self._kind = GuestEnvironment if is_guest else Environment
         if not is_guest:
             recover(directory)
+            _verify(directory)
         self._open()
 
     def _open(self) -> None:
@@ -230,6 +253,10 @@ class LmdbState(StateStore):
             self._meta = self._env.table("meta")
             self._begin_view()
             self._applied = load_applied(self._view, self._meta)
+            if self._view.get(b"applied", db=self._meta) is None and any(
+                self._view.stat(table)["entries"] for table in self._tables
+            ):
+                raise Corrupt("state: the applied record is missing")  # noqa: TRY301  (the handler only closes)
         except BaseException:
             self._env.close()
             raise
@@ -329,6 +356,10 @@ class LmdbState(StateStore):
         return _LmdbInstaller(_new(self.directory), self._map_bytes)
 
     @override
+    def open_installed(self) -> StateStore:
+        return LmdbState(_new(self.directory), map_bytes=self._map_bytes)
+
+    @override
     def install(self) -> None:
         assert self._reader_count == 0, "a reader of the old state is still open"
         if not _is_complete(_new(self.directory), self._map_bytes):
@@ -336,6 +367,8 @@ class LmdbState(StateStore):
         self._view.abort()
         self._env.close()
         try:
+            if self._applied.index and marked_damage(self.directory):
+                keep_damaged_file(self.directory)
             replace_directory(self.directory)
         finally:
             self._open()
@@ -344,6 +377,18 @@ class LmdbState(StateStore):
     def close(self) -> None:
         self._view.abort()
         self._env.close()
+
+    @property
+    def used_bytes(self) -> int:
+        """The size of the pages that hold records."""
+        tables = [self._view.stat(table) for table in self._tables]
+        return sum(
+            each["psize"] * (each["branch_pages"] + each["leaf_pages"] + each["overflow_pages"]) for each in tables
+        )
+
+    def discard_installation(self) -> None:
+        """Remove a closed installation, if there is one."""
+        remove_directory(_new(self.directory))
 
     def forget_dead_readers(self) -> None:
         """Release the views of guests that have ended."""
@@ -484,6 +529,70 @@ def load_applied(transaction: Transaction, meta: Table) -> Applied:
     """Return a state's applied record, or that of an empty state."""
     stored = transaction.get(b"applied", db=meta)
     return Applied() if stored is None else decode_applied(stored)
+
+
+# -- damage --
+
+
+def _verify(directory: Path) -> None:
+    """Verify a state's file, and drop an unfinished installation if that is damaged."""
+    make_private_directory(directory)
+    lock = lock_directory(directory)
+    try:
+        try:
+            verify_file(_new(directory), TABLES)
+        except Corrupt:
+            remove_directory(_new(directory))
+        verify_file(directory, TABLES)
+    finally:
+        os.close(lock)
+
+
+def verify_unless_open(directory: Path) -> None:
+    """Raise `Corrupt` if a state is damaged, or marked so. If a process has it open, that one has verified it."""
+    require_unmarked(directory)
+    with contextlib.suppress(InUse):
+        os.close(lock_directory(directory))  # Holding the lock would keep a server from starting.
+        verify_file(directory, TABLES)
+
+
+def marked_damage(directory: Path) -> str:
+    """Return the finding with which a state is marked as damaged; empty if it is not."""
+    marker = directory / DAMAGE_MARKER
+    if not marker.exists():
+        return ""
+    return marker.read_text(errors="replace").strip() or "it is marked as damaged"  # A full disk takes no text.
+
+
+def require_unmarked(directory: Path) -> None:
+    """Raise `Corrupt` if a state is marked as damaged."""
+    if finding := marked_damage(directory):
+        raise Corrupt(f"{directory.name}/{DAMAGE_MARKER} says: {finding}")
+
+
+def mark_damage(directory: Path, finding: str) -> None:
+    """Mark a state as damaged, durably; an empty finding removes the mark."""
+    marker = directory / DAMAGE_MARKER
+    if finding:
+        marker.touch(0o600)
+        with contextlib.suppress(OSError):
+            marker.write_text(finding + "\n")
+    else:
+        marker.unlink(missing_ok=True)
+    sync_directory(directory)
+
+
+def keep_damaged_file(directory: Path) -> None:
+    """Move the file of a closed and marked state aside, which leaves an empty state."""
+    if not (directory / LMDB_FILE).exists():
+        return
+    kept = directory.with_name(directory.name + ".damaged")
+    make_private_directory(kept)
+    (directory / LMDB_FILE).replace(kept / LMDB_FILE)
+    (directory / "lock.mdb").unlink(missing_ok=True)  # Guests of the old file must not share it with a new one.
+    sync_directory(kept)
+    sync_directory(directory)
+    log.warning("kept the damaged state for inspection", extra={"file": str(kept / LMDB_FILE)})
 
 
 # -- replacing a state with a snapshot: after a crash at any step, `recover` completes or rolls back the replacement --

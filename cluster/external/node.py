@@ -126,6 +126,7 @@ class ExternalNode(ClusterNode):
             machine,
             state,
             self._links,
+            health=self.health,
             accepted_index=settings.accepted_index,
             timing=self._timing,
             runtime=runtime,
@@ -170,6 +171,7 @@ class ExternalNode(ClusterNode):
             self._is_due.clear()
             self._watch_link()
             self._consider_handing_over()
+            self._replica.consider_repair()
             try:
                 await self._keep_certificate()
                 self._links.announce()

@@ -33,8 +33,10 @@ from conclave.cluster.external.records import DATA_KEYS, Batch, Head
 from conclave.cluster.external.stores.store import StoreError, StoreMisconfigured
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.features import PROTOCOL
+from conclave.cluster.health import Check, Health
 from conclave.cluster.replica import LogPosition, NodeState, OpenEntry, StateMachine
 from conclave.cluster.replication.reads import ReadRounds
+from conclave.cluster.replication.repair_schedule import RepairSchedule
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.waiting import Watch
 from conclave.storage.errors import StorageError
@@ -85,6 +87,7 @@ class StoreReplica:
         state: StateStore,
         observer: Observer,
         *,
+        health: Health,
         accepted_index: int,
         timing: StoreTiming,
         runtime: NodeRuntime,
@@ -108,6 +111,8 @@ class StoreReplica:
         self._election = Election(raft_id, timing)
         self._cache = Cache(stored, machine, state, self._applied)
         self._rounds = ReadRounds(self._request_read_index, runtime.clock, 0)
+        self._health = health
+        self._repairs = RepairSchedule(health, runtime.clock)
         self._watch = Watch()
         self._leadership: Leadership | None = None
         self._is_claiming = False
@@ -289,6 +294,12 @@ class StoreReplica:
                 lambda: self._leadership is not leadership, timeout_seconds=self._timing.call_seconds
             )
 
+    def consider_repair(self) -> None:
+        """Start a repair that is due. A leader ends its term for it, even without a successor."""
+        if self._repairs.is_due:
+            self.resign(0)
+            self._is_due.set()
+
     def _resign_if_sealed(self) -> None:
         if self.is_sealed and self.head is not None and self.head.is_founded:
             self.resign(0)
@@ -405,11 +416,23 @@ class StoreReplica:
                 return
             if self.head is known:  # otherwise, the leader has sent a newer one
                 self._follow(head)
+            if self._repairs.is_due and cache.index:
+                await self._repair()
             await cache.catch_up(head, head.committed)
             self._object("")
             is_wanted = not self.is_sealed or not head.is_founded or head.committed < head.index
             if is_wanted and self._election.may_claim(head, self._clock(), defers=self.defers_claim()):
                 await self._claim(head)
+
+    async def _repair(self) -> None:
+        finding = self._health.message(Check.STATE)
+        try:
+            await self._cache.repair()
+        except Exception:
+            self._health.report(Check.STATE, finding)  # A failed installation clears it, but may leave the old state.
+            raise
+        finally:
+            self._repairs.copy_ended()
 
     async def _drop_failed_founding(self, head: Head | None) -> bool:
         """Become detached again if this node's term as the founder has ended too early; return whether it has."""

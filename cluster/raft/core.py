@@ -511,7 +511,7 @@ class Raft:
     def is_promotable(self) -> bool:
         """Whether this node could lead: a voter that does not wait for a snapshot."""
         is_voter = self.id in self.tracker.progress and not self.tracker.is_learner(self.id)
-        return is_voter and self.log.unstable.next_snapshot() is None and self.log.unstable.snapshot is None
+        return is_voter and not self.log.is_held and self.log.unstable.snapshot is None
 
     # -- sending --
 

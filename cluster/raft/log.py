@@ -112,6 +112,7 @@ class RaftLog:
         committed: the highest index known to be held by a quorum.
         applying: the highest index handed out to be applied.
         applied: the highest index that was applied.
+        is_held: while set, no entries are handed out to be applied.
     """
 
     __slots__ = (
@@ -123,6 +124,7 @@ class RaftLog:
         "applied",
         "applying",
         "committed",
+        "is_held",
         "unstable",
     )
 
@@ -135,6 +137,7 @@ class RaftLog:
         self._applying_bytes = 0
         self._applying_paused = False
         self._apply_unstable = apply_unstable
+        self.is_held = False
 
     def first_index(self) -> int:
         """Return the index of the first entry that can be read."""
@@ -286,6 +289,8 @@ class RaftLog:
         return self.applying < self._max_appliable_index() and not self._applying_paused and not self.unstable.snapshot
 
     def _max_appliable_index(self) -> int:
+        if self.is_held:
+            return self.applying
         if self._apply_unstable:
             return self.committed
         return min(self.committed, self.unstable.offset - 1)

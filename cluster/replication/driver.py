@@ -169,7 +169,7 @@ class Driver:
         self._jobs = AppendJobs(writer, snapshot_offered=self._snapshot_offered, durable=self._durable)
         for index, size in newest_sizes(log, entries_max=TRAILING_ENTRIES, bytes_max=TRAILING_BYTES):
             self._jobs.retained.appended(index, (size,))
-        self._applied = AppliedLog(raft_id, machine, self._change_applied)
+        self.applied = self._applied = AppliedLog(raft_id, machine, self._change_applied, health.message(Check.STATE))
         self._begin()
 
     def _begin(self) -> None:
@@ -179,8 +179,9 @@ class Driver:
         self._outbox.forget_notices()
         self._inbox: list[Message] = []
         self._snapshot_source = NO_NODE
-        storage = DurableLog(self._log, self.record.conf_state, self._applied.index, self._snapshot)
+        storage = DurableLog(self._log, self.record.conf_state, self._applied.log_index, self._snapshot)
         self._raft = Raft(core_settings(self._raft_id, self._applied.index), storage, self._random)
+        self._applied.attach(self._raft)
         self._proposals = Proposals(self._raft, self._clock)
 
     def _snapshot(self) -> Snapshot:

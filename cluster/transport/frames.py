@@ -72,6 +72,7 @@ class Service(IntEnum):
     DEMOTION = 2  # takes the sender's vote away
     CERTIFICATE = 3  # signs the sender's next certificate
     MEMBER = 4  # the application on any member, leader or not; requires `Announce.protocol` 1 or more
+    STATE = 5  # offers a snapshot for a repair, on any member; requires `Feature.STATE_REPAIR` there
 
 
 class Hello(Struct, array_like=True, frozen=True):

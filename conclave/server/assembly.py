@@ -45,7 +45,7 @@ from conclave.server.reloading import in_use
 from conclave.server.self_init.marker import require_complete
 from conclave.server.settings import declared_devices, diagnostics, lockouts, node_info, snapshot_schedule
 from conclave.server.sockets import join_targets, listener_settings, require_free_addresses, unsafe_options
-from conclave.server.storages import open_node_storage, open_storage
+from conclave.server.storages import open_node_storage, open_storage, track_corruption
 from conclave.storage.errors import StorageError
 from conclave.storage.snapshot.stream import Pairs
 from conclave.storage.state.overlay import Overlay
@@ -136,6 +136,7 @@ class Server:
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
         self._storage.report_to(self.metrics)
+        track_corruption(self.store, self._storage.state, self.metrics)
         self._collector = CollectorWatch(self.metrics)
         self.vault.subscribe(Event.ACTIVE, Gauges(self.vault, self.metrics, has_votes=config.storage.takes_joins).start)
         self._pod_labels = _pod_labels(config, self.lifecycle)

@@ -368,6 +368,7 @@ class Metrics:
         self.raft_applied_index = Gauge("raft_storage.stats.applied_index", "Index of the last entry applied.")
         self.raft_commit_index = Gauge("raft_storage.stats.commit_index", "Index of the last entry committed.")
         self.raft_term = Gauge("raft_storage.stats.term", "The current term.")
+        self.state_repairs = Counter("state.repairs", "Times that this node has replaced a corrupt state.")
         self.store_available = Gauge("store.available", "0 while this node cannot use its external store; otherwise 1.")
         self.store_read = Summary("store.read", "Time of a successful read of the external store.")
         self.store_write = Summary("store.write", "Time of a transaction in the external store, until it is durable.")

@@ -34,7 +34,7 @@ from conclave.core.state.gate import StateGate
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.errors import Full, StorageError
+from conclave.storage.errors import Corrupt, Full, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE, ROW_OVERHEAD_BYTES, end_of, row_key, time_of
 from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.transaction import Transaction
@@ -52,8 +52,8 @@ FLUSH_POLL_SECONDS: Final = 0.05
 """How often to check whether a flush to the state environment is due."""
 
 WHAT_TO_DO_ABOUT_CORRUPTION: Final = (
-    "if other nodes are whole, remove this one from the cluster (operator raft remove-peer), wipe its data directory and "
-    "join it anew; if none is, restore a snapshot"
+    "this node repairs itself from a healthy member; if there is none, start one, or restore a snapshot into a new data "
+    "directory (see 'Repair a damaged state' in the manual)"
 )
 RESTORING: Final = "a snapshot is being restored"
 
@@ -120,6 +120,7 @@ class ReplicatedState(StateMachine):
         self.on_committed: Callable[[float], None] = lambda milliseconds: None  # noqa: ARG005  (told how long it took)
         self.on_replaced: Callable[[], None] = lambda: None
         self.on_applied: Callable[[int, bytes], None] | None = None  # gets each index with its write set, if it has one
+        self.on_corruption: Callable[[str], None] = lambda _: None  # gets a finding; an empty one after the repair
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
@@ -175,6 +176,12 @@ class ReplicatedState(StateMachine):
         if not self.is_corrupt:
             log.critical("the state is corrupt", extra={"reason": str(error), "what_to_do": self.advice_on_corruption})
             self._health.report(Check.STATE, f"the state is corrupt: {error}; {self.advice_on_corruption}")
+            self.on_corruption(str(error))
+
+    def _end_corruption(self) -> None:
+        if self.is_corrupt:
+            self._health.report(Check.STATE, "")
+            self.on_corruption("")
 
     # -- transactions --
 
@@ -430,7 +437,7 @@ class ReplicatedState(StateMachine):
         self.overlay.apply(index, term, data)
         if self.overlay.swapped_at == index:
             self._freeze = None
-            self._health.report(Check.STATE, "")
+            self._end_corruption()
             self._last_row = b""
             self.on_replaced()  # before the response is sent
         if self.on_applied is not None:
@@ -466,7 +473,7 @@ class ReplicatedState(StateMachine):
         self._last_row = b""
         self.overlay.reload()
         self._report_flush(None)
-        self._health.report(Check.STATE, "")
+        self._end_corruption()
         for index in [index for index in self._pending if index <= self.overlay.applied_index]:
             for pending in self._pending.pop(index):
                 self._finish(pending.take_all(), ProposalResult.UNKNOWN)
@@ -582,6 +589,9 @@ class ReplicatedState(StateMachine):
             if self._flush_fault is None:
                 log.error("cannot flush the state", extra={"reason": str(error)})  # noqa: TRY400  (its text says it all)
             self._report_flush(error)
+        except Corrupt as error:
+            self._flush_fault = error
+            self.note_corruption(error)
         except Exception as error:  # the edge of the loop: this node must not ignore unexpected errors
             log.exception("cannot flush the state")
             self._report_flush(error)

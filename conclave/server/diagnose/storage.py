@@ -24,7 +24,7 @@ from conclave.server.storages import advice_on_corruption, lone_node_problem, re
 from conclave.storage.barrier.seal import SEAL_CONFIG_KEY, SealConfig
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.errors import StorageError, is_corruption
-from conclave.storage.state.store import LmdbState
+from conclave.storage.state.store import LmdbState, verify_unless_open
 
 BACKEND: Final = "Create Storage Backend"
 CONNECT_SECONDS_MAX: Final = 2.0
@@ -50,6 +50,7 @@ def read_state(config: ServerConfig) -> Stored:
     directory = config.storage.data_directory / "state"
     if not (directory / LMDB_FILE).exists():
         return Stored()
+    verify_unless_open(directory)
     with contextlib.closing(LmdbState(directory, is_guest=True)) as state:
         seal = state.get(SEAL_CONFIG_KEY)
         membership = decode_record(state.membership) if state.membership else MembershipRecord()

@@ -4,6 +4,7 @@ Rules enforced here:
 
 * Entries are applied in order, once, and only if they are committed.
 * All applied entries belong to one history. The replica checks that the store still has it.
+* A repair builds the new state beside the corrupt one, up to the same entry. So the keys of an unsealed node still open it.
 """
 
 import asyncio
@@ -20,6 +21,7 @@ from conclave.cluster.replication.snapshot_install import READER_POLL_SECONDS
 from conclave.cluster.waiting import to_the_end
 from conclave.storage.errors import Corrupt, SnapshotMismatch
 from conclave.storage.snapshot.stream import Progress, advance
+from conclave.storage.state.overlay import Overlay
 from conclave.storage.state.store import Applied, StateInstaller, StateStore
 
 log = logging.getLogger(__name__)
@@ -141,16 +143,51 @@ class Cache:
         if now.checkpoint != head.checkpoint or now.trimmed_index != head.trimmed_index:
             raise Outdated
 
+    # -- repairs --
+
+    async def repair(self) -> None:
+        """Replace a corrupt state by the store's, on a node that does not lead; raises like `catch_up`."""
+        log.info("repairing the state", extra={"source": "the store", "index": self.index})
+        self._is_loading = True  # first, so that the head includes every applied entry
+        try:
+            head = await self._stored.head()
+            if head is None or head.cluster_id != self.cluster_id or not head.includes(self.index, self.term):
+                raise Outdated
+            await self._replace(head, index_min=self.index)
+        finally:
+            self._is_loading = False
+        log.info("repaired the state", extra={"source": "the store", "index": self.index})
+
+    async def _extend_installed(self, head: Head, index: int) -> None:
+        """Apply the stored entries up to an index to a fetched checkpoint."""
+        with contextlib.ExitStack() as stack:
+            state = await to_the_end(
+                asyncio.to_thread(lambda: stack.enter_context(contextlib.closing(self._state.open_installed())))
+            )
+            overlay = Overlay(state, keeps_outcomes=False)
+            async for batch in self._stored.batches(overlay.applied_index + 1, index):
+                first = overlay.applied_index + 1
+                if batch.first_index > first or not head.includes(batch.last_index, batch.term):
+                    break
+                for number, data in enumerate(batch.entries[first - batch.first_index :], first):
+                    overlay.apply(number, batch.term.number, data)
+                await (_flush(overlay) if overlay.pending_bytes >= LOADED_BYTES else asyncio.sleep(0))
+            if overlay.applied_index < index:
+                raise Corrupt(f"the store lacks entry {overlay.applied_index + 1} of the log")
+            await _flush(overlay)
+
     # -- checkpoints --
 
-    async def _replace(self, head: Head) -> None:
-        """Replace the state by a head's checkpoint."""
+    async def _replace(self, head: Head, index_min: int = 0) -> None:
+        """Replace the state by a head's checkpoint, with the entries up to an index."""
         checkpoint = head.checkpoint
         log.info("loading the state", extra={"index": checkpoint.index, "size_bytes": checkpoint.size_bytes})
         self._is_loading = True
         try:
             with contextlib.closing(self._state.open_installer()) as installer:
                 await self._fetch(checkpoint, installer)
+            if checkpoint.index < index_min:
+                await self._extend_installed(head, index_min)
             self.term = None  # A failed installation may leave either state.
             await self._install()
         except (Corrupt, SnapshotMismatch):
@@ -158,7 +195,7 @@ class Cache:
             raise
         finally:
             self._is_loading = False
-        self.cluster_id, self.term = head.cluster_id, head.term_at(checkpoint.index)
+        self.cluster_id, self.term = head.cluster_id, head.term_at(self.index)
         self._applied()
 
     async def _fetch(self, checkpoint: Checkpoint, installer: StateInstaller) -> None:
@@ -189,6 +226,12 @@ class Cache:
             self._state.install()
         finally:
             self._machine.state_replaced()
+
+
+async def _flush(overlay: Overlay) -> None:
+    if job := overlay.begin_flush():
+        await _in_thread(job.run)
+        overlay.finish_flush(job)
 
 
 async def _in_thread(work: Callable[..., None], *arguments: object) -> None:

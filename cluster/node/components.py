@@ -2,7 +2,7 @@
 
     transport ─▶ links ─▶ driver ─▶ writer, state machine
                    │         ▲
-       roster, rpcs, snapshots, members, housekeeping
+       roster, rpcs, snapshots, repair, members, housekeeping
 
 This module builds the components, passes events between them, and stops every task that it started.
 Each component has its own file; `node.py` is the interface for other packages.
@@ -29,11 +29,12 @@ from conclave.cluster.node.discovery import Discovery
 from conclave.cluster.node.dispatch import Handler, Links
 from conclave.cluster.node.housekeeping import Housekeeping
 from conclave.cluster.node.member_changes import Members
-from conclave.cluster.raft import AppendJob
+from conclave.cluster.node.repair import Repair, is_in_doubt
+from conclave.cluster.raft import AppendJob, Snapshot
 from conclave.cluster.replica import AutopilotRules, NodeState, StateMachine
 from conclave.cluster.replication.driver import Driver, Observer
 from conclave.cluster.replication.persistence import SaveIdentity, Writer
-from conclave.cluster.replication.snapshot_install import install, written
+from conclave.cluster.replication.snapshot_install import install, swap_state, written
 from conclave.cluster.replication.snapshot_transfer import RunInThread, SnapshotReceiver, SnapshotSender, TransferFailed
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.timing import Timing
@@ -109,10 +110,14 @@ class Components(Observer):
         self._utc_now = runtime.utc_now
         self._validity = validity
         self._install_task: asyncio.Task[None] | None = None
+        self._repair_task: asyncio.Task[None] | None = None
+        self._replacing = asyncio.Lock()  # one snapshot at a time
         self._closing: asyncio.Task[None] | None = None
         self._seed = decode_record(identity.seed)
         self.roster = Roster(identity.raft_id, rules)
-        self.sender = SnapshotSender(state, run_in_thread, self._clock, runtime.random_bytes)
+        self.sender = SnapshotSender(
+            state, run_in_thread, self._clock, runtime.random_bytes, lambda: is_in_doubt(health.conditions)
+        )
         self.receiver = SnapshotReceiver(state, self._request_chunk, run_in_thread)
         source = random.Random(runtime.random_bytes(16))
         self._session = source.randrange(1, 2**63)
@@ -172,6 +177,17 @@ class Components(Observer):
             clock=self._clock,
             utc_now=runtime.utc_now,
         )
+        self._repair = Repair(
+            health=health,
+            driver=self.driver,
+            roster=self.roster,
+            rpcs=self.rpcs,
+            sender=self.sender,
+            replace=self._replace_state,
+            replacing=self._replacing,
+            clock=self._clock,
+        )
+        handlers[Service.STATE] = self._repair.respond
         handlers[Service.MEMBERSHIP] = self.members.serve_removal
         handlers[Service.DEMOTION] = self.members.serve_demotion
         handlers[Service.CERTIFICATE] = self._renewal.respond
@@ -201,6 +217,7 @@ class Components(Observer):
         self.membership_changed(self.driver.record)
         self.driver.ticker.start()
         self.housekeeping.start()
+        self._repair_task = asyncio.get_running_loop().create_task(self._repair.run(), name="repair")
         self.driver.schedule()
 
     async def stop(self) -> None:
@@ -210,9 +227,9 @@ class Components(Observer):
         self.links.announce()  # so that the peers know this node's position when it returns
         self.driver.close()
         self.receiver.close()
-        if self._install_task is not None:
-            self._install_task.cancel()
-            await asyncio.gather(self._install_task, return_exceptions=True)
+        for task in filter(None, (self._install_task, self._repair_task)):
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
         await self.rpcs.close()
         await (self._closing or self.transport.close())
         await self.sender.close()
@@ -313,9 +330,9 @@ class Components(Observer):
         snapshot = job.snapshot
         assert snapshot is not None, "only called for jobs with a snapshot"
         log.info("fetching a snapshot", extra={"peer": source, "index": snapshot.meta.index})
-        watching = asyncio.get_running_loop().create_task(self._watch_source(source), name="watch source")
+        await self._replacing.acquire()
         try:
-            await self.receiver.fetch(source, snapshot)
+            await self._fetch(source, snapshot)
             await install(
                 snapshot.meta,
                 job.hard_state,
@@ -334,6 +351,21 @@ class Components(Observer):
         else:
             log.info("installed a snapshot", extra={"index": snapshot.meta.index})
             self.driver.snapshot_installed()
+        finally:
+            self._replacing.release()
+
+    async def _replace_state(self, source: int, snapshot: Snapshot) -> None:
+        """Replace only the state, for a repair."""
+        await self._fetch(source, snapshot)
+        await self._machine.prepare_replacement()
+        await swap_state(self._state, self._machine, self.sender.close)
+        self.driver.applied.skip()
+        self.membership_changed(self.driver.record)
+
+    async def _fetch(self, source: int, snapshot: Snapshot) -> None:
+        watching = asyncio.get_running_loop().create_task(self._watch_source(source), name="watch source")
+        try:
+            await self.receiver.fetch(source, snapshot)
         finally:
             watching.cancel()
             await asyncio.gather(watching, return_exceptions=True)

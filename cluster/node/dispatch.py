@@ -1,7 +1,7 @@
 """Connects a node's parts with its peers: dispatches received frames, and chooses the connection for those it sends.
 
 The member records say where to dial each peer, which data directory to expect, and which nodes were removed. These records
-can be outdated, which leads to four rules:
+can be outdated, which leads to five rules:
 
 * A peer without a record, but with a certificate that proves its admission, may connect. Only its Raft messages are accepted,
   and chunks of a snapshot that this node has requested: "servers process incoming RPC requests without consulting their
@@ -12,6 +12,7 @@ can be outdated, which leads to four rules:
 * A peer may also have reported its address through the API, signed (`discovery.py`); it is then dialed there at once.
 * If a peer cannot be dialed (unknown, or moved), frames for it use the connection that it has opened. The same holds for
   requests for its snapshot, from which a node that was away learns of that peer.
+* A node that has lost its state has no records. It dials the peers that announce themselves, until it is repaired.
 """
 
 import logging
@@ -25,7 +26,7 @@ from typing_extensions import override
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.errors import JoinRejected, NotLeader, SignedAddressRejected
 from conclave.cluster.membership.join import check_address
-from conclave.cluster.membership.records import MembershipRecord
+from conclave.cluster.membership.records import Member, MembershipRecord
 from conclave.cluster.membership.roster import Roster
 from conclave.cluster.raft import MessageKind
 from conclave.cluster.replica import LogPosition, NodeState
@@ -98,6 +99,7 @@ class Links(Receiver):
         self._announcement = announcement
         self._clock = clock
         self._rejected: set[int] = set()
+        self._incarnations: dict[int, bytes] = {}  # of the peers that have connected while the state is lost
         self._back: dict[int, Reply] = {}
         self._back_to_offer: dict[int, Reply] = {}  # the bulk connections, because only they can carry chunks
 
@@ -160,6 +162,8 @@ class Links(Receiver):
 
     def lacks_voters(self) -> bool:
         """Tell whether there is a voter that this node cannot dial, or has dialed without success."""
+        if self._driver.applied.has_lost_state:
+            return True
         record = self._roster.record
         voters = {*record.conf_state.voters, *record.conf_state.voters_outgoing} - {self._raft_id}
         return not all(self._transport.is_connected(voter, Channel.CONTROL) for voter in voters)
@@ -205,12 +209,16 @@ class Links(Receiver):
         member = record.member(raft_id)
         if member is not None and member.incarnation != incarnation:
             return Admittance(Rejection.WRONG_INCARNATION, "the data directory is not the one that joined")
+        if self._driver.applied.has_lost_state:
+            self._incarnations[raft_id] = incarnation
         return Admittance()
 
     @override
     def frame_received(self, peer: int, frame: Frame, reply: Reply) -> None:
         if self._roster.is_older_copy(peer):
             return  # it may not vote here: it has forgotten its votes and acknowledged entries
+        if isinstance(frame, Announce) and self._driver.applied.has_lost_state:
+            self._assume_member(peer, frame)
         is_member = self._roster.heard(peer, self._clock())
         if isinstance(frame, Messages):
             self._driver.receive(peer, frame.messages)
@@ -222,6 +230,15 @@ class Links(Receiver):
             self._receiver.reply_received(peer, frame)  # the receiver knows which peer it has called, member or not
         elif is_member:
             self._dispatch(peer, frame, reply)
+
+    def _assume_member(self, peer: int, announce: Announce) -> None:
+        """Add a peer to the roster. The core does not learn of it, so it counts in no quorum."""
+        record = self._roster.record
+        if record.member(peer) is None and peer in self._incarnations:
+            member = Member(
+                peer, announce.node_id, announce.cluster_address, announce.api_address, self._incarnations[peer]
+            )
+            self.set_members(structs.replace(record, members=(*record.members, member)))
 
     def _dispatch(self, peer: int, frame: Frame, reply: Reply) -> None:
         match frame:
@@ -313,7 +330,7 @@ class Links(Receiver):
         if handler is None or member is None:
             return None
         leads = driver.node_state is NodeState.LEADER and frame.term == driver.term
-        if frame.service is not Service.MEMBER and not leads:
+        if frame.service not in (Service.MEMBER, Service.STATE) and not leads:
             return None
         return lambda body: handler(body, member.node_id)
 

@@ -6,6 +6,7 @@ Rules enforced here:
 * An entry counts as applied only after the state machine has accepted it.
 * An impossible membership change has no effect, on every node alike; but its entry still uses its index.
 * A leader that is removed resigns first, while its peers still accept its messages.
+* Nothing is applied during a repair, or to a state that was lost. The entries that the new state includes are skipped.
 
 The callback `changed` tells other parts of a membership change, so that they can adjust the read lease, the peers and
 this node's role.
@@ -16,6 +17,7 @@ from collections.abc import Callable, Iterable
 
 from conclave.cluster.membership.records import MembershipRecord, apply_change, decode_record, encode_record
 from conclave.cluster.raft import (
+    NO_NODE,
     ConfChangeError,
     ConfChangeKind,
     ConfChangeV2,
@@ -39,15 +41,20 @@ class AppliedLog:
         raft_id: this node.
         machine: receives committed entries.
         changed: called after each applied membership change; `record` is the new one, `index` still the old.
+        corruption: why the state was found corrupt before the start; empty if it was not.
 
     Attributes:
+        has_lost_state: the state is empty, because its file was unusable. This ends when a snapshot replaces it.
         index, term: of the last entry that the state machine has accepted; 0 before `begin`.
         record: the members of the cluster.
         last_change: the last membership change since the start of the process.
         last_addition: the index of the last added member since the start of the process; 0: none.
     """
 
-    def __init__(self, raft_id: int, machine: StateMachine, changed: Callable[[ConfChangeV2], None]) -> None:
+    def __init__(
+        self, raft_id: int, machine: StateMachine, changed: Callable[[ConfChangeV2], None], corruption: str = ""
+    ) -> None:
+        self.has_lost_state = bool(corruption) and machine.applied[0] == 0
         self.index = 0
         self.term = 0
         self.record = MembershipRecord()
@@ -56,6 +63,7 @@ class AppliedLog:
         self._raft_id = raft_id
         self._machine = machine
         self._changed = changed
+        self._is_held = False
 
     def begin(self, store: LogStore) -> None:
         """Start at the index of the state machine.
@@ -63,6 +71,9 @@ class AppliedLog:
         Raises:
             CorruptLog: the log ends before that index, or begins after it.
         """
+        self._store = store
+        if self.has_lost_state:
+            return
         index, _ = self._machine.applied
         if not store.first_index - 1 <= index <= store.last_index:
             raise CorruptLog(
@@ -71,10 +82,23 @@ class AppliedLog:
             )
         self.reload()
 
+    def attach(self, raft: Raft) -> None:
+        """Set the core that was built after `begin`."""
+        self._raft = raft
+        self._tell_core()
+
+    @property
+    def log_index(self) -> int:
+        """The lowest index from which a new state could continue with this log."""
+        return max(self.index, self._store.first_index - 1)
+
     def reload(self) -> None:
         """Start again at the index of the state machine, after its state was replaced."""
         self.index, self.term = self._machine.applied
         self.record = decode_record(self._machine.membership)
+        if self.has_lost_state:
+            self.has_lost_state = False
+            self._tell_core()
 
     def apply(self, raft: Raft, entries: Iterable[Entry]) -> None:
         """Hand committed, stored entries to the state machine, and membership changes to the core as well."""
@@ -104,6 +128,42 @@ class AppliedLog:
         self.last_change = LogPosition(entry.term, entry.index)
         self.record = record
         self._changed(change)
+
+    # -- repairs --
+
+    def hold(self) -> None:
+        """Apply nothing, and start no campaign, until `release`."""
+        self._is_held = True
+        self._tell_core()
+
+    def release(self) -> None:
+        """End a `hold`."""
+        self._is_held = False
+        self._tell_core()
+
+    def _tell_core(self) -> None:
+        self._raft.log.is_held = self._is_held or self.has_lost_state
+
+    def can_skip_to(self, committed: LogPosition) -> bool:
+        """Tell whether a state at a committed entry is not older than this one, and the durable log has that entry."""
+        raft_log = self._raft.log
+        return (
+            raft_log.unstable.snapshot is None
+            and self.log_index <= committed.index < raft_log.unstable.offset
+            and raft_log.matches(committed.index, committed.term)
+        )
+
+    def skip(self) -> None:
+        """Continue after such a state, on a node that does not lead."""
+        self.reload()
+        raft = self._raft
+        if raft.log.unstable.snapshot is not None:
+            return  # The core has accepted a later snapshot meanwhile, with its configuration.
+        if raft.role is not Role.FOLLOWER:
+            raft.become_follower(raft.term, NO_NODE)  # Its votes were requested under the previous configuration.
+        raft.log.commit_to(self.index)
+        raft.log.applied_to(self.index, 0)
+        raft.restore_configuration(self.record.conf_state)
 
 
 def removes(change: ConfChangeV2, raft_id: int) -> bool:

@@ -53,16 +53,22 @@ async def install(
         close_readers: closes the open readers of the old state.
     """
     await machine.prepare_replacement()
-    await close_readers()
     intent = structs.replace(identity, installing=(meta.index, meta.term))
     await written(writer, SaveIdentity(encode_identity(intent)))
-    while state.has_readers:  # noqa: ASYNC110  # readers live in other threads, and have no event
+    await swap_state(state, machine, close_readers)
+    record = (hard_state.term, hard_state.vote, max(hard_state.commit, meta.index))
+    await written(writer, _reset((meta.index, meta.term), record, identity))
+
+
+async def swap_state(state: StateStore, machine: StateMachine, close_readers: Callable[[], Awaitable[None]]) -> None:
+    """Make the completed installation the state, after `machine.prepare_replacement`."""
+    await close_readers()
+    while state.has_readers:  # They live in other threads, and have no event.
         await asyncio.sleep(READER_POLL_SECONDS)  # the old state is being saved to a file
+        await close_readers()  # A member may have asked for a snapshot meanwhile.
     # On the loop, although it blocks on the disk: no read may find the state missing or half replaced.
     state.install()
     machine.state_replaced()
-    record = (hard_state.term, hard_state.vote, max(hard_state.commit, meta.index))
-    await written(writer, _reset((meta.index, meta.term), record, identity))
 
 
 def recovery(identity: Identity, applied: tuple[int, int], hard_state: HardStateRecord) -> Job | None:

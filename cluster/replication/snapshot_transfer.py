@@ -120,6 +120,7 @@ class SnapshotSender:
         run_in_thread: runs one read.
         clock: seconds, monotone.
         random_bytes: for the ids of snapshots.
+        is_in_doubt: whether the state may be corrupt; nothing of it is sent then.
     """
 
     def __init__(
@@ -128,7 +129,9 @@ class SnapshotSender:
         run_in_thread: RunInThread,
         clock: Callable[[], float],
         random_bytes: Callable[[int], bytes] = os.urandom,
+        is_in_doubt: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_in_doubt = is_in_doubt
         self._state = state
         self._run_in_thread = run_in_thread
         self._clock = clock
@@ -149,12 +152,23 @@ class SnapshotSender:
             index_min: the lowest index from which the log can continue, `first_index - 1`; an older snapshot is replaced.
 
         Raises:
-            SnapshotTemporarilyUnavailable: the durable state is older than that.
+            SnapshotTemporarilyUnavailable: the durable state is older than that, or in doubt.
         """
+        if self._is_in_doubt():
+            raise SnapshotTemporarilyUnavailable("the state may be corrupt")
         offer = self._offer
         if offer is None or offer.stream.manifest.applied.index < index_min:
             offer = self._renewed(index_min)
         return offer.descriptor()
+
+    def take_for_repair(self, index_min: int) -> Snapshot:
+        """Do the same, but end no transfer: two repairs would replace each other's snapshot again and again."""
+        offer, now = self._offer, self._clock()
+        if offer is not None and (offer.is_finished or now - offer.advanced_at > SILENCE_SECONDS_MAX):
+            self._drop()
+        elif offer is not None and offer.stream.manifest.applied.index < index_min:
+            raise SnapshotTemporarilyUnavailable("another member is receiving an older snapshot")
+        return self.take(index_min=index_min)
 
     def is_at_end(self, peer: int) -> bool:
         """Tell whether a peer has received all of the current snapshot: it is installing it, or no longer needs it."""
@@ -168,6 +182,8 @@ class SnapshotSender:
     def requested(self, peer: int, frame: ChunkRequest, reply: Callable[[ChunkReply], object]) -> None:
         """Serve a follower's request later; an empty chunk means that the snapshot does not exist, or no longer."""
         self._requested_at[peer] = now = self._clock()
+        if self._is_in_doubt():
+            self._drop()
         offer = self._offer
         if offer is None or offer.snapshot_id != frame.snapshot_id:
             reply(ChunkReply(frame.snapshot_id, frame.progress, b""))
@@ -292,7 +308,7 @@ class SnapshotReceiver:
                 await self._pull(peer, snapshot, snapshot_id, installation)
             finally:
                 await to_the_end(self._run_in_thread(opened.close))
-        except (StorageError, msgspec.DecodeError) as error:
+        except (OSError, StorageError, msgspec.DecodeError) as error:
             raise TransferFailed(f"cannot take a snapshot: {error}") from error
         finally:
             self._is_fetching = False

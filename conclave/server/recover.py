@@ -18,7 +18,7 @@ from msgspec import Struct
 from conclave.cluster.errors import RecoveryRejected
 from conclave.cluster.membership.recovery import Survivor, examine, recover
 from conclave.storage.state.overlay import Overlay
-from conclave.storage.state.store import StateStore
+from conclave.storage.state.store import StateStore, require_unmarked
 from conclave.storage.wal.store import LogStore
 
 PEERS_FILES: Final = ("peers.json", "raft/peers.json")
@@ -74,6 +74,7 @@ def use_peers_file(directory: Path, log: LogStore, state: StateStore) -> bool:
     file = next((directory / name for name in PEERS_FILES if (directory / name).is_file()), None)
     if file is None:
         return False
+    require_unmarked(directory / "state")
     try:
         peers = msgspec.json.decode(file.read_bytes(), type=list[_Peer])
     except msgspec.DecodeError as error:

@@ -1,8 +1,10 @@
 """Opens a node's storage, and builds its part in the cluster. Nothing else in a server depends on the kind of storage."""
 
+import contextlib
 import logging
 import os
 import uuid
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -15,14 +17,22 @@ from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.cluster.transport.isolated import IsolatedTransport
 from conclave.config.addresses import Addresses
 from conclave.config.schema import ExternalStorage, RaftStorage, ServerConfig, Storage
-from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
+from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, ReplicatedState
 from conclave.server.options import StartFailed
 from conclave.server.recover import use_peers_file
 from conclave.server.settings import node_settings
 from conclave.storage.environment import make_directory
-from conclave.storage.errors import StorageError, is_corruption
+from conclave.storage.errors import Corrupt, StorageError, is_corruption
 from conclave.storage.state.memory import MemoryState
-from conclave.storage.state.store import LmdbState, StateStore
+from conclave.storage.state.shrinking import shrink
+from conclave.storage.state.store import (
+    LmdbState,
+    StateStore,
+    keep_damaged_file,
+    mark_damage,
+    marked_damage,
+    require_unmarked,
+)
 from conclave.storage.wal.file_log import FileLog
 from conclave.storage.wal.memory import MemoryLog
 from conclave.storage.wal.store import LogStore
@@ -35,6 +45,11 @@ log = logging.getLogger(__name__)
 
 _FILES_OF_VAULT: Final = ("vault.db", "raft/raft.db", "core/_keyring", "core/_seal-config", "core/_master")
 """Of its Raft storage, and of its file storage; OpenBao has the same."""
+_RESTORE: Final = "restore a snapshot into a new data directory"
+_REPLACE_NODE: Final = (
+    "if other nodes are whole, remove this one from the cluster (operator raft remove-peer), wipe its data directory and "
+    "join it anew; if none is, restore a snapshot"
+)
 
 
 class NodeStorage(Protocol):
@@ -81,13 +96,24 @@ class _Raft(NodeStorage):
         self._where = where
         self.directory = config.storage.data_directory
         self.advice_on_corruption = advice_on_corruption(config.storage)
-        self._log, self.state = open_storage(config)
+        self._log, self.state = _open_stores(config, self._open_state)
         _use_peers_file(config, self._log, self.state)
         self.node_id = _node_id(config, self._log)
         membership = b"" if config.storage.takes_joins else self.state.membership
         if membership and (problem := lone_node_problem(config.storage, decode_record(membership))):
             self.close()
             raise StartFailed(problem)
+
+    def _open_state(self, directory: Path, log_store: LogStore) -> LmdbState:
+        """Open the state. A member whose file is unusable starts with an empty one, for a repair."""
+        try:
+            return _open_for_server(directory, log_store)
+        except Corrupt as error:
+            if not (is_corruption(error) and self._config.storage.takes_joins and _is_member(log_store)):
+                raise
+            mark_damage(directory, str(error))
+        keep_damaged_file(directory)
+        return LmdbState(directory)
 
     @override
     def new_node(self, machine: StateMachine, check: "RecordCheck") -> ClusterNode:
@@ -112,12 +138,61 @@ class _Raft(NodeStorage):
         self._log.close()
 
 
+def _open_for_server(directory: Path, log_store: LogStore) -> LmdbState:
+    with contextlib.ExitStack() as cleanup:
+        state = cleanup.enter_context(contextlib.closing(LmdbState(directory)))
+        index, first = state.applied[0], log_store.first_index
+        if 0 < index < first - 1:
+            raise Corrupt(f"the state ends at entry {index}, but the log begins at {first}")
+        if not marked_damage(directory):
+            if index < first - 1:
+                mark_damage(directory, "its file is missing or empty")
+            else:
+                shrink(state)
+        cleanup.pop_all()
+    return state
+
+
+def _is_member(log_store: LogStore) -> bool:
+    stored = log_store.get_identity()
+    return bool(stored and decode_identity(stored).raft_id)
+
+
+def track_corruption(machine: ReplicatedState, state: StateStore, metrics: Metrics) -> None:
+    """Keep a finding beside the state until that is replaced, and report one from before this start."""
+    if not isinstance(state, LmdbState):
+        return
+
+    def changed(finding: str) -> None:
+        if not finding:
+            metrics.state_repairs.add()
+        try:
+            mark_damage(state.directory, finding)
+        except OSError as error:
+            log.warning("cannot record whether the state is corrupt", extra={"reason": str(error)})
+
+    if earlier := marked_damage(state.directory):
+        machine.note_corruption(Corrupt(earlier))
+    machine.on_corruption = changed
+
+
 def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
-    """Open the log and the state of a node, creating them if they are missing.
+    """Open the log and the state of a stopped node for a command, creating them if they are missing.
 
     Raises:
         StartFailed: they are corrupt, Vault's, open in another process, or the directory cannot be created.
     """
+
+    def open_intact(directory: Path, _log_store: LogStore) -> LmdbState:
+        require_unmarked(directory)
+        return LmdbState(directory)
+
+    return _open_stores(config, open_intact)
+
+
+def _open_stores(
+    config: ServerConfig, open_state: Callable[[Path, LogStore], LmdbState]
+) -> tuple[LogStore, StateStore]:
     directory = config.storage.data_directory
     if directory is None:
         return MemoryLog(), MemoryState()
@@ -126,15 +201,14 @@ def open_storage(config: ServerConfig) -> tuple[LogStore, StateStore]:
         make_directory(directory)
         log_store = FileLog(directory / "log")
     except (OSError, StorageError) as error:
-        raise StartFailed(
-            f"the log in {directory} cannot be opened: {error}{_advice(config.storage, error)}"
-        ) from error
+        advice = _REPLACE_NODE if config.storage.takes_joins else _RESTORE
+        raise StartFailed(f"the log in {directory} cannot be opened: {error}{_advice(error, advice)}") from error
     try:
-        return log_store, LmdbState(directory / "state")
+        return log_store, open_state(directory / "state", log_store)
     except (OSError, StorageError) as error:
         log_store.close()
         raise StartFailed(
-            f"the state in {directory} cannot be opened: {error}{_advice(config.storage, error)}"
+            f"the state in {directory} cannot be opened: {error}{_advice(error, advice_on_corruption(config.storage))}"
         ) from error
 
 
@@ -152,17 +226,15 @@ def require_no_data_of_vault(directory: Path) -> None:
         )
 
 
-def _advice(storage: Storage, error: Exception) -> str:
-    return f"; {advice_on_corruption(storage)}" if is_corruption(error) else ""
+def _advice(error: Exception, advice: str) -> str:
+    return f"; {advice}" if is_corruption(error) else ""
 
 
 def advice_on_corruption(storage: Storage) -> str:
     """Return what an operator should do about a corrupt state."""
     if isinstance(storage, ExternalStorage):
-        return (
-            "restart this node, which loads the state from the store again; if that does not help, restore a snapshot"
-        )
-    return WHAT_TO_DO_ABOUT_CORRUPTION if storage.takes_joins else "restore a snapshot into a new data directory"
+        return "this node repairs itself from the store; if that does not help, restore a snapshot"
+    return WHAT_TO_DO_ABOUT_CORRUPTION if storage.takes_joins else _RESTORE
 
 
 def lone_node_problem(storage: Storage, membership: MembershipRecord) -> str:

@@ -28,7 +28,7 @@ from conclave.storage.barrier.seal import CLEAR_KEYS, check_clear_records
 from conclave.storage.environment import lock_directory
 from conclave.storage.errors import InUse
 from conclave.storage.state.overlay import FLUSH_BYTES, Overlay
-from conclave.storage.state.store import LmdbState, StateReader
+from conclave.storage.state.store import LmdbState, StateReader, require_unmarked
 from conclave.storage.state.writeset import WriteSet
 from conclave.storage.wal.file_log import FileLog
 
@@ -115,6 +115,7 @@ async def _from_store(settings: ExternalStorage, stack: contextlib.AsyncExitStac
 
 
 async def _from_directory(directory: Path, stack: contextlib.AsyncExitStack, show: ShowProgress) -> _Read:
+    require_unmarked(directory / "state")
     copy = await _copy_locked(directory, stack, show)
     log_store = stack.enter_context(contextlib.closing(FileLog(copy / "log", fill_ahead_bytes=0)))
     state = stack.enter_context(contextlib.closing(LmdbState(copy / "state")))

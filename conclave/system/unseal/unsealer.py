@@ -11,9 +11,11 @@ Rules it enforces:
 """
 
 import asyncio
+import contextlib
 import logging
 from typing import Final
 
+from conclave.cluster.health import Check
 from conclave.cluster.replica import NodeState
 from conclave.core.node.vault import Vault
 from conclave.core.seal import join_proofs
@@ -30,6 +32,9 @@ from conclave.system.unseal.retrying import Retrying
 
 log = logging.getLogger(__name__)
 
+REPAIR_SECONDS_MAX: Final = 8.0
+"""How long a share waits for the repair of this node's state."""
+REPAIR_POLL_SECONDS: Final = 0.05
 HALF_INITIALIZED: Final = (
     "this node has an identity but no keys: its initialization was interrupted, or its state has not arrived yet; "
     "if it founded its cluster, wipe its data directory and initialize or restore again"
@@ -79,7 +84,7 @@ class Unsealer:
     def warning(self) -> str:
         """The current problem of the seal, for the status; empty without one."""
         if self._vault.is_sealed:
-            return self.automatic.fault
+            return self._vault.health.message(Check.STATE) or self.automatic.fault
         return SEAL_UNHEALTHY if self._seal_manager.housekeeping.fault else ""
 
     def hold(self) -> None:
@@ -194,7 +199,7 @@ class Unsealer:
     def _known_config(self) -> SealConfig:
         config = self.seal_config()
         if config is None:
-            if fault := self._vault.membership.store_fault:
+            if fault := self._vault.membership.store_fault or self._vault.health.message(Check.STATE):
                 raise Unavailable(fault)
             raise InvalidRequest(HALF_INITIALIZED)
         return config
@@ -204,8 +209,17 @@ class Unsealer:
         if self._vault.replica.node_state is NodeState.DETACHED:
             await self._joiner.contact_again()
         else:
+            await self._wait_for_repair()
             await self._opening.catch_up()
         return self._vault.is_sealed
+
+    async def _wait_for_repair(self) -> None:
+        """Wait briefly if the state is lost, which has the keys and the number of shares."""
+        store = self._vault.store
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(REPAIR_SECONDS_MAX):
+                while store.is_corrupt and not store.applied[0]:  # noqa: ASYNC110  # rare, and without an event
+                    await asyncio.sleep(REPAIR_POLL_SECONDS)
 
     async def _open(self, unseal_key: bytes) -> None:
         self.progress.reset()

@@ -26,6 +26,23 @@ async def disturb(world: World) -> None:
         world.keep(DISTURBANCES[name](world), name)
 
 
+async def damage_states(world: World) -> None:
+    """Damage one state after the other, beside all other disturbances: of a running node, or all of a stopped one's."""
+    while not await _pause(world, 0.2, 2.0):
+        server, leader = _any_server(world), world.leader
+        if leader is None or sum(peer.is_voter for peer in leader.node.peers()) < 3 or server not in world.members:
+            continue
+        if any(each.is_damaged or each.is_wiped for each in world.servers):
+            continue  # The remaining states may be older than every log.
+        if world.random.random() < 0.5:
+            server.process.post(server.damage_state)
+        else:
+            server.crash(loses_power=False)
+            server.disk.has_failed = False
+            server.damage_state()
+            server.restart()
+
+
 def _any_server(world: World) -> Server:
     """Return any machine that is up, the leader's more often than others."""
     leader = world.leader
@@ -214,6 +231,8 @@ async def replace(world: World) -> None:
     voters = [peer.node_id for peer in leader.node.peers() if peer.is_voter]
     server = world.random.choice(world.servers)
     if len(voters) < 3 or not server.is_up or server is leader or server.node_state is not NodeState.FOLLOWER:
+        return
+    if any(each.is_damaged for each in world.servers):
         return
     server.crash(loses_power=False)
     server.wipe()

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Struct
 
+from conclave.cluster.health import Check, Health
 from conclave.cluster.membership.records import decode_record
 from conclave.cluster.replica import LogPosition, NodeState
 from conclave.storage.state.memory import MemoryState
@@ -52,6 +53,8 @@ class Reply(Struct, frozen=True, array_like=True):
 
 REJECTED = Reply(Outcome.REJECTED)
 UNKNOWN = Reply(Outcome.UNKNOWN)
+DAMAGE = b"damage".ljust(32, b"\0")
+"""The key of a record that marks a state as corrupt, and every copy of it."""
 
 _encode = msgspec.msgpack.Encoder().encode
 decode_request = msgspec.msgpack.Decoder(Request).decode
@@ -70,6 +73,7 @@ class Register:
     def __init__(self, name: str, state: MemoryState, checkers: Checkers) -> None:
         self.name = name
         self.raft_id = 0
+        self.health = Health()  # its node's
         self.values: dict[str, str] = {}
         self.is_being_replaced = False
         self._state: StateStore = state
@@ -84,6 +88,8 @@ class Register:
         self.values, self._responses = {}, {}
         self._changed = set()
         for key in self._state.keys(b""):
+            if key == DAMAGE:
+                continue
             value = self._state.get(key)
             assert value is not None
             text = key.rstrip(b"\0").decode()
@@ -166,6 +172,11 @@ class Register:
     def state_replaced(self) -> None:
         """See `replica.StateMachine`."""
         self.is_being_replaced = False
+        if self._state.get(DAMAGE) is not None:
+            self._checkers.fail(f"{self.name} has copied a corrupt state")
+        if self.health.message(Check.STATE) and self._state.applied < self.applied:
+            self._checkers.fail(f"a repair has set the state of {self.name} back")
+        self.health.report(Check.STATE, "")
         self._load()
         self._checkers.snapshots += 1
         self._checkers.holds(self.name, self.applied[0], self.digest)
@@ -178,7 +189,7 @@ class Register:
         """Make what was applied durable."""
         if self.is_being_replaced or self.applied[0] <= self._state.applied[0]:
             return
-        puts: dict[bytes, bytes | None] = dict.fromkeys(self._state.keys(b""))
+        puts: dict[bytes, bytes | None] = {key: None for key in self._state.keys(b"") if key != DAMAGE}
         for key, value in self.values.items():
             puts[f"key/{key}".encode().ljust(32, b"\0")] = value.encode()
         for client, (sequence, succeeded) in self._responses.items():

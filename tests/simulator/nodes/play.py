@@ -5,13 +5,15 @@ from typing import Any, Final
 
 from tests.simulator.linearizability import NotLinearizable, SearchTooLong, check
 from tests.simulator.nodes.clients import Client
-from tests.simulator.nodes.disturbances import disturb
+from tests.simulator.nodes.disturbances import damage_states, disturb
 from tests.simulator.nodes.loop import Stuck
 from tests.simulator.nodes.world import CLIENTS, Broken, World
 from tests.simulator.play import Outcome
 
 PLAY_SECONDS: Final = 10.0
 """How long a seed is played before it is healed."""
+DAMAGE_SEEDS: Final = 3
+"""States are damaged in one of so many seeds."""
 LIVE_SECONDS_MAX: Final = 12.0
 """How soon after healing a write must commit, and all members must hold the same."""
 
@@ -25,7 +27,7 @@ def play(
 ) -> Outcome:
     """Play one seed: faults first, then healing."""
     world = kind(seed, trace=trace)
-    return outcome_of(seed, world, _story(world, play_seconds))
+    return outcome_of(seed, world, _story(world, play_seconds, has_damage=seed % DAMAGE_SEEDS == 0))
 
 
 def outcome_of(seed: int, world: World, story: Coroutine[Any, Any, None]) -> Outcome:
@@ -50,13 +52,15 @@ def outcome_of(seed: int, world: World, story: Coroutine[Any, Any, None]) -> Out
     )
 
 
-async def _story(world: World, play_seconds: float) -> None:
+async def _story(world: World, play_seconds: float, *, has_damage: bool) -> None:
     await world.found(world.random.choice([3, 3, 3, 5]), world.faults)
     world.network.faults = world.faults
     for server in world.servers:
         server.disk.faults = world.faults
     world.begin_clients()
     world.keep(disturb(world), "disturb")
+    if has_damage and not world.faults.is_quiet:
+        world.keep(damage_states(world), "damage")
     await world.wait(play_seconds)
     if world.faults.is_quiet and len(world.checkers.leaders) != 1:
         raise Broken(f"{len(world.checkers.leaders)} leaders without any fault")

@@ -7,17 +7,20 @@ from random import Random
 from typing import Final
 
 from conclave.cluster.errors import ClusterError, NotLeader
+from conclave.cluster.health import Check
 from conclave.cluster.membership.records import Identity, decode_identity
 from conclave.cluster.node.node import Node, NodeSettings
 from conclave.cluster.replica import AutopilotRules, NodeState, StateMachine
 from conclave.cluster.runtime import NodeRuntime
 from conclave.cluster.transport.tls import Local, Transport
+from conclave.storage.state.memory import MemoryState
 from tests.simulator.linearizability import Kind
 from tests.simulator.nodes.checkers import Checkers
 from tests.simulator.nodes.disk import Disk, SimulatedWriter
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, VirtualLoop
 from tests.simulator.nodes.machine import (
+    DAMAGE,
     REJECTED,
     UNKNOWN,
     Outcome,
@@ -112,6 +115,8 @@ class Server:
             runtime=NodeRuntime(self.process.boot_seconds, self._utc_now, self._random.randbytes),
             open_writer=self._open_writer,
         )
+        self.machine.health = self.node.health
+        self._report_damage()
         self.node.serve(self._respond)
         self.node.set_authority_key(lambda: None if self.is_sealed else self._authority_key())
         self.announce(is_sealed=self.is_sealed)
@@ -176,6 +181,25 @@ class Server:
             self._transport.end()  # whoever held on to an old connection is told now
         self._network.note("restart", self.name)
         return self.boot()
+
+    def damage_state(self) -> None:
+        """Mark the state as corrupt. If the process has ended, all of the state is lost."""
+        if not self.is_up:
+            self.disk.state = MemoryState()
+        self.disk.state.flush({DAMAGE: b""}, self.disk.state.applied_record)
+        self.disk.state.refresh()
+        self._network.note("damage", self.name)
+        if self.is_up:
+            self._report_damage()
+
+    def _report_damage(self) -> None:
+        if self.is_damaged:
+            self.node.health.report(Check.STATE, "the state is corrupt")
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether its state waits for a repair."""
+        return self.disk.state.get(DAMAGE) is not None
 
     def wipe(self) -> None:
         """Lose the disk; the process has ended before."""

@@ -284,6 +284,7 @@ class World:
         return all(
             (server := by_name.get(peer.node_id)) is not None
             and server.raft_id == peer.raft_id
+            and not server.is_damaged
             and server.machine.applied == applied
             and server.machine.digest == leader.machine.digest
             for peer in leader.node.peers()

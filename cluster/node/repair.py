@@ -1,0 +1,164 @@
+"""Replaces a corrupt state by that of another member.
+
+    hold applying ▸ ask a member for a snapshot ▸ wait until the log has its entry ▸ fetch ▸ swap the state ▸ apply again
+
+Rules enforced here:
+
+* Log, term and vote are not touched, and the node votes and acknowledges entries throughout. The snapshot is at a durable,
+  committed entry of its own log, so either state fits that log after a crash.
+* The snapshot is not older than the applied state. So the keys of an unsealed node still open it.
+* Neither side copies a state that is in doubt. The source need not lead: this node may have the newest log, and then no
+  other can be elected while a third is down.
+* A node that has lost its state applies nothing and does not campaign until it has one.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Final
+
+from msgspec import msgpack
+
+from conclave.cluster.errors import ClusterError
+from conclave.cluster.features import Feature
+from conclave.cluster.health import Check, Condition, Health
+from conclave.cluster.membership.roster import Roster
+from conclave.cluster.raft import Snapshot, SnapshotTemporarilyUnavailable
+from conclave.cluster.replica import LogPosition, Peer
+from conclave.cluster.replication.driver import Driver
+from conclave.cluster.replication.repair_schedule import RepairSchedule
+from conclave.cluster.replication.snapshot_transfer import SnapshotSender, TransferFailed
+from conclave.cluster.transport.frames import Service
+from conclave.cluster.transport.rpc import Rpcs
+
+log = logging.getLogger(__name__)
+
+POLL_SECONDS: Final = 0.1
+STEP_SECONDS_MAX: Final = 2.0
+"""How long a source waits for its next flush, and this node for the snapshot's entry."""
+CONTACT_SECONDS_MAX: Final = 2.0
+"""A member that is silent for longer has missed an announcement, and is no source."""
+REFUSED_SECONDS: Final = 1.0
+"""Pause after no member had a usable snapshot. This node may campaign meanwhile, to bring them up to date."""
+
+_DOUBTS: Final = frozenset({Check.STATE.label, Check.STATE_AGREEMENT.label})
+
+
+def is_in_doubt(conditions: Iterable[Condition]) -> bool:
+    """Tell whether the state of a node with these conditions must not be copied."""
+    return any(condition.name in _DOUBTS for condition in conditions)
+
+
+class Repair:
+    """Both sides of a repair on one node.
+
+    Args:
+        replace: fetches a snapshot from a peer, and makes it the state.
+        replacing: held while any snapshot replaces the state.
+    """
+
+    def __init__(
+        self,
+        *,
+        health: Health,
+        driver: Driver,
+        roster: Roster,
+        rpcs: Rpcs,
+        sender: SnapshotSender,
+        replace: Callable[[int, Snapshot], Awaitable[None]],
+        replacing: asyncio.Lock,
+        clock: Callable[[], float],
+    ) -> None:
+        self._driver = driver
+        self._roster = roster
+        self._rpcs = rpcs
+        self._sender = sender
+        self._replace = replace
+        self._replacing = replacing
+        self._clock = clock
+        self._schedule = RepairSchedule(health, clock)
+        self._health_changed = asyncio.Event()
+        health.subscribe(self._health_changed.set)
+
+    async def run(self) -> None:
+        """Repair the state whenever it is corrupt, for as long as this node takes part."""
+        while not self._driver.is_halted:
+            if not self._schedule.is_needed:
+                self._health_changed.clear()
+                await self._health_changed.wait()
+                continue
+            sources = self._sources() if self._schedule.is_due else []
+            for source in sources:
+                async with self._replacing:
+                    if self._schedule.is_due and not self._driver.is_halted:
+                        await self._attempt(source)
+            await asyncio.sleep(REFUSED_SECONDS if sources else POLL_SECONDS)
+
+    def _sources(self) -> list[Peer]:
+        """Return the members to ask: the leader first, but another one after each copy that has not helped."""
+        found = [
+            peer
+            for peer in self._roster.peers(self._driver.leader, self._clock())
+            if peer.raft_id != self._roster.raft_id
+            and (peer.protocol or 0) >= Feature.STATE_REPAIR.version
+            and peer.last_contact_seconds is not None
+            and peer.last_contact_seconds <= CONTACT_SECONDS_MAX
+            and not is_in_doubt(peer.conditions)
+        ]
+        found.sort(key=lambda peer: not peer.is_leader)
+        first = self._schedule.copy_count % max(1, len(found))
+        return found[first:] + found[:first]
+
+    async def _attempt(self, source: Peer) -> None:
+        driver = self._driver
+        driver.applied.hold()
+        try:
+            snapshot = await self._request(source)
+            if snapshot is not None:
+                await self._copy(source, snapshot)
+        except TransferFailed as error:
+            log.warning("cannot repair the state yet", extra={"source": source.node_id, "reason": str(error)})
+        except ClusterError as error:
+            log.debug("a member offers no state", extra={"source": source.node_id, "reason": str(error)})
+        except Exception as error:  # the edge of this task: the state may be missing
+            log.exception("the state could not be replaced")
+            driver.halt(f"the state could not be replaced: {error}; restart this node")
+        finally:
+            driver.applied.release()
+            driver.schedule()
+
+    async def _request(self, source: Peer) -> Snapshot | None:
+        """Return a member's snapshot from which this node's log can continue; None if it has none."""
+        driver = self._driver
+        body = msgpack.encode(driver.applied.log_index)
+        offer = await self._rpcs.call(
+            source.raft_id, driver.term, Service.STATE, body, timeout_seconds=2 * STEP_SECONDS_MAX
+        )
+        if not offer:
+            return None
+        snapshot = msgpack.decode(offer, type=Snapshot)
+        position = LogPosition(snapshot.meta.term, snapshot.meta.index)
+        is_usable = await driver.watch.until(
+            lambda: driver.applied.can_skip_to(position), timeout_seconds=STEP_SECONDS_MAX
+        )
+        return snapshot if is_usable else None
+
+    async def _copy(self, source: Peer, snapshot: Snapshot) -> None:
+        fields = {"source": source.node_id, "index": snapshot.meta.index}
+        log.info("repairing the state", extra=fields)
+        self._driver.resign()
+        try:
+            await self._replace(source.raft_id, snapshot)
+        finally:
+            self._schedule.copy_ended()
+        log.info("repaired the state", extra=fields)
+
+    async def respond(self, body: bytes, _caller: str) -> bytes:
+        """Offer a member a snapshot at or after an index; empty if there is none."""
+        index_min, deadline = msgpack.decode(body, type=int), self._clock() + STEP_SECONDS_MAX
+        while self._driver.last_entry.index >= index_min and self._clock() < deadline:
+            try:
+                return msgpack.encode(self._sender.take_for_repair(index_min))
+            except SnapshotTemporarilyUnavailable:
+                await asyncio.sleep(POLL_SECONDS)
+        return b""

@@ -1,0 +1,56 @@
+"""When a node tries to repair its state, with Raft and on an external store. Times come from the given clock."""
+
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from conclave.cluster.health import Check, Health
+
+log = logging.getLogger(__name__)
+
+DELAY_SECONDS: Final = 1.0
+"""From a finding to the first copy: a leader hands over meanwhile, and members with the same finding announce it."""
+DELAY_SECONDS_MAX: Final = 300.0
+"""The delay doubles with each copy, because a failing disk or a damaged source must not cause one after the other."""
+RECURRENCE_SECONDS: Final = 3600.0
+"""Damage that is found this long after the last copy is new damage."""
+
+
+class RepairSchedule:
+    """Follows `Check.STATE` of one node.
+
+    Attributes:
+        copy_count: the copies since the damage was new, including failed ones.
+    """
+
+    def __init__(self, health: Health, clock: Callable[[], float]) -> None:
+        self.copy_count = 0
+        self.is_needed = bool(health.message(Check.STATE))
+        self._health = health
+        self._clock = clock
+        self._due_at = self._copied_at = clock()  # A finding at the start has no delay: unsealing waits for the repair.
+        health.subscribe(self._health_changed)
+
+    @property
+    def is_due(self) -> bool:
+        """Whether to copy a state now."""
+        return self.is_needed and self._clock() >= self._due_at
+
+    def copy_ended(self) -> None:
+        """Count a copy, whether it has succeeded or not."""
+        self.copy_count += 1
+        self._copied_at = self._clock()
+        self._due_at = self._copied_at + min(DELAY_SECONDS * 2 ** min(self.copy_count, 16), DELAY_SECONDS_MAX)
+
+    def _health_changed(self) -> None:
+        was_needed, self.is_needed = self.is_needed, bool(self._health.message(Check.STATE))
+        if was_needed or not self.is_needed:
+            return
+        now = self._clock()
+        if now - self._copied_at > RECURRENCE_SECONDS:
+            self.copy_count = 0
+        self._due_at = max(self._due_at, now + DELAY_SECONDS)
+        if self.copy_count:
+            log.error(
+                "the state is corrupt again; check the disk", extra={"repair_in_seconds": round(self._due_at - now)}
+            )

@@ -279,6 +279,12 @@ SECTIONS: Final = (
         {"observing": (_tables,)},
     ),
     Section(
+        "Checks of the state",
+        "The scrubber and the comparison of digests, on three nodes. Here both run all the time; a real node rests between "
+        "their rounds. The ratio is the median of many short rounds that measure both sides. CPU is that of all nodes.",
+        {"integrity": (_tables,)},
+    ),
+    Section(
         "Import",
         "`operator import`, beside the same writes through the API on 64 connections. A real OpenBao wrote one secret and "
         "one token; the snapshot has copies of their records, with new names and ids. As in an import, the API's tokens "

@@ -35,8 +35,8 @@ DIGEST_PREFIX: Final = b"state digest 1:"
 STEP_RECORDS: Final = 1024
 STEP_BYTES: Final = 1 << 20
 """The size of a range: about two milliseconds. A member hashes up to twice as much, because the range may have grown."""
-STEP_SECONDS: Final = 0.25
-"""Pause between two ranges, for each member: a node also hashes for the others. That takes about one percent of a core."""
+STEP_SECONDS: Final = 0.4
+"""Pause between two ranges, for each member: a node also hashes for the others. That takes under one percent of a core."""
 FIRST_STEP_SECONDS: Final = 0.02
 """The same in the first round on a state."""
 REST_SECONDS: Final = 30.0

@@ -15,7 +15,7 @@ from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, unwrap, wrap
 from conclave.storage.barrier.tree import Directory, View
-from conclave.storage.errors import Corrupt, WrongKey
+from conclave.storage.errors import UnsupportedFormat, WrongKey
 
 T = TypeVar("T")
 
@@ -64,8 +64,8 @@ class NamespaceCipher:
         """Return the value that was encrypted for this location."""
         try:
             return unwrap(self._key_at(location), location, encrypted)
-        except WrongKey as error:
-            raise Corrupt("a record does not open with the key of its namespace") from error
+        except WrongKey as error:  # The barrier has authenticated it, so the disk is not at fault.
+            raise UnsupportedFormat("a record does not open with the key of its namespace") from error
 
     def _key_at(self, location: bytes) -> bytes:
         # With a key per location, GCM's limit of 2**32 random nonces applies to each record, not to the namespace.

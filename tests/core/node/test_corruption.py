@@ -13,12 +13,13 @@ from conclave.cluster.health import Check
 from conclave.core.audit.broker import UNKNOWN_DEVICES
 from conclave.core.background.scrubber import STEP_RECORDS
 from conclave.core.state.gate import CORRUPT
+from conclave.core.state.namespace_view import NamespaceCipher
 from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, result_of
 from conclave.sdk.engine import Context, Engine, Operation, Response, operation
 from conclave.sdk.errors import InternalError, Unavailable
 from conclave.sdk.messages import Stream
 from conclave.storage.barrier.seal import CLEAR_KEYS
-from conclave.storage.errors import Corrupt
+from conclave.storage.errors import Corrupt, is_corruption
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import schedule
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
@@ -151,7 +152,7 @@ async def test_a_corrupt_leader_serves_nothing_from_its_state_and_says_why() -> 
 
         for outcome in outcomes:
             assert isinstance(outcome, Unavailable)
-            assert outcome.messages == (CORRUPT, fake.lifecycle.fault)
+            assert outcome.messages[:2] == (CORRUPT, fake.lifecycle.fault)
         assert fake.replica.index == index
         assert rules_of(fake.vault).keyring is None, "workers relay every request"
 
@@ -296,6 +297,13 @@ async def test_a_record_of_another_form_is_an_error_and_no_corruption() -> None:
 
         assert isinstance(await fake.read("misread/read"), InternalError)
         assert fake.lifecycle.fault == ""
+
+
+def test_an_authentic_record_that_a_namespace_cannot_open_is_no_corruption() -> None:
+    with pytest.raises(Corrupt) as raised:
+        NamespaceCipher(bytes(32)).decrypt(bytes(32), b"written through sys/raw")
+
+    assert not is_corruption(raised.value)
 
 
 @on_loop

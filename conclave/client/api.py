@@ -137,9 +137,9 @@ class Client:
             raise rejection(response, self.settings.namespace)
         return response
 
-    def download(self, path: str, target: IO[bytes]) -> None:
+    def download(self, path: str, target: IO[bytes], params: Mapping[str, Any] | None = None) -> None:
         """Copy the body of a GET into a file, piece by piece."""
-        sent = self._build("GET", path, None, None)
+        sent = self._build("GET", path, params, None)
         self._reject_dry_run()
         with self._open(sent) as response:
             if response.status >= http.client.BAD_REQUEST:

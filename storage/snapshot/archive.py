@@ -34,7 +34,7 @@ from msgspec import Struct
 from conclave.storage.errors import Corrupt, SnapshotMismatch, WrongKey
 from conclave.storage.snapshot.stored_gzip import Packer, Unpacker
 from conclave.storage.snapshot.stream import CHUNK_BYTES_MAX, Manifest, Pairs, Progress, RecordCheck, Stream, advance
-from conclave.storage.state.store import StateReader
+from conclave.storage.state.ranges import RecordSource
 
 if TYPE_CHECKING:
     from tarfile import TarInfo
@@ -113,7 +113,7 @@ class Meta(
 
 
 def write_file(
-    reader: StateReader,
+    reader: RecordSource,
     snapshot_id: bytes,
     *,
     servers: Sequence[Server] = (),

@@ -28,8 +28,8 @@ from msgspec import Struct, structs
 
 from conclave.storage.checksums import checksum
 from conclave.storage.errors import Corrupt, SnapshotMismatch
-from conclave.storage.state.ranges import check_count, first_records
-from conclave.storage.state.store import Applied, StateInstaller, StateReader
+from conclave.storage.state.ranges import RecordSource, check_count, first_records
+from conclave.storage.state.store import Applied, StateInstaller
 
 FORMAT_VERSION: Final = 1
 CHUNK_BYTES: Final = 256 * 1024
@@ -119,7 +119,7 @@ class Stream:
         check: gets the records of each chunk, and raises `Corrupt` if one is damaged.
     """
 
-    def __init__(self, reader: StateReader, snapshot_id: bytes, check: RecordCheck = lambda _: None) -> None:
+    def __init__(self, reader: RecordSource, snapshot_id: bytes, check: RecordCheck = lambda _: None) -> None:
         assert len(snapshot_id) == SNAPSHOT_ID_BYTES, "a snapshot id has 16 bytes"
         self.manifest = Manifest(snapshot_id, reader.applied, reader.count)
         self._reader = reader

@@ -1,12 +1,12 @@
 """Reads a state in short ranges, and checks what LMDB takes for granted: the order of its keys, and their number."""
 
 import operator
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from conclave.storage.errors import Corrupt
-from conclave.storage.state.store import StateReader
+from conclave.storage.state.store import Applied
 
 Pairs = list[tuple[bytes, bytes]]
 
@@ -24,6 +24,16 @@ class KeyRange(NamedTuple):
 
 ALL_KEYS: Final = KeyRange(b"", b"\xff" * 511)
 """Up to the greatest key that LMDB can store."""
+
+
+class RecordSource(Protocol):
+    """The part of a `StateReader` that a snapshot needs."""
+
+    @property
+    def applied(self) -> Applied: ...
+    @property
+    def count(self) -> int: ...
+    def pairs(self, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]: ...
 
 
 def first_records(
@@ -50,7 +60,7 @@ def check_order(after: bytes, keys: Sequence[bytes]) -> None:
         raise Corrupt("the records are not in order")
 
 
-def check_count(reader: StateReader, count: int) -> None:
+def check_count(reader: RecordSource, count: int) -> None:
     """Raise `Corrupt` unless a walk through the whole state has found as many records as its table has."""
     if count != reader.count:
         raise Corrupt(f"a table of {reader.count} records ends after {count} of them")

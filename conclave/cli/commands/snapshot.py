@@ -35,7 +35,16 @@ class MissingFile(CommandError):
     exit_code = EXIT_SERVER
 
 
-@command("operator raft snapshot save [options] FILE", FORMAT, arguments=(1, 1))
+@command(
+    "operator raft snapshot save [options] FILE",
+    FORMAT,
+    Flag(
+        "salvage",
+        "Save the intact records of a corrupt node. The others are lost; the node logs their number.",
+        Kind.BOOLEAN,
+    ),
+    arguments=(1, 1),
+)
 def save(call: Call) -> int:
     """Save a snapshot of the cluster's encrypted state.
 
@@ -70,7 +79,9 @@ def _downloaded(call: Call, target: Path | None) -> Iterator[Path]:
     descriptor, partial = tempfile.mkstemp(".incomplete", f"{name}.", directory)
     try:
         with os.fdopen(descriptor, "wb") as file, doing("Error taking the snapshot"):
-            call.client.download("sys/storage/raft/snapshot", file)
+            call.client.download(
+                "sys/storage/raft/snapshot", file, {"salvage": "true"} if call.flags.boolean("salvage") else None
+            )
             file.flush()
             os.fsync(file.fileno())
         _check(Path(partial))

@@ -16,6 +16,9 @@ from conclave.sdk.engine import Request
 from conclave.sdk.errors import Unavailable
 
 CORRUPT: Final = "the state of this node is corrupt; if there are other nodes, try again: they have the same data"
+SALVAGE: Final = (
+    "without a healthy node or a backup, `conclave operator raft snapshot save -salvage` saves the intact records"
+)
 CHECKING: Final = "this node is checking its state after unsealing; try again"
 HELD_MAX: Final = 4096
 """Requests that wait for the end of the check; further ones are rejected."""
@@ -76,7 +79,7 @@ class StateGate:
     def require_intact(self) -> None:
         """Raise `Unavailable` with the reason if the state has a fault."""
         if self.fault:
-            raise Unavailable(CORRUPT, self.fault)
+            raise Unavailable(CORRUPT, self.fault, SALVAGE)
 
     def set_checking(self, *, is_checking: bool) -> None:
         """Begin or end the check after unsealing."""

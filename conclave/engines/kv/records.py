@@ -22,6 +22,7 @@ from msgspec import Struct
 from conclave.engines.kv.authors import UPGRADE, Author, author_of, with_author
 from conclave.sdk import Context, MountContext, Storage
 from conclave.sdk.crypto import hash_text
+from conclave.sdk.errors import InternalError
 from conclave.sdk.formats import NANOSECONDS
 
 VERSIONS_DEFAULT: Final = 10
@@ -141,7 +142,8 @@ def data_of(storage: Storage, path: str, secret: Secret, number: int) -> bytes:
     if beside:
         return beside
     data = storage.get(_version_name(path, number))
-    assert data is not None, "a readable version has its data"
+    if data is None:  # only in a damaged or salvaged state
+        raise InternalError("the data of this version is lost; write the secret again")
     return data
 
 

@@ -7,7 +7,8 @@
 Rules it enforces:
 
 * A saved file contains every write that was acknowledged before the request.
-* A damaged state gives no file. Its records are counted and authenticated, for a client before the response begins.
+* A damaged state gives no file, except by `salvage.py`. The records are counted and authenticated, for a client before the
+  response begins.
 * Nothing changes before the uploaded file was read to its last byte, its checksums were compared, and its keys were found to
   be those of this cluster. Forcing skips the last check: a snapshot with other keys also replaces keys and shares, and this
   node seals itself in the same step. Only the only member of a cluster accepts that.
@@ -35,6 +36,7 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
+from itertools import chain
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, TypeVar
 
@@ -62,6 +64,7 @@ from conclave.storage.state.store import StateReader
 from conclave.storage.state.transaction import Transaction
 from conclave.storage.state.writeset import KEY_BYTES_MIN
 from conclave.system.backup.founding import bounded, found_with
+from conclave.system.backup.salvage import SalvageReader
 from conclave.system.backup.staging import portions_of, replacing_state, without_events
 from conclave.system.lifecycle import AUTHORITY_KEY, Lifecycle
 from conclave.system.unseal.pgp_keys import RECOVERY_KEYS_BACKUP, UNSEAL_KEYS_BACKUP
@@ -95,7 +98,10 @@ NOT_ALONE: Final = (
     "remove them first (operator raft remove-peer), restore, and let them join again with wiped data directories; "
     "on an external store, stop them instead"
 )
-CORRUPT_HERE: Final = "the state of this node is corrupt: save a snapshot on another node"
+CORRUPT_HERE: Final = (
+    "the state of this node is corrupt: save a snapshot on another node; if no node is healthy, "
+    "`conclave operator raft snapshot save -salvage` saves the intact records"
+)
 NEWER: Final = "a newer version wrote this snapshot; upgrade every node of this cluster, then restore it"
 MAYBE_OF_VAULT: Final = "a snapshot of Vault or OpenBao needs `conclave operator import` instead"
 INTERRUPTED: Final = (
@@ -133,20 +139,24 @@ class Snapshots:
         self._status = structs.replace(self._status, **changes)
         self._vault.peers.announce_snapshots(self._status)
 
-    async def download(self) -> "SavedFile":
+    async def download(self, *, is_salvage: bool = False) -> "SavedFile":
         """Like `save`, for a client; the file is reported once it has been read to its end."""
         began_seconds = self._vault.store.wall_ns() // NANOSECONDS
-        file = await self.save()
+        file = await self.save(is_salvage=is_salvage)
         try:
             await file.check_state()
         except BaseException:
             file.close()
             raise
-        file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
+        if not is_salvage:  # which is no backup
+            file.on_complete = lambda: self.report(downloaded_seconds=began_seconds)
         return file
 
-    async def save(self) -> "SavedFile":
+    async def save(self, *, is_salvage: bool = False) -> "SavedFile":
         """Return the current state as a file, to be read piece by piece and closed.
+
+        Args:
+            is_salvage: leave out damaged records, instead of failing.
 
         Raises:
             Unavailable: too many are being read, the state cannot be written, or it is corrupt.
@@ -156,7 +166,7 @@ class Snapshots:
             raise Unavailable("too many snapshots are being saved; try again")
         vault = self._vault
         vault.serving_keys()
-        if vault.store.gate.fault:
+        if vault.store.gate.fault and not is_salvage:
             raise Unavailable(CORRUPT_HERE)
         index = await vault.replica.read_barrier()
         try:
@@ -175,15 +185,19 @@ class Snapshots:
             for peer in vault.membership.peers()
         ]
         log.info("saving a snapshot", extra={"index": reader.applied.index, "records": reader.count})
+        salvage = SalvageReader(reader, barrier) if is_salvage else None
         content = write_file(
-            reader,
+            salvage or reader,
             os.urandom(SNAPSHOT_ID_BYTES),
             servers=servers,
             encrypt_sums=lambda sums: barrier.encrypt_record(SEAL_LOCATION, sums),
             version=_file_version(vault.membership.cluster_version()),
             check=partial(authenticate, barrier),
         )
-        file = SavedFile(vault.store, reader, content, self._open_files.discard)
+        file = SavedFile(
+            vault.store, reader, chain(salvage.measure() if salvage else (), content), self._open_files.discard
+        )
+        file.is_salvage = is_salvage
         self._open_files.add(file)
         return file
 
@@ -386,6 +400,7 @@ class SavedFile:
         self._content = content
         self._closed = closed
         self._first_piece = b""
+        self.is_salvage = False
         self.on_complete: Callable[[], None] = lambda: None
 
     async def check_state(self) -> None:
@@ -410,7 +425,7 @@ class SavedFile:
     async def _pieces(self) -> AsyncGenerator[bytes, None]:
         try:
             async for piece in _paced(self._store, self._content):
-                if self._store.gate.fault:
+                if self._store.gate.fault and not self.is_salvage:
                     raise Unavailable(CORRUPT_HERE)
                 yield piece
         except StorageError as error:

@@ -15,7 +15,9 @@ Source: Vault's API page "sys/storage/raft"; recorded from a real server, which 
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Final
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
 
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.vault import Vault
@@ -27,6 +29,14 @@ from conclave.system.lifecycle import Lifecycle
 NO_UPLOAD: Final = "the request's body must be a snapshot"
 
 
+class SaveParameters(Struct):
+    """How to save a snapshot."""
+
+    salvage: Annotated[bool, Meta(description="Leave out damaged records instead of failing; their data is lost.")] = (
+        False
+    )
+
+
 class SnapshotOperations(Engine):
     """The part of `sys/` about snapshot files; mixed into `System`."""
 
@@ -34,11 +44,11 @@ class SnapshotOperations(Engine):
     lifecycle: Lifecycle
     snapshots: Snapshots
 
-    @operation("storage/raft/snapshot", read=True, is_local=True)
-    async def save_snapshot(self, ctx: Context) -> Response:
+    @operation("storage/raft/snapshot", read=SaveParameters, is_local=True)
+    async def save_snapshot(self, ctx: Context, body: SaveParameters) -> Response:
         """Save the whole state, encrypted, to a file."""
         del ctx
-        return Response(download=await self.snapshots.download())
+        return Response(download=await self.snapshots.download(is_salvage=body.salvage))
 
     @operation("storage/raft/snapshot", update=True, is_local=True, before_init="initialize_from_snapshot")
     async def restore_snapshot(self, ctx: Context) -> Response:

@@ -1,6 +1,7 @@
 """Damage that makes a record look absent: it is found in a real LMDB file, and before an unsealed node serves."""
 
 import contextlib
+import io
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
@@ -11,7 +12,13 @@ from conclave.sdk.engine import Operation
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.seal import CLEAR_KEYS
 from conclave.storage.environment import LMDB_FILE
+from conclave.storage.errors import Corrupt
+from conclave.storage.snapshot import stream
+from conclave.storage.snapshot.archive import verify_file
+from conclave.storage.state.overlay import PREFIX_BYTES
 from conclave.storage.state.store import LmdbState
+from conclave.system.backup.snapshots import Snapshots
+from tests.core.background.test_comparison import eventually
 from tests.core.node.test_corruption import LARGE, change, flipped, records, until_scrubbed, vault_with_a_secret
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, until
 from tests.support.state_damage import Page, PageKind, flip_bit, pages_of
@@ -37,12 +44,19 @@ def data_pages(directory: Path, kind: PageKind) -> list[Page]:
 
 
 def change_a_branch_key(directory: Path) -> None:
-    keys = data_pages(directory, PageKind.BRANCH)[0].contents
-    flip_bit(directory, keys[len(keys) // 2].start, 7)
+    """Raise a key a little, which hides the first record of its leaf."""
+    content = (directory / LMDB_FILE).read_bytes()
+    keys = data_pages(directory, PageKind.BRANCH)[0].contents[1:]
+    key = next(each for each in keys if content[each.start : each.stop] not in CLEAR_KEYS and content[each[-1]] < 0xFF)
+    flip_bit(directory, key[-1], next(bit for bit in range(8) if not content[key[-1]] >> bit & 1))
 
 
 def shorten_a_leaf(directory: Path) -> None:
-    page = max(data_pages(directory, PageKind.LEAF), key=lambda each: len(each.contents))
+    """Hide the last record of a leaf in the largest directory."""
+    content = (directory / LMDB_FILE).read_bytes()
+    leaves = data_pages(directory, PageKind.LEAF)
+    ends = [content[page.contents[-2].start :][:PREFIX_BYTES] for page in leaves]
+    page = leaves[ends.index(max(ends, key=ends.count))]
     with (directory / LMDB_FILE).open("r+b") as file:
         file.seek(page.whole.start + LOWER_OFFSET)
         file.write((len(page.headers[0]) - 2).to_bytes(2, "little"))
@@ -80,6 +94,47 @@ async def test_a_state_that_lacks_records_is_not_saved(tmp_path: Path) -> None:
 
         assert isinstance(await fake.read("sys/storage/raft/snapshot"), Unavailable)
         assert fake.store.is_corrupt
+
+
+@pytest.mark.parametrize(("damage", "lost_count"), [(change_a_branch_key, 0), (shorten_a_leaf, 1)])
+@on_loop
+async def test_a_damaged_tree_is_salvaged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: Callable[[Path], None], lost_count: int
+) -> None:
+    monkeypatch.setattr(stream, "CHUNK_BYTES", 4096)
+    async with vault_on_disk(tmp_path / "state") as fake:
+        count, snapshots = len(records(fake)), Snapshots(fake.vault)
+        damage(tmp_path / "state")
+
+        with contextlib.closing(await snapshots.download(is_salvage=True)) as file:
+            content = b"".join([piece async for piece in file])
+
+        assert verify_file(io.BytesIO(content))[1].count == count - lost_count
+
+
+@pytest.mark.parametrize("event", ["nothing", "seal", "corruption", "new state"])
+@on_loop
+async def test_counting_releases_the_state_for_an_installation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, event: str
+) -> None:
+    monkeypatch.setattr(scrubber, "COUNTED_KEYS", 50)
+    async with vault_on_disk(tmp_path / "state") as fake:
+        state = fake.overlay._state
+        events: dict[str, Callable[[], None]] = {
+            "nothing": lambda: None,
+            "seal": fake.vault.seal,
+            "corruption": lambda: fake.store.note_corruption(Corrupt("a bit has changed")),
+            "new state": fake.store.state_replaced,
+        }
+        fake.vault.scrubber.start()
+        await until(lambda: state.has_readers)
+        await fake.write("secret/data/meanwhile", {"data": {}})
+        await fake.store.flush()
+
+        events[event]()
+
+        await eventually(lambda: not state.has_readers)
+        assert fake.store.is_corrupt == (event == "corruption")
 
 
 @pytest.mark.parametrize("key", sorted(CLEAR_KEYS), ids=bytes.hex)

@@ -4,6 +4,8 @@ import signal
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from conclave.core.background.comparison import OUTVOTED
 from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
 from tests.support.state_damage import plant_record, records_of
@@ -35,17 +37,41 @@ def test_a_restarted_member_finds_its_missing_record(cluster: Cluster) -> None:
     assert [each for each in cluster.nodes if "the state is corrupt" in each.log.read_text()] == [node]
 
 
-def test_saving_a_damaged_state_fails_and_leaves_no_file(cluster: Cluster, tmp_path: Path) -> None:
-    node = cluster.leader()
-    plant_record(node.state, bytes(32), b"damaged")
-
-    done = subprocess.run(
-        conclave("operator", "raft", "snapshot", "save", str(tmp_path / "backup.snap")),
-        env=environment(tmp_path, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token, VAULT_MAX_RETRIES="0"),
-        capture_output=True,
-        text=True,
-        check=False,
+def snapshot_command(cluster: Cluster, node: Node, *arguments: str) -> subprocess.CompletedProcess[str]:
+    variables = environment(
+        cluster.directory, VAULT_ADDR=node.address, VAULT_TOKEN=cluster.token, VAULT_MAX_RETRIES="0"
     )
+    command = conclave("operator", "raft", "snapshot", *arguments)
+    return subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
 
-    assert (done.returncode, list(tmp_path.glob("backup*"))) == (2, [])
-    assert "corrupt" in done.stderr
+
+def test_a_damaged_single_node_saves_no_snapshot_but_can_be_salvaged(
+    tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    cluster, file = Cluster(tmp_path), str(tmp_path / "backup.snap")
+    request.addfinalizer(cluster.stop)
+    node, new, _ = cluster.nodes
+    node.start()
+    cluster.initialize()
+    node.request("POST", "sys/mounts/secret", {"type": "kv-v2"}, cluster.token)
+    cluster.write(node, "small", value="intact")
+    key = large_record(cluster, node)
+    node.end(signal.SIGTERM)
+    plant_record(node.state, key, b"damaged")
+    node.start()
+    node.request("PUT", "sys/unseal", {"key": cluster.key})
+
+    failed = snapshot_command(cluster, node, "save", file)
+    assert (failed.returncode, list(tmp_path.glob("backup*"))) == (2, [])
+    assert "-salvage" in failed.stderr
+    assert snapshot_command(cluster, node, "save", "-salvage", file).returncode == 0
+    assert "left_out=1" in node.log.read_text()
+
+    new.start()
+    for each in node, new:
+        assert snapshot_command(cluster, each, "restore", file).returncode == 0
+        cluster.unseal(each)
+        assert cluster.read(each, "small") == {"value": "intact"}
+        assert each.request("GET", "secret/data/large", token=cluster.token)[0] == 500
+        assert each.request("DELETE", "secret/metadata/large", token=cluster.token)[0] == 204
+        assert cluster.write(each, "large", value="again")[0] == 200

@@ -18,7 +18,7 @@ from conclave.storage.snapshot import archive
 from conclave.storage.snapshot.archive import Server, new_spool, verify_file, write_file
 from conclave.storage.snapshot.stored_gzip import Packer
 from conclave.storage.state.memory import MemoryState
-from conclave.storage.state.store import Applied, LmdbState, StateReader, StateStore
+from conclave.storage.state.store import Applied, LmdbState, StateStore
 from tests.support.snapshot_files import restore_file
 
 MAP_BYTES = 1 << 28
@@ -342,18 +342,12 @@ class EndlessReader:
         for number in range(first, self.count):
             yield number.to_bytes(32, "big"), self.value
 
-    def keys(self) -> Iterator[bytes]:
-        return (key for key, _ in self.pairs())
-
-    def get(self, key: bytes) -> bytes | None:
-        return self.value if int.from_bytes(key, "big") < self.count else None
-
     def close(self) -> None:
         """Nothing is held."""
 
 
 def test_memory_is_constant_both_ways(tmp_path: Path) -> None:
-    reader: StateReader = EndlessReader(400)
+    reader = EndlessReader(400)
     tracemalloc.start()
 
     with new_spool(tmp_path) as spool:

@@ -33,8 +33,8 @@ COUNTED_KEYS: Final = 4096
 """Keys counted in one step."""
 COUNT_STEP_SECONDS: Final = 0.01
 """Counting needs one reader, which keeps pages from being reused. So it is fast: three seconds for a million records."""
-AT_ONCE_SECONDS: Final = 0.05
-"""So much of the first round is part of unsealing: all of it for some thousand records."""
+AT_ONCE_STEPS: Final = 64
+"""So much of the first round is part of unsealing: 8,000 records, in about 40 ms."""
 HOLD_SECONDS_MAX: Final = 8.0
 """A leader serves this long after unsealing, even if its first round is not over. Forwarded requests wait longer."""
 REST_SECONDS_MIN: Final = 60.0
@@ -64,9 +64,7 @@ class Scrubber:
         self.rounds = 0
         store = self._node.store
         is_urgent = is_urgent and not store.overlay.is_swapping
-        deadline = store.monotonic_seconds() + AT_ONCE_SECONDS
-        while is_urgent and store.monotonic_seconds() < deadline:
-            is_urgent = self._try_step() > 0
+        is_urgent = is_urgent and all(self._try_step() for _ in range(AT_ONCE_STEPS))
         store.gate.set_checking(is_checking=is_urgent)
         self._task = self._node.spawn(self._run(is_urgent=is_urgent))
 

@@ -72,7 +72,7 @@ async def seal_and_change_a_key(fake: FakeVault) -> None:
 
 @pytest.fixture
 def _large_state(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scrubber, "AT_ONCE_SECONDS", 0)
+    monkeypatch.setattr(scrubber, "AT_ONCE_STEPS", 0)
     monkeypatch.setattr(scrubber, "STEP_RECORDS", 1)
 
 

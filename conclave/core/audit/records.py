@@ -104,6 +104,7 @@ class Subject(Struct, frozen=True):
     clear_keys: tuple[str, ...] = ()  # `Declaration.audited_in_clear`
     version: str = RUNNING_VERSION  # of the mount's engine
     shown: dict[tuple[Style, bool], Shown] = {}  # the common parts already computed, by device and by outcome
+    ahead_ns: int = 0  # the cluster's time minus the wall clock
 
 
 def client_id(token: TokenRecord) -> str:
@@ -257,7 +258,7 @@ def _auth(subject: Subject, hidden_token: str, hidden_accessor: str, *, is_allow
     auth["token_type"] = token.type
     if token.ttl_seconds:
         auth["token_ttl"] = token.ttl_seconds
-    auth["token_issue_time"] = rfc3339(token.created_ns // NANOSECONDS * NANOSECONDS)
+    auth["token_issue_time"] = rfc3339((token.created_ns - subject.ahead_ns) // NANOSECONDS * NANOSECONDS)
     return auth
 
 

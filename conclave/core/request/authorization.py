@@ -166,7 +166,16 @@ class Authorizer:
         clear_keys = () if plan.declaration is None else plan.declaration.audited_in_clear
         version = "" if mount is None else view.version_of(mount)
         return Subject(
-            request, operation, mount, token, policies, plan.is_authenticated, namespace, clear_keys, version
+            request,
+            operation,
+            mount,
+            token,
+            policies,
+            plan.is_authenticated,
+            namespace,
+            clear_keys,
+            version,
+            ahead_ns=view.ahead_ns,
         )
 
 

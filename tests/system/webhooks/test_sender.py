@@ -35,6 +35,17 @@ def test_selected_events_arrive_signed_in_order_and_without_values(stand):
     stand.until(lambda: stand.status()["last_delivered_id"] == stand.receiver.requests[-1].id)
 
 
+def test_the_timestamp_is_from_the_wall_clock(stand):
+    fake = stand.vault.fake
+    fake.store.ahead_ns = fake.pipeline.ahead_ns = 7200 * 10**9
+    stand.create()
+
+    stand.put("a")
+
+    stand.names_up_to("a")
+    assert int(stand.receiver.requests[0].headers["webhook-timestamp"]) == fake.clock.now_ns // 10**9 - 7200
+
+
 def test_pauses_double_up_to_a_limit_and_follow_retry_after():
     assert [pause_seconds(failures, 0, 0) for failures in (1, 2, 3, 10, 10**6)] == [1, 2, 4, 300, 300]
     assert [pause_seconds(3, asked, 1) for asked in (0, 60, float("inf"))] == [3, 60, 3600]

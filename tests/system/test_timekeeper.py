@@ -3,8 +3,10 @@
 import asyncio
 import base64
 import datetime as dt
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,6 +20,7 @@ from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.backup.snapshots import Snapshots
 from conclave.system.timekeeper import Timekeeper
+from tests.engines.identity.company import code_at, request_id
 from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault
 
@@ -253,3 +256,56 @@ async def test_a_crl_from_the_wrong_time_is_replaced(wrong: int, namespace: str)
         async with asyncio.timeout(20):
             while not await is_current():  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
+
+
+@on_loop
+async def test_the_time_settles_after_a_quick_restart_with_a_clock_that_was_behind() -> None:
+    async with single() as node:
+        token = await node.token()
+        again = Node(node.world, node.fake, -2 * HOUR)
+        await correct(again)
+        await again.wait(596)
+
+        again.wrong_seconds = DECADE
+        await again.wait(4)
+
+        assert await again.ttl(token) == 2996
+
+
+@on_loop
+async def test_codes_of_logins_with_a_clock_that_was_ahead_allow_no_replay_of_later_ones() -> None:
+    async with single(2 * HOUR) as node:
+        write = node.fake.write
+        await write("sys/auth/userpass", {"type": "userpass"})
+        await write("auth/userpass/users/a", {"password": "p"})
+        first: Any = await write("auth/userpass/login/a", {"password": "p"})
+        method = data_of(await write("identity/mfa/method/totp", {"issuer": "a"}))["method_id"]
+        owner = {"method_id": method, "entity_id": first.auth.entity_id}
+        url = data_of(await write("identity/mfa/method/totp/admin-generate", owner))["url"]
+        await write("identity/mfa/login-enforcement/a", {"mfa_method_ids": method, "auth_method_types": "userpass"})
+
+        async def logs_in() -> bool:
+            code = code_at(url, node.world.now_ns + int(node.wrong_seconds) * 10**9)
+            begun = request_id(await write("auth/userpass/login/a", {"password": "p"}))
+            outcome = await write("sys/mfa/validate", {"mfa_request_id": begun, "mfa_payload": {method: [code]}})
+            return isinstance(outcome, Response)
+
+        for _ in range(3):
+            assert await logs_in()
+            await node.wait(30)
+        await correct(node)
+
+        assert [await logs_in(), await logs_in()] == [True, False]
+
+
+@WRONG
+@on_loop
+async def test_audit_records_have_the_wall_clock(wrong: int, tmp_path: Path) -> None:
+    async with single(wrong) as node:
+        await node.fake.write("sys/audit/a", {"type": "file", "options": {"file_path": str(tmp_path / "a")}})
+        await correct(node)
+
+        await node.ttl(await node.token())
+
+        record = json.loads((tmp_path / "a").read_text().splitlines()[-1])
+        assert node.ahead_seconds(record["time"]) == node.ahead_seconds(record["auth"]["token_issue_time"]) == 0

@@ -113,4 +113,4 @@ class ClusterClock:
         if is_behind and not self._has_served:  # Batch tokens and secret ids expire without an entry.
             self._base_ns += UNMARKED_NS_MAX
         self._base_ns = max(self._base_ns, self._estimate_ns)
-        self._is_settled, self._has_served = is_agreed and not is_behind, True
+        self._is_settled, self._has_served = is_agreed and self._base_ns - self._estimate_ns <= SLEWED_NS_MAX, True

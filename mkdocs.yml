@@ -84,6 +84,7 @@ nav:
       - Operate:
           - Choose a storage: guides/operate/storage.md
           - Health, signals and logs: guides/operate/health.md
+          - Clocks: guides/operate/clocks.md
           - Dashboard and alerts: guides/operate/monitoring.md
           - Traces: guides/operate/traces.md
           - Restarts and upgrades: guides/operate/upgrades.md
@@ -213,3 +214,4 @@ nav:
           - "0033: standbys prepare writes": internals/adr/0033-standbys-prepare-writes.md
           - "0034: tokens of one second are stored together": internals/adr/0034-bucketed-tokens.md
           - "0035: conditions rank the members for leadership": internals/adr/0035-node-health.md
+          - "0037: the cluster's time is only for expiry": internals/adr/0037-clocks.md

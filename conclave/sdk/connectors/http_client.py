@@ -16,10 +16,12 @@ Rules it enforces:
 
 import asyncio
 import contextlib
+import importlib.util
 import logging
 import os
 import re
 import ssl
+import sys
 import zlib
 from collections.abc import AsyncGenerator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
@@ -293,6 +295,9 @@ def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
     import httpx  # noqa: PLC0415
 
     logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
+    if importlib.util.find_spec("sniffio") is None:
+        # httpcore tries this optional import four times in each call, and Python would search its path each time.
+        sys.modules["sniffio"] = None  # type: ignore[assignment]  # None marks a module as missing
     return httpx.AsyncClient(
         auth=(settings.username, settings.password) if settings.username else None,
         verify=_tls_context(settings)

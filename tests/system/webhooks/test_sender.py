@@ -1,3 +1,6 @@
+import sys
+from types import SimpleNamespace
+
 import pytest
 
 from conclave.core.events.demand import LogSettings, configure_log, demand_of
@@ -44,6 +47,20 @@ def test_the_timestamp_is_from_the_wall_clock(stand):
 
     stand.names_up_to("a")
     assert int(stand.receiver.requests[0].headers["webhook-timestamp"]) == fake.clock.now_ns // 10**9 - 7200
+
+
+def test_a_delivery_searches_for_no_module(stand, monkeypatch):
+    stand.create()
+    stand.put("a", "b")
+    stand.names_up_to("b")
+    searched = []
+    finder = SimpleNamespace(find_spec=lambda name, *_: searched.append(name))
+    monkeypatch.setattr(sys, "meta_path", [finder, *sys.meta_path])
+
+    stand.put("c")
+    stand.names_up_to("c")
+
+    assert searched == []
 
 
 def test_pauses_double_up_to_a_limit_and_follow_retry_after():

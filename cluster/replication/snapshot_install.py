@@ -8,6 +8,8 @@ or exactly the snapshot.
 """
 
 import asyncio
+import contextlib
+import os
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -22,6 +24,8 @@ from conclave.storage.wal.store import HardStateRecord
 
 NOTHING: Final = (0, 0)
 READER_POLL_SECONDS: Final = 0.05
+SWAP_DESCRIPTORS: Final = 16
+"""Free file descriptors that the swap waits for, because it cannot be repeated. It needs a few; threads may take others."""
 
 
 async def written(writer: Writer, job: Job) -> None:
@@ -63,7 +67,7 @@ async def install(
 async def swap_state(state: StateStore, machine: StateMachine, close_readers: Callable[[], Awaitable[None]]) -> None:
     """Make the completed installation the state, after `machine.prepare_replacement`."""
     await close_readers()
-    while state.has_readers:  # They live in other threads, and have no event.
+    while state.has_readers or not _has_free_descriptors():  # Neither has an event.
         await asyncio.sleep(READER_POLL_SECONDS)  # the old state is being saved to a file
         await close_readers()  # A member may have asked for a snapshot meanwhile.
     # On the loop, although it blocks on the disk: no read may find the state missing or half replaced.
@@ -89,6 +93,14 @@ def recovery(identity: Identity, applied: tuple[int, int], hard_state: HardState
     if term < snapshot_term:
         term, vote = snapshot_term, 0  # this node knew of that term, but had not stored it yet
     return _reset(applied, (term, vote, max(commit, index)), finished)
+
+
+def _has_free_descriptors() -> bool:
+    with contextlib.suppress(OSError), contextlib.ExitStack() as opened:
+        for _ in range(SWAP_DESCRIPTORS):
+            opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        return True
+    return False
 
 
 def _reset(place: tuple[int, int], hard_state: HardStateRecord, identity: Identity) -> Reset:

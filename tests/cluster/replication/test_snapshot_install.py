@@ -1,10 +1,16 @@
 """What is written first after a crash in the middle of an installation."""
 
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
 from msgspec import structs
 
 from conclave.cluster.membership.records import Identity, encode_identity
+from conclave.cluster.raft import HardState
 from conclave.cluster.replication.persistence import Reset, SaveIdentity
-from conclave.cluster.replication.snapshot_install import recovery
+from conclave.cluster.replication.snapshot_install import install, recovery
+from tests.storage.wal.test_file_log import no_free_descriptor
+from tests.support.fakes import on_loop
 
 IDENTITY = Identity(1, bytes(16), "a", "cluster", 7)
 INSTALLING = structs.replace(IDENTITY, installing=(100, 5))
@@ -28,3 +34,22 @@ def test_a_term_that_was_heard_of_but_not_written_is_taken_from_the_snapshot_wit
     job = recovery(INSTALLING, (100, 5), (4, 7, 10))
 
     assert job == Reset(100, 5, (5, 0, 100), encode_identity(IDENTITY))
+
+
+@on_loop
+async def test_the_swap_waits_for_free_descriptors() -> None:
+    state, machine = Mock(has_readers=False), Mock(prepare_replacement=AsyncMock())
+    parts = {
+        "state": state,
+        "machine": machine,
+        "writer": Mock(submit=lambda _, done: done()),
+        "close_readers": AsyncMock(),
+    }
+    task = asyncio.create_task(install(Mock(index=100, term=5), HardState(5, 0, 0), identity=IDENTITY, **parts))
+
+    with no_free_descriptor():
+        await asyncio.sleep(0)
+    assert not state.install.called
+    await task
+
+    assert state.install.called

@@ -26,9 +26,9 @@ STEP_SECONDS: Final = 0.025
 """Waiting is counted in steps, so that a pause of the whole process is no timeout."""
 PIPE_SHARE: Final = 0.25
 """The part of the time limit that callers wait for a pipe. Readers pause more often than disks hang."""
-THREADED_PER_SECOND: Final = 200
-"""That costs about 2 % of a core."""
-BURST_SECONDS: Final = 0.25
+THREADED_PER_SECOND: Final = 50
+"""Each takes 0.1 ms, but a millisecond or more on an overloaded machine."""
+BURST_SECONDS: Final = 1.0
 """The unused part of that rate is saved for this long."""
 NO_RESPONSE: Final = "the disk or the reader of the audit log accepts no data"
 

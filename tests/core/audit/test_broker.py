@@ -131,7 +131,8 @@ async def test_a_busy_file_is_written_directly_unless_it_has_a_write_timeout(
 
 @pytest.mark.parametrize("key_bytes", [1, 10_000])
 @on_loop
-async def test_a_paused_reader_of_a_fifo_gets_whole_lines_later(tmp_path, key_bytes):
+async def test_a_paused_reader_of_a_fifo_gets_whole_lines_later(tmp_path, monkeypatch, key_bytes):
+    monkeypatch.setattr(threaded_file, "BURST_SECONDS", 0)
     os.mkfifo(tmp_path / "fifo")
     reader, read = os.open(tmp_path / "fifo", os.O_RDONLY | os.O_NONBLOCK), bytearray()
     with Node("file", {"file_path": f"{tmp_path}/fifo", "write_timeout": "500ms"}) as node:

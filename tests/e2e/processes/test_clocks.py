@@ -187,3 +187,24 @@ def test_there_is_a_way_back_after_all_clocks_were_ahead(site: Site, wrong: int)
     site.wait_for(set())
     site.check_times(token)
     assert site.leader().request("GET", "auth/token/lookup-self", token=expired)[0] == 403
+
+
+@pytest.mark.parametrize("wrong", [-2 * HOUR, -DECADE])
+def test_a_start_with_all_clocks_behind_revives_nothing_and_ends_with_their_correction(site: Site, wrong: int) -> None:
+    site.set_up()
+    node = site.leader()
+    token = site.log_in(node)
+    batch = site.post(node, "auth/token/create", {"ttl": 6, "type": "batch", "policies": ["a"]})["auth"]["client_token"]
+    wait_until(lambda: node.request("GET", "auth/token/lookup-self", token=batch)[0] == 403, "it has expired")
+
+    site.restart(dict.fromkeys(site.nodes, wrong))
+
+    site.leader()
+    assert 200 not in [each.request("GET", "auth/token/lookup-self", token=batch)[0] for each in site.nodes]
+    site.wait_for({"cluster_time"})
+    for clock in site.clocks.values():
+        clock.back()
+    site.wait_for(set())
+    site.check_times(token)
+    site.restart({node: 0})  # New connections need certificates of the right time.
+    site.wait_whole()

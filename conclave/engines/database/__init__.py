@@ -304,7 +304,7 @@ class Database(Engine):
     @operation("static-roles/{name}", read=True)
     def read_static_role(self, ctx: Context, name: str) -> Response:
         """Return a static role."""
-        return Response(described_static_role(rotation.static_role(ctx, name)))
+        return Response(described_static_role(ctx, rotation.static_role(ctx, name)))
 
     @operation("static-roles/{name}", delete=True)
     async def delete_static_role(self, ctx: MountContext, name: str) -> Response:
@@ -332,7 +332,7 @@ class Database(Engine):
         if role is None or not role.rotated_ns:
             raise InvalidRequest(f"unknown role: {name}")
         ctx.note_use(REPORTED_STATIC_ROLES, name)
-        return Response(rotation.shown_credentials(role, ctx.now_ns))
+        return Response(rotation.shown_credentials(ctx, role))
 
     @operation("rotate-role/{name}", update=True)
     @hints(

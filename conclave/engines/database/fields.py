@@ -10,6 +10,7 @@ from conclave.engines.database.shown_address import REDACTION, shown_address
 from conclave.sdk import (
     HIDDEN,
     MULTILINE,
+    Context,
     Feature,
     InvalidRequest,
     common,
@@ -385,17 +386,17 @@ def changed_static_role(before: StaticRole | None, sent: WriteStaticRole) -> Sta
     return role
 
 
-def last_rotation(role: StaticRole) -> str:
+def last_rotation(ctx: Context, role: StaticRole) -> str:
     """Return when the engine last changed a password; Go's zero time if it never has."""
-    return rfc3339(role.rotated_ns) if role.password else "0001-01-01T00:00:00Z"
+    return rfc3339(ctx.to_wall(role.rotated_ns)) if role.password else "0001-01-01T00:00:00Z"
 
 
-def described_static_role(role: StaticRole) -> dict[str, Any]:
+def described_static_role(ctx: Context, role: StaticRole) -> dict[str, Any]:
     """Return a static role as clients see it."""
     described: dict[str, Any] = {
         "credential_type": role.credential_type,
         "db_name": role.db_name,
-        "last_vault_rotation": last_rotation(role),
+        "last_vault_rotation": last_rotation(ctx, role),
         "rotation_statements": role.rotation_statements,
         "skip_import_rotation": role.skips_import_rotation,
         "username": role.username,

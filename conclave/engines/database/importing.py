@@ -150,7 +150,7 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
     rotated_ns = account.time_ns("last_vault_rotation") or created_ns
     role = structs.replace(role, password=account.text("password"), rotated_ns=rotated_ns)
     ctx.storage.put(static_path(name), role)
-    ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+    ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
     if role.schedule and planned_ns and next_ns(role.schedule, planned_ns - 1) != planned_ns:
         text = "the old server read its schedule in another time zone; Conclave reads it in UTC"
         ctx.note(f"static-roles/{name}", text, "put the zone in front of rotation_schedule: CRON_TZ=Europe/Berlin")

@@ -158,7 +158,7 @@ def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
         )
         role = structs.replace(role, password=role.next_password, next_password="", attempts=0, rotated_ns=ctx.now_ns)
         ctx.storage.put(static_path(name), role)
-        ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+        ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
     return Response()
 
 
@@ -167,7 +167,7 @@ def keep_changed(ctx: MountContext, name: str, role: StaticRole) -> Response:
     ctx.storage.put(static_path(name), role)
     ctx.emit("database/static-role-update", f"static-roles/{name}", name=name)
     if not role.next_password:
-        ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+        ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
     return Response()
 
 
@@ -176,29 +176,34 @@ def keep_imported(ctx: MountContext, name: str, role: StaticRole) -> Response:
     role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
     ctx.storage.put(static_path(name), role)
     ctx.emit("database/static-role-create", f"static-roles/{name}", name=name)
-    ctx.schedule(STATIC_TASK + name, due_ns(role), target=role.db_name)
+    ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
     return Response()
 
 
-def due_ns(role: StaticRole) -> int:
+def due_ns(ctx: Context, role: StaticRole) -> int:
     """Return when a password is to be changed next."""
     if role.schedule:
-        return next_ns(role.schedule, role.rotated_ns)
+        return _scheduled_ns(ctx, role, role.rotated_ns)
     return role.rotated_ns + role.period_seconds * NANOSECONDS
 
 
-def shown_credentials(role: StaticRole, now_ns: int) -> dict[str, Any]:
+def _scheduled_ns(ctx: Context, role: StaticRole, after_ns: int) -> int:
+    """Return the next time of a schedule, which names dates, in the cluster's time."""
+    return ctx.from_wall(next_ns(role.schedule, ctx.to_wall(after_ns)))
+
+
+def shown_credentials(ctx: Context, role: StaticRole) -> dict[str, Any]:
     """Return a static role's password, and how long it stays."""
     times: dict[str, Any] = {"rotation_period": role.period_seconds}
     if role.schedule:
         times = {"rotation_schedule": role.schedule}
         times |= {"rotation_window": role.window_seconds} if role.window_seconds else {}
-    is_missed = due_ns(role) < now_ns and _is_too_late(role, now_ns)
-    next_change_ns = next_ns(role.schedule, now_ns) if is_missed else due_ns(role)
+    is_missed = due_ns(ctx, role) < ctx.now_ns and _is_too_late(role, ctx.wall_ns)
+    next_change_ns = _scheduled_ns(ctx, role, ctx.now_ns) if is_missed else due_ns(ctx, role)
     return {
-        "last_vault_rotation": last_rotation(role),
+        "last_vault_rotation": last_rotation(ctx, role),
         "password": role.password,
-        "ttl": max(0, (next_change_ns - now_ns) // NANOSECONDS),
+        "ttl": max(0, (next_change_ns - ctx.now_ns) // NANOSECONDS),
         "username": role.username,
         **times,
     }
@@ -275,10 +280,10 @@ async def _rotate_if_due(ctx: MountContext, name: str) -> None:
     role = ctx.storage.get(static_path(name), StaticRole)
     if role is None:
         return
-    if not role.next_password and due_ns(role) > ctx.now_ns:  # A request had the lock first.
-        await ctx.atomically(lambda step: _schedule(step, name, role, due_ns(role)))
-    elif _is_too_late(role, ctx.now_ns):
-        await ctx.atomically(lambda step: _schedule(step, name, role, next_ns(role.schedule, step.now_ns)))
+    if not role.next_password and due_ns(ctx, role) > ctx.now_ns:  # A request had the lock first.
+        await ctx.atomically(lambda step: _schedule(step, name, role, due_ns(step, role)))
+    elif _is_too_late(role, ctx.wall_ns):
+        await ctx.atomically(lambda step: _schedule(step, name, role, _scheduled_ns(step, role, step.now_ns)))
     else:
         await rotate(ctx, name, is_task=True)
 

@@ -468,6 +468,22 @@ def test_a_missed_window_delays_the_change_to_the_next_one(world: World) -> None
     assert world.is_served(("carol", world.vault.data("database/static-creds/c")["password"]))
 
 
+def test_schedules_and_the_end_of_an_account_follow_the_wall_clock(world: World) -> None:
+    fake = world.vault.fake
+    fake.store.ahead_ns = fake.pipeline.ahead_ns = 7200 * 10**9
+    now = fake.store.wall_ns() // 10**9
+    fields = {"db_name": "db", "username": "keeper", "rotation_schedule": "0 3 * * *", "skip_import_rotation": True}
+
+    world.vault.write("database/static-roles/k", fields)
+    login, _ = world.credentials()
+
+    assert (now + world.vault.data("database/static-creds/k")["ttl"]) % 86400 == pytest.approx(3 * 3600, abs=1)
+    until = world.server.ask(
+        f"SELECT extract(epoch FROM rolvaliduntil)::bigint FROM pg_roles WHERE rolname = '{login[0]}'"
+    )
+    assert 3600 <= int(until or 0) - now < 3700
+
+
 def test_a_schedule_that_never_matches_leaves_the_password(world: World) -> None:
     fields = {"db_name": "db", "username": "keeper", "rotation_schedule": "0 0 31 2 *"}
 

@@ -78,6 +78,7 @@ class Checkpointer(Keeper):
         self._running: dict[Run, AuditDevice] = {}
         self._ended: list[Checkpoint] = []  # oldest first
         self._committed: dict[str, int] = {}  # numbers of records, by run
+        self._last_start: Checkpoint | None = None
         self._is_failing = False
 
     # -- runs --
@@ -102,7 +103,11 @@ class Checkpointer(Keeper):
             stored = CheckpointTable(node.view(keys, node.store.reading())).latest(name, self._node_id)
             known += [stored] if stored else []
         previous = max(known, key=lambda each: (each.run, each.records), default=None)
-        start = Checkpoint(name, device.path, self._node_id, run_id(now_ns, os.urandom(4), previous), 0, "", now_ns)
+        # A run whose first record has timed out has no checkpoint, but may be in the log.
+        after = max(filter(None, (previous, self._last_start)), key=lambda each: each.run, default=None)
+        start = self._last_start = Checkpoint(
+            name, device.path, self._node_id, run_id(now_ns, os.urandom(4), after), 0, "", now_ns
+        )
         return Run(key, start, previous, device.options.get("prefix", "").encode())
 
     @override

@@ -36,6 +36,9 @@ RESUME_PARTS: Final = 16
 """On a small disk, one of this many parts is enough."""
 PIECE_BYTES: Final = 1 << 16
 """A pipe gets a long record in pieces, so that a slow reader can be told from a paused one."""
+LOCAL_FILE_SYSTEMS: Final = frozenset(
+    {b"btrfs", b"ext2", b"ext3", b"ext4", b"f2fs", b"overlay", b"tmpfs", b"xfs", b"zfs"}
+)
 _OPEN_FLAGS: Final = os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
 
 
@@ -53,6 +56,7 @@ class FileDevice(Device):
 
     Attributes:
         is_pipe: whether it has a reader: a pipe, socket or terminal.
+        is_local: whether it is on one of `LOCAL_FILE_SYSTEMS`.
         write_count: rises with each piece that is written.
     """
 
@@ -73,6 +77,7 @@ class FileDevice(Device):
         before = self._descriptor
         self._descriptor, is_torn = self._open()
         self.is_pipe = not stat.S_ISREG(os.fstat(self._descriptor).st_mode)
+        self.is_local = _file_system(self._descriptor) in LOCAL_FILE_SYSTEMS
         self._is_shared = self.is_pipe or self._path in STANDARD_STREAMS
         self._is_torn = self._is_torn if self._is_shared else is_torn
         self._lock = line_lock(self._descriptor) if self._is_shared else threading.Lock()
@@ -216,6 +221,16 @@ def check_file(name: str, prefix: bytes, forbidden: Sequence[Path]) -> None:
         _is_torn_log(descriptor, name, prefix)
     finally:
         os.close(descriptor)
+
+
+def _file_system(descriptor: int) -> bytes:
+    """Return the type of a file's file system; empty if it is unknown. Source: proc(5)."""
+    with contextlib.suppress(OSError, IndexError):
+        mount_id = Path(f"/proc/self/fdinfo/{descriptor}").read_bytes().partition(b"mnt_id:")[2].split()[0]
+        for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
+            if line.startswith(mount_id + b" "):
+                return line.partition(b" - ")[2].split()[0]
+    return b""
 
 
 def _flags(path: Path) -> int:

@@ -5,7 +5,7 @@ an accepted record is in the kernel, and survives the process. After the time li
 at once. The thread finishes its line when it can, so no line is torn.
 
 Switching threads for each record would double the CPU time of a read. So beyond `THREADED_PER_SECOND`, the caller writes
-by itself: to a pipe if it has room, and to a regular file without a time limit, unless the operator has asked for one.
+by itself: to a pipe if it has room, and to a local disk that has been fast. The latter has no time limit.
 """
 
 import contextlib
@@ -30,6 +30,9 @@ THREADED_PER_SECOND: Final = 50
 """Each takes 0.1 ms, but a millisecond or more on an overloaded machine."""
 BURST_SECONDS: Final = 1.0
 """The unused part of that rate is saved for this long."""
+SLOW_SECONDS: Final = 0.25
+SLOW_HOLD_SECONDS: Final = 30.0
+"""After a slow call, the thread writes every record for this long."""
 NO_RESPONSE: Final = "the disk or the reader of the audit log accepts no data"
 
 
@@ -43,6 +46,7 @@ class ThreadedFile(Device):
 
     def __init__(self, open_file: Callable[[], FileDevice], seconds_max: float, *, is_strict: bool) -> None:
         self._is_strict = is_strict
+        self._slow_until_seconds = 0.0
         self._due_seconds = 0.0  # when the thread gets its next record
         self._open_file = open_file
         self._seconds_max = seconds_max
@@ -60,20 +64,25 @@ class ThreadedFile(Device):
         now_seconds = time.monotonic()
         if now_seconds >= self._due_seconds:
             self._due_seconds = max(self._due_seconds, now_seconds - BURST_SECONDS) + 1 / THREADED_PER_SECOND
-        elif self._write_directly(line):
+        elif self._write_directly(line, now_seconds):
             return
         self._call(lambda file: file.write(line))
 
-    def _write_directly(self, line: bytes) -> bool:
+    def _write_directly(self, line: bytes, now_seconds: float) -> bool:
         file = self._file
         if file is None or self._is_pending:
             return False
         if file.is_pipe:
             return file.write_if_ready(line)
-        if self._is_strict:
+        if self._is_strict or not file.is_local or now_seconds < self._slow_until_seconds:
             return False
         file.write(line)
+        self._note_duration(now_seconds)
         return True
+
+    def _note_duration(self, began_seconds: float) -> None:
+        if (now_seconds := time.monotonic()) - began_seconds >= SLOW_SECONDS:
+            self._slow_until_seconds = now_seconds + SLOW_HOLD_SECONDS
 
     @override
     def check(self, *, has_failed: bool) -> None:
@@ -146,7 +155,9 @@ class ThreadedFile(Device):
         try:
             if self._file is None:
                 self._file = self._open_file()
+            began_seconds = time.monotonic()
             call(self._file)
+            self._note_duration(began_seconds)
         except DeviceFailed as error:
             return error
         except Exception as error:  # noqa: BLE001  # the edge of this thread; the broker logs it

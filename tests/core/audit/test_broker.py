@@ -5,12 +5,13 @@ import contextlib
 import json
 import os
 import socket
+import subprocess
 import threading
 
 import pytest
 
 from conclave.cluster.health import Health
-from conclave.core.audit import threaded_file
+from conclave.core.audit import file_device, threaded_file
 from conclave.core.audit.broker import HAND_OVER_SECONDS, AuditBroker, AuditDevice, NotRecordedYet
 from conclave.core.audit.file_device import FileDevice
 from conclave.core.audit.records import Subject
@@ -114,11 +115,13 @@ async def test_a_record_that_is_too_large_is_no_condition_and_no_way_around_the_
             assert await node.conditions() == []
 
 
-@pytest.mark.parametrize(("options", "is_limited"), [({}, False), ({"write_timeout": "9s"}, True)])
+@pytest.mark.parametrize("cause", ["", "option", "remote", "slow"])
 @on_loop
-async def test_a_busy_file_is_written_directly_unless_it_has_a_write_timeout(
-    tmp_path, monkeypatch, options, is_limited
-):
+async def test_only_a_fast_local_file_without_a_write_timeout_is_written_directly(tmp_path, monkeypatch, cause):
+    options = {"write_timeout": "9s" if cause == "option" else ""}
+    found = (await asyncio.to_thread(subprocess.check_output, ["findmnt", "-no", "FSTYPE", "-T", tmp_path])).split()
+    monkeypatch.setattr(file_device, "LOCAL_FILE_SYSTEMS", [] if cause == "remote" else found)
+    monkeypatch.setattr(threaded_file, "SLOW_SECONDS", 0 if cause == "slow" else 60)
     threads = []
     monkeypatch.setattr(threaded_file, "THREADED_PER_SECOND", 0.001)
     monkeypatch.setattr(FileDevice, "write", lambda *_: threads.append(threading.current_thread()))
@@ -126,7 +129,7 @@ async def test_a_busy_file_is_written_directly_unless_it_has_a_write_timeout(
         node.broker.request(subject())
         node.broker.request(subject())
 
-    assert [each is not threading.current_thread() for each in threads] == [True, is_limited]
+    assert [each is not threading.current_thread() for each in threads] == [True, bool(cause)]
 
 
 @pytest.mark.parametrize("key_bytes", [1, 10_000])

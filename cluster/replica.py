@@ -9,7 +9,7 @@ Every method is called on the event loop; nothing here blocks.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Protocol
 
@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from conclave.cluster.clocks import Clocks
 from conclave.cluster.health import Condition, Health, fault_of
+from conclave.storage.errors import StorageError
 
 
 class NodeState(Enum):
@@ -168,6 +169,12 @@ class StateMachine(Protocol):
 
     def apply_membership(self, index: int, term: int, membership: bytes) -> None:
         """Apply a committed membership change; the record is opaque, and stored beside the applied index."""
+
+    def check_records(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """Raise `Corrupt` if records of the state at an index are damaged. Without that state's keys, do nothing."""
+
+    def note_corruption(self, error: StorageError) -> None:
+        """Report a corrupt state to the node's health, until the state is replaced."""
 
     async def prepare_replacement(self) -> None:
         """Finish writing to the state environment, and start nothing new until `state_replaced`."""

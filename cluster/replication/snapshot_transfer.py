@@ -29,10 +29,11 @@ from msgspec import Struct
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.membership.records import decode_record
 from conclave.cluster.raft import Snapshot, SnapshotMeta, SnapshotTemporarilyUnavailable
+from conclave.cluster.replica import StateMachine
 from conclave.cluster.transport.frames import ChunkReply, ChunkRequest
 from conclave.cluster.waiting import to_the_end
-from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError
-from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, ChunkKind, Installation, Stream, sequence_of
+from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, is_corruption
+from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, ChunkKind, Installation, Pairs, Stream, sequence_of
 from conclave.storage.state.store import StateReader, StateStore
 
 log = logging.getLogger(__name__)
@@ -82,7 +83,8 @@ class _Offer:
 
     def __init__(self, reader: StateReader, snapshot_id: bytes, now: float) -> None:
         self.reader = reader
-        self.stream = Stream(reader, snapshot_id)
+        self.records: Pairs = []  # of the chunk that is being read
+        self.stream = Stream(reader, snapshot_id, self.records.extend)
         self.snapshot_id = snapshot_id
         self.requested_at = now
         self.advanced_at = now
@@ -121,6 +123,7 @@ class SnapshotSender:
         clock: seconds, monotone.
         random_bytes: for the ids of snapshots.
         is_in_doubt: whether the state may be corrupt; nothing of it is sent then.
+        machine: checks the records. Two copies of the same damage could outvote an intact member.
     """
 
     def __init__(
@@ -130,7 +133,9 @@ class SnapshotSender:
         clock: Callable[[], float],
         random_bytes: Callable[[int], bytes] = os.urandom,
         is_in_doubt: Callable[[], bool] = lambda: False,
+        machine: StateMachine | None = None,
     ) -> None:
+        self._machine = machine
         self._is_in_doubt = is_in_doubt
         self._state = state
         self._run_in_thread = run_in_thread
@@ -257,9 +262,15 @@ class SnapshotSender:
         began = self._clock()
         try:
             chunk = await to_the_end(self._run_in_thread(lambda: offer.stream.chunk(progress)))
+            if self._machine is not None:
+                self._machine.check_records(offer.reader.applied.index, offer.records)
         except StorageError as error:
             log.warning("cannot send a chunk of a snapshot", extra={"reason": str(error)})
+            if self._machine is not None and is_corruption(error):
+                self._machine.note_corruption(error)
             return b"", 0.0
+        finally:
+            offer.records.clear()
         now = self._clock()
         offer.given(peer, sequence_of(progress), chunk, now)
         return chunk, now - began

@@ -10,7 +10,7 @@ unseal key is not available; then the *unseal public key* wraps it. That is the 
 7748) that is derived from the unseal key: anyone can encrypt with it, and only the unseal key decrypts.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from typing import Final
 
@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, WRAP_OVERHEAD_BYTES, WRAP_VERSION, unwrap, wrap
 from conclave.storage.barrier.shamir import SHARES_MAX
 from conclave.storage.errors import Corrupt, InvalidSealConfig, WrongKey
@@ -161,6 +162,13 @@ def check_clear_records(records: Mapping[bytes, bytes]) -> None:
         raise Corrupt("a wrapped key is missing, or of a version that is not known")
     if len(root_key) != root_key_bytes[root_key[0]] or len(keyring) <= KEY_BYTES + WRAP_OVERHEAD_BYTES:
         raise Corrupt("a wrapped key has a wrong length")
+
+
+def authenticate(barrier: Barrier, records: Iterable[tuple[bytes, bytes]]) -> None:
+    """Decrypt records by their storage keys; raise `Corrupt` if one was changed or moved."""
+    for key, encrypted in records:
+        if key not in CLEAR_KEYS:
+            barrier.decrypt_record(key, encrypted)
 
 
 def wrap_root_key(unseal_key: bytes, root_key: bytes) -> bytes:

@@ -50,6 +50,12 @@ class FakeMachine:
         assert index == self.applied[0] + 1, f"entry {index} after entry {self.applied[0]}"
         self.applied, self.membership = (index, term), membership
 
+    def check_records(self, index: int, records: object) -> None:
+        """Accept all records: they are not encrypted."""
+
+    def note_corruption(self, error: Exception) -> None:
+        raise AssertionError("a snapshot of an intact state has failed") from error
+
     async def prepare_replacement(self) -> None:
         self.is_being_replaced = True
 

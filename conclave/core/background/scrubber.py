@@ -18,8 +18,7 @@ from itertools import islice
 from typing import Final
 
 from conclave.core.local_node import LocalNode
-from conclave.storage.barrier.cipher import Barrier
-from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, check_clear_records
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
 from conclave.storage.errors import Corrupt, WrongKey
 from conclave.storage.state.ranges import check_count, check_order, first_records
 
@@ -96,7 +95,7 @@ class Scrubber:
         if node.keys is None or node.store.gate.fault or node.store.overlay.swapped_at > index:
             return False
         try:
-            authenticate(node.keys.barrier, records)
+            node.store.check_records(index, records)
         except Corrupt as error:
             node.failure(error)
             return False
@@ -173,10 +172,3 @@ class Scrubber:
                     raise Corrupt("a lookup does not find a record")
         authenticate(self._node.keys.barrier, records)
         return records[-1][0] if is_cut else b""
-
-
-def authenticate(barrier: Barrier, records: Iterable[tuple[bytes, bytes]]) -> None:
-    """Decrypt records by their storage keys; raise `Corrupt` if one was changed or moved."""
-    for key, encrypted in records:
-        if key not in CLEAR_KEYS:
-            barrier.decrypt_record(key, encrypted)

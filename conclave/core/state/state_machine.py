@@ -34,6 +34,7 @@ from conclave.core.state.gate import StateGate
 from conclave.core.state.shared_entry import WRITE_BYTES_MAX, SharedEntry, size_of
 from conclave.sdk.errors import Unavailable
 from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.seal import authenticate
 from conclave.storage.errors import Corrupt, Full, StorageError
 from conclave.storage.state.event_rows import EVENT_TABLE, ROW_OVERHEAD_BYTES, end_of, row_key, time_of
 from conclave.storage.state.overlay import Overlay
@@ -171,8 +172,13 @@ class ReplicatedState(StateMachine):
         """Whether the state is known to be corrupt."""
         return bool(self._health.message(Check.STATE))
 
+    @override
+    def check_records(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
+        if self.barrier is not None and self.overlay.swapped_at <= index:
+            authenticate(self.barrier, records)
+
+    @override
     def note_corruption(self, error: StorageError) -> None:
-        """Report a corrupt state to the node's health, until the state is replaced."""
         if not self.is_corrupt:
             log.critical("the state is corrupt", extra={"reason": str(error), "what_to_do": self.advice_on_corruption})
             self._health.report(Check.STATE, f"the state is corrupt: {error}; {self.advice_on_corruption}")

@@ -3,8 +3,8 @@
 import logging
 from collections.abc import Iterator
 
-from conclave.core.background.scrubber import authenticate
 from conclave.storage.barrier.cipher import Barrier
+from conclave.storage.barrier.seal import authenticate
 from conclave.storage.errors import Corrupt
 from conclave.storage.snapshot.stream import CHUNK_BYTES
 from conclave.storage.state.store import StateReader

@@ -45,7 +45,6 @@ from msgspec import structs
 from conclave.cluster.errors import ClusterError, JoinRejected
 from conclave.cluster.features import Feature
 from conclave.cluster.replica import SnapshotStatus
-from conclave.core.background.scrubber import authenticate
 from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import REKEY_RESULT
@@ -56,7 +55,14 @@ from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, TooLarge, Unavailable
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring, unwrap_keyring, wrap_keyring
-from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, ROOT_KEY_KEY, SEAL_CONFIG_KEY, check_clear_records
+from conclave.storage.barrier.seal import (
+    CLEAR_KEYS,
+    KEYRING_KEY,
+    ROOT_KEY_KEY,
+    SEAL_CONFIG_KEY,
+    authenticate,
+    check_clear_records,
+)
 from conclave.storage.errors import Corrupt, SnapshotMismatch, StorageError, WrongKey, is_corruption
 from conclave.storage.snapshot.archive import META_VERSION, Checking, Server, new_spool, write_file
 from conclave.storage.snapshot.stream import SNAPSHOT_ID_BYTES, Pairs

@@ -7,6 +7,7 @@ import pytest
 from conclave.cluster.external import compaction
 from conclave.cluster.external.records import chunk_key
 from conclave.cluster.external.stores.store import StoreError
+from conclave.storage.state.memory import _MemoryReader
 from conclave.storage.state.store import LmdbState
 from tests.cluster.cluster_of_nodes import until
 from tests.cluster.external.nodes import TIMING, StoreCluster, on_virtual_time
@@ -39,6 +40,19 @@ async def test_a_failed_checkpoint_is_logged_and_repeated_ever_less_often(monkey
     leader.machine.flush()
     await asyncio.sleep(120)
     assert cluster.head.checkpoint.index > 0
+
+
+@on_virtual_time
+async def test_a_state_with_a_wrong_count_gives_no_checkpoint_and_is_reported(monkeypatch):
+    cluster, leader = await due(monkeypatch)
+    findings = []
+    monkeypatch.setattr(leader.machine, "note_corruption", findings.append)
+    monkeypatch.setattr(_MemoryReader, "pairs", lambda *_: iter(()))
+
+    await asyncio.sleep(60)
+
+    assert "ends after 0" in str(findings[0])
+    assert cluster.head.checkpoint.index == 0
 
 
 @on_virtual_time

@@ -10,6 +10,7 @@ import pytest
 from msgspec import Struct
 
 from conclave.cluster.health import Check
+from conclave.cluster.replication.snapshot_transfer import SnapshotSender, TransferFailed
 from conclave.core.audit.broker import UNKNOWN_DEVICES
 from conclave.core.background.scrubber import STEP_RECORDS
 from conclave.core.state.gate import CORRUPT
@@ -20,12 +21,14 @@ from conclave.sdk.errors import InternalError, Unavailable
 from conclave.sdk.messages import Stream
 from conclave.storage.barrier.seal import CLEAR_KEYS
 from conclave.storage.errors import Corrupt, is_corruption
+from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.writeset import Stage, WriteSet
 from conclave.system.backup import schedule
 from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
 from conclave.workers.ipc.config_sync import rules_of
 from tests.clients import auth_of, rejection
+from tests.cluster.replication.test_snapshot_transfer import MEMBERSHIP, SENDER, Wire, inline
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault, until
 from tests.system import snapshot_files
 
@@ -233,6 +236,21 @@ async def test_saving_finds_a_corrupt_record_before_the_response_begins() -> Non
         assert isinstance(outcome, Unavailable)
         assert fake.store.is_corrupt
         assert not fake.replica.snapshots.downloaded_seconds
+
+
+@on_loop
+async def test_a_corrupt_record_is_not_sent_to_a_peer() -> None:
+    async with vault_with_a_secret() as fake:
+        await corruption_the_large_secret(fake)
+        fake.overlay.membership = MEMBERSHIP
+        await fake.store.flush()
+        wire = Wire(fake.overlay._state, MemoryState())
+        wire.sender = SnapshotSender(fake.overlay._state, inline, wire.clock, machine=fake.store)
+
+        with pytest.raises(TransferFailed):
+            await wire.receiver.fetch(SENDER, wire.sender.take())
+
+        assert fake.store.is_corrupt
 
 
 @on_loop

@@ -161,6 +161,12 @@ class Register:
                 self._checkers.acknowledged(index, term)
             future.set_result(reply if proposed_term == term else REJECTED)
 
+    def check_records(self, index: int, records: object) -> None:
+        """Accept all records: they are not encrypted."""
+
+    def note_corruption(self, error: Exception) -> None:
+        raise AssertionError("a snapshot of an intact state has failed") from error
+
     async def prepare_replacement(self) -> None:
         """See `replica.StateMachine`."""
         self.is_being_replaced = True

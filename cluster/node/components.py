@@ -9,6 +9,7 @@ Each component has its own file; `node.py` is the interface for other packages.
 """
 
 import asyncio
+import contextlib
 import datetime as dt
 import logging
 import random
@@ -356,7 +357,12 @@ class Components(Observer):
 
     async def _replace_state(self, source: int, snapshot: Snapshot) -> None:
         """Replace only the state, for a repair."""
-        await self._fetch(source, snapshot)
+        try:
+            await self._fetch(source, snapshot)
+        except TransferFailed:
+            with contextlib.suppress(OSError):
+                self._state.discard_installation()  # It may have filled the disk, which the log needs.
+            raise
         await self._machine.prepare_replacement()
         await swap_state(self._state, self._machine, self.sender.close)
         self.driver.applied.skip()

@@ -85,6 +85,10 @@ class MemoryState(StateStore):
         return self._installer.completed
 
     @override
+    def discard_installation(self) -> None:
+        self._installer = _MemoryInstaller()
+
+    @override
     def install(self) -> None:
         completed = self.open_installed()
         self._tables, self._applied = completed._tables, completed._applied  # noqa: SLF001  (of this class)

@@ -213,6 +213,9 @@ class StateStore(Protocol):
     def open_installed(self) -> "StateStore":
         """Open the completed and closed installation, to bring it up to date. Close it before `install`."""
 
+    def discard_installation(self) -> None:
+        """Remove a closed installation, if there is one."""
+
     def install(self) -> None:
         """Replace this state with the completed and closed installation. All readers must be closed.
 
@@ -386,8 +389,8 @@ class LmdbState(StateStore):
             each["psize"] * (each["branch_pages"] + each["leaf_pages"] + each["overflow_pages"]) for each in tables
         )
 
+    @override
     def discard_installation(self) -> None:
-        """Remove a closed installation, if there is one."""
         remove_directory(_new(self.directory))
 
     def forget_dead_readers(self) -> None:

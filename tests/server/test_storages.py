@@ -3,7 +3,7 @@ import sys
 
 import pytest
 
-from conclave.cluster.membership.records import MembershipRecord
+from conclave.cluster.membership.records import Identity, MembershipRecord, encode_identity
 from conclave.config.display import sanitized
 from conclave.config.reader import load
 from conclave.config.schema import EtcdStorage, FileStorage, RaftStorage, ServerConfig
@@ -11,7 +11,8 @@ from conclave.server.directories import CACHE_MARKER, CACHE_PREFIX, CacheDirecto
 from conclave.server.external_storage import open_store
 from conclave.server.options import StartFailed
 from conclave.server.sockets import node_addresses
-from conclave.server.storages import lone_node_problem, open_storage
+from conclave.server.storages import lone_node_problem, open_node_storage, open_storage
+from conclave.storage.state.store import Applied, marked_damage
 
 RAFT_VARIABLES = {"VAULT_RAFT_PATH": "/raft", "VAULT_RAFT_NODE_ID": "n", "VAULT_RAFT_RETRY_JOIN_AS_NON_VOTER": "maybe"}
 
@@ -93,3 +94,42 @@ def test_a_cache_path_that_is_a_file_is_named(tmp_path):
 
     with pytest.raises(StartFailed, match="set cache_path"):
         CacheDirectory(str(tmp_path / "file"))
+
+
+def member_with_state_at(index, directory, kind="raft"):
+    """Return the configuration of a member whose log begins after entry 10."""
+    block = f'storage "{kind}" {{ path = "{directory}" }}\napi_addr = "http://127.0.0.1:1"\ncluster_addr = "https://127.0.0.1:2"'
+    config = config_of(directory, block, {})
+    log, state = open_storage(config)
+    with contextlib.closing(log), contextlib.closing(state):
+        log.set_identity(encode_identity(Identity(1, bytes(16), "a", raft_id=1)))
+        log.reset(10, 1, (1, 0, 10))
+        state.flush({bytes(32): b"value"}, Applied(index, 1))
+    return config
+
+
+@pytest.mark.parametrize(
+    ("index", "damage"),
+    [(9, lambda _: None), (10, lambda file: file.unlink()), (10, lambda file: file.write_bytes(b""))],
+    ids=["older than the log", "missing", "empty"],
+)
+def test_a_member_without_a_usable_state_starts_for_a_repair_and_commands_reject_it(tmp_path, index, damage):
+    config = member_with_state_at(index, tmp_path)
+    damage(tmp_path / "state" / "data.mdb")
+
+    with contextlib.closing(open_node_storage(config, node_addresses(config))) as storage:
+        assert storage.state.applied == (0, 0)
+
+    assert marked_damage(tmp_path / "state")
+    with pytest.raises(StartFailed, match="DAMAGED"):
+        open_storage(config)
+
+
+def test_a_node_that_can_have_no_peers_leaves_its_damaged_file_alone(tmp_path):
+    config = member_with_state_at(10, tmp_path, "file")
+    (tmp_path / "state" / "data.mdb").write_bytes(b"damaged")
+
+    with pytest.raises(StartFailed, match="restore a snapshot"):
+        open_node_storage(config, node_addresses(config))
+
+    assert (tmp_path / "state" / "data.mdb").read_bytes() == b"damaged"

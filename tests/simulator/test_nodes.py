@@ -11,7 +11,7 @@ import pytest
 from tests.simulator.nodes.faults import Faults
 from tests.simulator.nodes.loop import Process, Stuck, VirtualLoop
 from tests.simulator.nodes.mutations import MUTATIONS, seeds_until_noticed
-from tests.simulator.nodes.play import play
+from tests.simulator.nodes.play import DAMAGE_SEEDS, play
 from tests.simulator.nodes.world import faults_of
 
 SEEDS = 24
@@ -33,6 +33,15 @@ def test_whole_nodes_break_no_stickiness_in_any_seed(first: int) -> None:
     failures = [outcome.line for seed in range(first, first + PORTION_SEEDS) if (outcome := play(seed)).failure]
 
     assert not failures, "\n".join(failures)
+
+
+def test_some_seeds_of_whole_nodes_repair_a_state() -> None:
+    def repairs(seed: int) -> bool:
+        lines: list[str] = []
+        play(seed, play_seconds=3, trace=lines.append)
+        return any("repaired the state" in line for line in lines)
+
+    assert any(map(repairs, range(DAMAGE_SEEDS, SEEDS, DAMAGE_SEEDS)))
 
 
 def test_a_seed_is_the_same_history_in_another_process() -> None:

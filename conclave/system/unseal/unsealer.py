@@ -32,7 +32,7 @@ from conclave.system.unseal.retrying import Retrying
 
 log = logging.getLogger(__name__)
 
-REPAIR_SECONDS_MAX: Final = 8.0
+REPAIR_SECONDS_MAX: Final = 6.0
 """How long a share waits for the repair of this node's state."""
 REPAIR_POLL_SECONDS: Final = 0.05
 HALF_INITIALIZED: Final = (
@@ -209,17 +209,21 @@ class Unsealer:
         if self._vault.replica.node_state is NodeState.DETACHED:
             await self._joiner.contact_again()
         else:
-            await self._wait_for_repair()
             await self._opening.catch_up()
+            await self._wait_for_repair()
         return self._vault.is_sealed
 
     async def _wait_for_repair(self) -> None:
-        """Wait briefly if the state is lost, which has the keys and the number of shares."""
+        """Wait briefly for a repair that may come, because the records for unsealing may be among the damaged ones."""
         store = self._vault.store
+        is_alone = store.applied[0] > 0 and len(self._vault.membership.peers()) <= 1  # A lost state has no members.
+        if not store.is_corrupt or is_alone:
+            return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(REPAIR_SECONDS_MAX):
-                while store.is_corrupt and not store.applied[0]:  # noqa: ASYNC110  # rare, and without an event
+                while store.is_corrupt:  # noqa: ASYNC110  # rare, and without an event
                     await asyncio.sleep(REPAIR_POLL_SECONDS)
+            await self._opening.catch_up()
 
     async def _open(self, unseal_key: bytes) -> None:
         self.progress.reset()
@@ -227,4 +231,8 @@ class Unsealer:
             await self._joiner.prove(unseal_key)
             await self._opening.open_when_there(unseal_key)
         elif self._vault.is_sealed and self._vault.replica.node_state is not NodeState.REMOVED:
-            await self._opening.open(unseal_key)
+            try:
+                await self._opening.open(unseal_key)
+            except InvalidRequest:
+                self._vault.store.gate.require_intact()  # Otherwise, the shares may be right.
+                raise

@@ -7,6 +7,8 @@ import pytest
 from conclave.cluster.errors import NoQuorum
 from conclave.cluster.external import cache
 from conclave.cluster.external.records import HEAD_KEY, batch_key, chunk_key
+from conclave.cluster.health import Check
+from conclave.storage.state.writeset import WriteSet
 from tests.cluster.cluster_of_nodes import until
 from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
 
@@ -75,3 +77,36 @@ async def test_a_long_replay_waits_for_the_flush_but_not_for_ever(monkeypatch):
 
     assert (unflushed, len(new.machine.datas)) == (2, 4)
     await until(lambda: not new.node.health.fault)
+
+
+async def corrupt_leader():
+    """Return a cluster and its only node, which has applied a checkpoint's entries and one more write."""
+    cluster = StoreCluster()
+    (leader,) = await cluster.found()
+    for _ in range(5):
+        await leader.commit(bytes(900_000))
+    leader.machine.flush()
+    await until(lambda: cluster.head.trimmed_index == 6)
+    await leader.commit(WriteSet(1, [(b"k" * 32, b"newest")]).encode())
+    leader.node.health.report(Check.STATE, "corrupt")
+    return cluster, leader
+
+
+@on_virtual_time
+async def test_the_only_node_repairs_its_state_up_to_its_last_entry_and_leads_again():
+    _, leader = await corrupt_leader()
+
+    await until(lambda: leader.machine.replacements and leader.leads)
+
+    assert (leader.state.get((6).to_bytes(32)), leader.state.get(b"k" * 32)) == (bytes(900_000), b"newest")
+
+
+@pytest.mark.parametrize("key", [chunk_key(1), batch_key(7)])
+@on_virtual_time
+async def test_a_repair_from_a_damaged_store_replaces_nothing(key):
+    cluster, leader = await corrupt_leader()
+    del cluster.memory.values[key]
+
+    await asyncio.sleep(20)
+
+    assert (leader.machine.replacements, leader.node.health.message(Check.STATE)) == (0, "corrupt")

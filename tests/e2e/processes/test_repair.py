@@ -11,6 +11,7 @@ from random import Random
 
 import pytest
 
+from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, SEAL_CONFIG_KEY
 from tests.e2e.processes.nodes import Cluster, Node, conclave, started, wait_until
 from tests.support.state_damage import Damage, PageKind, damage_page, plant_record, records_of
 
@@ -105,6 +106,22 @@ def test_a_leader_with_workers_stays_unsealed_through_its_repair(
 
 
 @pytest.mark.long
+def test_one_unseal_request_is_enough_for_a_node_whose_records_for_unsealing_are_damaged(tmp_path: Path) -> None:
+    with started(tmp_path) as cluster:
+        fill(cluster)
+        for key in (ROOT_KEY_KEY, KEYRING_KEY, SEAL_CONFIG_KEY):
+            node = cluster.standbys()[0]
+            node.end(signal.SIGTERM)
+            plant_record(node.state, key, records_of(node.state)[key][:-1])
+
+            node.start()
+            cluster.unseal(node)
+
+            assert cluster.read(node, "large") == {"value": LARGE}
+            assert "Traceback" not in node.log.read_text()
+
+
+@pytest.mark.long
 def test_corrupt_nodes_copy_nothing_until_an_operator_trusts_one(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         fill(cluster)
@@ -132,8 +149,7 @@ def test_corrupt_nodes_copy_nothing_until_an_operator_trusts_one(tmp_path: Path)
 def test_a_single_node_comes_back_from_its_whole_log_or_from_a_snapshot(tmp_path: Path) -> None:
     with single_node(tmp_path) as (cluster, node):
         fill(cluster)
-        key, token = cluster.key, cluster.token
-        snapshot = exchange(node, "GET", "sys/storage/raft/snapshot", token)
+        snapshot = exchange(node, "GET", "sys/storage/raft/snapshot", cluster.token)
         node.end()
         zero_a_leaf(node)
         for command in (("diagnose", f"-config={node.config}"), ("raft", "recover", f"-path={node.data}")):
@@ -152,10 +168,7 @@ def test_a_single_node_comes_back_from_its_whole_log_or_from_a_snapshot(tmp_path
         node.end()
         shutil.move(node.data, tmp_path / "data")
         node.start()
-        cluster.initialize()
-        exchange(cluster.leader(), "POST", "sys/storage/raft/snapshot-force", cluster.token, snapshot)
-        wait_until(lambda: node.health() == 503, "the node has sealed itself")
-        cluster.key, cluster.token = key, token
+        exchange(node, "POST", "sys/storage/raft/snapshot", "", snapshot)
         cluster.unseal(node)
         assert cluster.read(cluster.leader(), "large") == {"value": LARGE}
 

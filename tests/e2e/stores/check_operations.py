@@ -8,6 +8,7 @@ from tests.e2e.processes.nodes import wait_until
 from tests.e2e.seals.drill import Drill
 from tests.e2e.seals.services import key_service
 from tests.e2e.stores.deployment import ONE_SHARE, StoreNode, deployed, with_storage
+from tests.support.state_damage import plant_record, records_of
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, storage_block
 
@@ -132,3 +133,25 @@ def test_the_data_of_openbao_is_imported(tmp_path, block):
         for server in (move.source, move.target):
             server.stop()
             server.http.close()
+
+
+@pytest.mark.parametrize("names", ["a", "abc"])
+def test_a_leader_with_a_damaged_cache_repairs_itself_and_stays_unsealed(tmp_path, block, names):
+    with deployed(tmp_path, block, names, "\nworkers = 2\n") as site:
+        site.set_up()
+        node, secret = site.leader(), {"v": "x" * 20_000}
+        site.must(node, "POST", "sys/rotate/root")
+        site.must(node, "POST", "secret/a", secret)
+        (state,) = (cache / "state" for cache in node.caches() if str(cache) in node.log.read_text())
+        (key,) = wait_until(lambda: [key for key, value in records_of(state).items() if len(value) > 20_000], "a flush")
+
+        plant_record(state, key, records_of(state)[key][:-1])
+
+        def is_repaired():
+            site.must(node, "POST", "secret/b", {"v": 1})  # The node sees the file again after a flush.
+            return site.read(node, "secret/a") == secret and "repaired the state" in node.log.read_text()
+
+        wait_until(is_repaired, "the repair", poll_seconds=0.2)
+        wait_until(lambda: node.health() in (200, 429), "the node serves")
+        assert [site.read(node, "secret/a") for _ in range(8)] == [secret] * 8
+        assert state.with_name("state.damaged").exists()

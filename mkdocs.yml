@@ -93,6 +93,7 @@ nav:
           - Audit: guides/operate/audit.md
           - Verify the audit log: guides/operate/audit-chain.md
           - Backups: guides/operate/backups.md
+          - Repair a damaged state: guides/operate/repair.md
           - Run on etcd: guides/operate/etcd.md
           - Change the storage: guides/operate/changing-storage.md
           - Keys: guides/operate/keys.md

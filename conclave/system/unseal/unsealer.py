@@ -221,7 +221,7 @@ class Unsealer:
             return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(REPAIR_SECONDS_MAX):
-                while store.is_corrupt:  # noqa: ASYNC110  # rare, and without an event
+                while self._vault.health.message(Check.STATE):  # noqa: ASYNC110  # rare, and without an event
                     await asyncio.sleep(REPAIR_POLL_SECONDS)
             await self._opening.catch_up()
 

@@ -183,15 +183,15 @@ async def quota(client: Client) -> None:
 
 
 async def lockout(client: Client) -> None:
-    """A locked role gets no token from the leader that has counted its failures."""
+    """A locked role gets no token from any leader, if one leader has counted all its failures."""
     role, reign = f"auth/guarded/role/{client.name}", client.reign()
     await client.arrange(role, {"role_id": client.name})
     login = {"role_id": client.name, "secret_id": data_of(await client.arrange(f"{role}/secret-id"))["secret_id"]}
     if any(map(_is_unknown, await client.burst(["auth/guarded/login"] * LIMIT, login | {"secret_id": "wrong"}))):
         raise Unsettled
-    outcome = await client.send("auth/guarded/login", login)
     if reign is None or reign != client.reign():
         raise Unsettled
+    outcome = await client.send("auth/guarded/login", login)
     client.expect_successes([outcome], 0, "locked logins")
 
 

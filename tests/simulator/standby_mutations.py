@@ -3,8 +3,8 @@
 As in `tests/simulator/nodes/mutations.py`: each is a context manager, and its docstring says what the broken code would do.
 """
 
-from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
 from msgspec import structs
@@ -66,9 +66,11 @@ def request_id_not_recorded() -> AbstractContextManager[None]:
     return replaced(Validation, "commit", nameless)
 
 
-def lockouts_ignored() -> AbstractContextManager[None]:
-    """A prepared login succeeds whatever the leader has counted."""
-    return replaced(Lockouts, "has_failures", lambda *_: False)
+@contextmanager
+def lockouts_ignored() -> Iterator[None]:
+    """A prepared login succeeds whatever the leader has counted or stored."""
+    with replaced(Lockouts, "has_failures", lambda *_: False), replaced(Lockouts, "_store", lambda *_: None):
+        yield
 
 
 def time_ignored() -> AbstractContextManager[None]:

@@ -1,19 +1,22 @@
-"""Sweeping: removes expired records of engines, about once a minute.
+"""Sweeping: removes expired records of engines, and ended lockouts, about once a minute.
 
 An engine declares the directory of such records (`Engine.swept`), and removes expired ones (`Engine.sweep`). This module
 visits all mounts and records in limited steps. Its position is only in memory: a new leader starts again. The pause after a
 round grows with the duration of the round, so sweeping uses a small part of a node's time with any amount of data.
 """
 
+from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple
 
 from conclave.core.login import tickets
+from conclave.core.login.lockout import Lockouts
 from conclave.core.routing.engines import ON_DEMAND
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount
-from conclave.core.state.mount_index import AREA_MOUNT_INDEX, SWEPT, view_of_mount
+from conclave.core.state.mount_index import AREA_MOUNT_INDEX, LOCKED_USERS, SWEPT, view_of_mount
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.engine import Engine
+from conclave.sdk.engine import Storage
 
 PAUSE_SECONDS: Final = 60
 """Pause between two rounds."""
@@ -30,7 +33,7 @@ SWEPT_MAX: Final = 64
 class _Place(NamedTuple):
     """A directory to visit, and the position in it."""
 
-    engine: Engine
+    sweep: Callable[[Storage, str, int], None]
     mount_uuid: str
     path: str
     cursor: bytes = b""
@@ -43,7 +46,8 @@ class Sweeper:
         now_ns: the time; the first round starts after a pause.
     """
 
-    def __init__(self, now_ns: int) -> None:
+    def __init__(self, now_ns: int, lockouts: Lockouts | None = None) -> None:
+        self._lockouts = lockouts or Lockouts()
         self._places: list[_Place] = []
         self._mounts_cursor: bytes | None = None  # None: no round in progress; empty: all mounts were found
         self._index_cursor: bytes | None = None  # the same for the mounts in other namespaces
@@ -63,6 +67,8 @@ class Sweeper:
             return self._find_mounts(view, self._mounts_cursor)
         if self._index_cursor != b"":
             return self._find_in_namespaces(view, self._index_cursor or b"")
+        if forgotten := self._lockouts.forget_expired(view.now_ns):
+            return forgotten
         self._mounts_cursor = self._index_cursor = None
         rest_ns = max(PAUSE_SECONDS * NANOSECONDS, REST_FACTOR * (view.now_ns - self._started_ns))
         self._next_ns = view.now_ns + rest_ns
@@ -82,17 +88,19 @@ class Sweeper:
         uuids, self._index_cursor = index.directory.list_piece(SWEPT, cursor, limit=MOUNTS_MAX)
         for uuid in uuids:
             directory = index.get(SWEPT + uuid)
-            if directory and view.mount_storage(uuid).exists(directory.decode()):
+            if directory and any(map(view.mount_storage(uuid).exists, (directory.decode(), LOCKED_USERS))):
                 self._add(view, view_of_mount(view, uuid).router.by_uuid.get(uuid))
         return 1 + len(uuids)
 
     def _add(self, view: StateView, mount: Mount | None) -> None:
         if mount is None or mount.path == SYSTEM_PATH or _has_no_tickets(view, mount):
             return
+        if mount.is_auth and view.mount_storage(mount.uuid).exists(LOCKED_USERS):
+            self._places.append(_Place(partial(self._lockouts.sweep, mount), mount.uuid, LOCKED_USERS))
         if not view.is_loading(mount):  # otherwise, the next round finds it
             engine = view.engine_of(mount)
             if engine is not None and engine.swept:
-                self._places.append(_Place(engine, mount.uuid, engine.swept))
+                self._places.append(_Place(engine.sweep, mount.uuid, engine.swept))
 
     def _sweep(self, view: StateView, limit: int) -> int:
         place = self._places.pop()
@@ -105,9 +113,9 @@ class Sweeper:
             self._places.append(place._replace(cursor=cursor))
         for name in names:
             if name.endswith("/"):
-                self._places.append(_Place(place.engine, place.mount_uuid, place.path + name))
+                self._places.append(_Place(place.sweep, place.mount_uuid, place.path + name))
             else:
-                place.engine.sweep(storage, place.path + name, view.now_ns)
+                place.sweep(storage, place.path + name, view.now_ns)
         return 1 + len(names)
 
 

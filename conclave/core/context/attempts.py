@@ -1,6 +1,10 @@
 """The progress of a write on the leader, which the steps of its handler share."""
 
+from collections.abc import Callable
+
 from msgspec import Struct
+
+from conclave.core.state.view import StateView
 
 
 class Attempt(Struct, eq=False):
@@ -16,6 +20,7 @@ class Attempt(Struct, eq=False):
         is_uncertain: whether the outcome of a step is unknown; it may still be committed.
         is_confidential: whether its response must stay out of the log, which a namespace's key does not encrypt.
         failure_event: recorded if its coroutine fails.
+        store_lockout: the write of a rejected login, whose other changes are dropped.
     """
 
     request_id: bytes
@@ -27,3 +32,4 @@ class Attempt(Struct, eq=False):
     is_uncertain: bool = False
     is_confidential: bool = False
     failure_event: bytes = b""
+    store_lockout: Callable[[StateView], None] | None = None

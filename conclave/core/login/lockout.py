@@ -2,8 +2,11 @@
 
 A method gets it by implementing `Engine.login_alias`.
 
-The leader counts failures in memory, as in Vault: failed logins write nothing to the log, so attackers cannot fill the disk.
-A new leader starts from zero. Each setting comes from the first of these places that has it:
+The leader counts failures in memory, and a new leader starts from zero. The failure that locks a user is stored before its
+response, at `locked-users/<hash>` in the mount's storage; an unlock or the sweeper deletes that record. Clients choose the
+names, so each `Existence` has its own limits: invented names cannot fill the disk, or displace a user.
+
+Each setting comes from the first of these places that has it:
 
     the mount                  `user_lockout_config` of `sys/auth/<path>/tune`
     the method's type          `user_lockout "userpass"` of the configuration
@@ -13,30 +16,49 @@ A new leader starts from zero. Each setting comes from the first of these places
 `VAULT_DISABLE_USER_LOCKOUT` overrides all of them. Source: Vault's page "User lockout".
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
+from enum import Enum, auto
+from functools import partial
 from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.core.context.request_context import RequestContext
+from conclave.cluster.features import Feature
+from conclave.core.context.request_context import RequestContext, core_context
+from conclave.core.identity.entities import Identities
 from conclave.core.routing.mounts import LockoutSettings, Mount, MountTable
+from conclave.core.state.mount_index import LOCKED_USERS, index_mount, view_of_mount
 from conclave.core.state.shared_table import SharedTable
-from conclave.core.state.view import AREA_MOUNTS, StateView
+from conclave.core.state.view import AREA_IDENTITY, AREA_MOUNTS, StateView
 from conclave.crypto.primitives import hash_text
 from conclave.formats.duration_fields import Seconds
 from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.errors import InvalidRequest, PermissionDenied
+from conclave.sdk.engine import Engine, MountContext, Response, Storage
+from conclave.sdk.errors import InvalidCredentials, InvalidRequest, PermissionDenied
 
 NAMES_MAX: Final = 100_000
-"""Limit of counted names; the mount with the most loses the one with its oldest failure."""
+"""Limit of counted names of each `Existence`; the mount with the most loses the one with its oldest failure."""
 NAME_CHARACTERS_MAX: Final = 128
 """Longer names are counted by their hash, because clients choose them, and they need not exist."""
+FORGOTTEN_MAX: Final = 1000
+"""Expired names that one step drops from a table: about a millisecond."""
 ALL_METHODS: Final = "all"
 NAME_UNKNOWN: Final = " (unknown)"
-"""The suffix for unknown names. They are locked, too, so that attackers cannot find out which names exist; but a later user
-with such a name can log in."""
+"""The suffix of unknown names in listings."""
 
+
+class Existence(Enum):
+    """Whether the name in a failed login is a user's."""
+
+    KNOWN = auto()
+    UNCERTAIN = auto()  # Only a provider knows, and it does not tell.
+    ABSENT = auto()  # The provider has no such user.
+    UNKNOWN = auto()  # The mount has none. The name is locked to hide that, but a later user with it is not.
+
+
+STORED_MAX: Final = {Existence.KNOWN: 100_000, Existence.UNCERTAIN: 1000}
+"""A lockout is stored if its mount has fewer than this. All others are only in the leader's memory."""
 
 DEFAULTS: Final = LockoutSettings(5, 900, 900, is_disabled=False)
 
@@ -75,9 +97,13 @@ def tuned(before: LockoutSettings | None, sent: LockoutFields) -> LockoutSetting
     )
 
 
-class _Failures(Struct):
+class _Failures(Struct, array_like=True, frozen=True, gc=False):
+    """The failed logins of one name, in memory or stored. New fields go last, with defaults."""
+
+    name: str
     count: int
     last_ns: int
+    forgotten_ns: int  # when memory may drop them
 
 
 def claimed_name(context: RequestContext) -> str:
@@ -85,6 +111,16 @@ def claimed_name(context: RequestContext) -> str:
     if context.plan.is_authenticated or not context.engine.has_lockout:
         return ""
     return context.engine.login_alias(context, context.location.relative_path)
+
+
+def has_stored_lockouts(context: RequestContext) -> bool:
+    """Tell whether a request is a login at a mount with stored lockouts. This is all that a login usually reads of them."""
+    return not context.plan.is_authenticated and context.engine.has_lockout and context.storage.exists(LOCKED_USERS)
+
+
+def is_stored(claimed: str, context: RequestContext) -> bool:
+    """Tell whether a `claimed_name` has a stored lockout, which may have expired."""
+    return has_stored_lockouts(context) and context.storage.exists(_path(claimed))
 
 
 class Lockouts:
@@ -100,30 +136,17 @@ class Lockouts:
     ) -> None:
         self._configured = dict(configured or {})
         self._is_disabled = is_disabled
-        self._failures = SharedTable[str, _Failures](NAMES_MAX)
+        self.forget()
 
-    def check(self, claimed: str, context: RequestContext) -> None:
-        """Raise `PermissionDenied` if the `claimed_name` of a login is locked."""
-        for name in (claimed, claimed + NAME_UNKNOWN) if claimed else ():
-            is_locked = self.is_locked(
-                context.mount.accessor, name, context.now_ns, self._rules_of(context.location.mount)
-            )
-            if is_locked and (name == claimed or not context.engine.knows_login(context, claimed)):
-                raise PermissionDenied("permission denied")
+    def forget(self) -> None:
+        """Drop the failures in memory, because another leader may reset or unlock them."""
+        self._tables = {each: SharedTable[str, _Failures](NAMES_MAX) for each in Existence}
 
-    def count(self, claimed: str, context: RequestContext, *, has_failed: bool) -> None:
-        """Count the result of a login for its `claimed_name`."""
-        if claimed and has_failed:
-            name = claimed if context.engine.knows_login(context, claimed) else claimed + NAME_UNKNOWN
-            self.failed(context.mount.accessor, name, context.now_ns, self._rules_of(context.location.mount))
-        elif claimed:
-            self.succeeded(context.mount.accessor, claimed)
+    # -- settings --
 
-    def locked_names(self, view: StateView) -> dict[str, list[str]]:
-        """Return the sorted locked names of a namespace, by the accessor of their mount."""
-        mounts = {mount.accessor: mount for mount in MountTable(view.area(AREA_MOUNTS)).all()}
-        locked = self.locked(view.now_ns, lambda accessor: self._rules_of(mounts.get(accessor)))
-        return {accessor: names for accessor, names in locked.items() if accessor in mounts}
+    def use_settings_of(self, other: "Lockouts") -> None:
+        """Take the settings of a reloaded configuration, and keep the failures."""
+        self._configured, self._is_disabled = other._configured, other._is_disabled  # noqa: SLF001  (same class)
 
     def _rules_of(self, mount: Mount | None) -> LockoutSettings:
         return DEFAULTS if mount is None else self.rules(mount.type, mount.lockout)
@@ -136,44 +159,177 @@ class Lockouts:
         rules = rules.over(DEFAULTS)
         return rules if self._is_disabled is None else msgspec.structs.replace(rules, is_disabled=self._is_disabled)
 
+    # -- logins --
+
     @property
     def is_empty(self) -> bool:
-        """Whether no failed login is counted."""
-        return not self._failures
+        """Whether no failed login is counted in memory."""
+        return not any(self._tables.values())
 
     def has_failures(self, accessor: str, name: str) -> bool:
-        """Whether this name has failed logins."""
-        return self._failures.get(accessor, _key(name)) is not None
+        """Whether a user has failed logins in memory."""
+        return self._counted(accessor, name) is not None
 
-    def is_locked(self, accessor: str, name: str, now_ns: int, rules: LockoutSettings = DEFAULTS) -> bool:
-        """Whether logins with this name are rejected at the mount with this accessor."""
-        found = self._failures.get(accessor, _key(name))
-        return found is not None and _locks(found, now_ns, rules)
+    def check(self, context: RequestContext) -> str:
+        """Check a request before its handler. Return its `claimed_name`, or an empty string if nobody has failures.
 
-    def failed(self, accessor: str, name: str, now_ns: int, rules: LockoutSettings = DEFAULTS) -> None:
-        """Count a failed login."""
+        Raises:
+            PermissionDenied: that name is locked.
+        """
+        if context.plan.is_authenticated or (self.is_empty and not has_stored_lockouts(context)):
+            return ""
+        claimed = claimed_name(context)
+        if self._is_locked(claimed, context):
+            self._store_with_rejection(claimed, context)  # after an upgrade, a lower threshold, or a failed write
+            raise PermissionDenied("permission denied")
+        return claimed
+
+    def count(self, claimed: str, context: RequestContext, failure: InvalidCredentials | None) -> None:
+        """Count the result of a login whose handler is an ordinary function."""
+        if not claimed:
+            return
+        if failure is not None:
+            self._count_failure(claimed, context, failure)
+            self._store_with_rejection(claimed, context)
+        else:
+            self._reset(context.mount.accessor, claimed)
+            if context.attempt is not None and is_stored(claimed, context):
+                context.storage.delete(_path(claimed))
+
+    async def count_later(self, claimed: str, context: RequestContext, failure: InvalidCredentials | None) -> None:
+        """Count the result of a coroutine. Many guesses may have started before the first one failed.
+
+        Raises:
+            PermissionDenied: the name is locked by now, so the result is withheld.
+        """
+
+        def store(step: MountContext) -> Response:
+            self._store(claimed, context, core_context(step).view)
+            return Response()
+
+        def delete(step: MountContext) -> Response:
+            step.storage.delete(_path(claimed))
+            return Response()
+
+        if not claimed:
+            return
+        was_locked, can_write = self._is_locked(claimed, context), context.attempt is not None
+        if failure is None and not was_locked:
+            self._reset(context.mount.accessor, claimed)
+            if can_write and is_stored(claimed, context):
+                await context.atomically(delete)
+            return
+        if failure is not None and not was_locked:
+            self._count_failure(claimed, context, failure)
+        if can_write and self._is_locked(claimed, context):
+            await context.atomically(store)
+        if was_locked:
+            raise PermissionDenied("permission denied")
+
+    def _is_locked(self, claimed: str, context: RequestContext) -> bool:
+        if not claimed:
+            return False
+        unknown = self._tables[Existence.UNKNOWN].get(context.mount.accessor, _key(claimed))
+        is_unknown = unknown is not None and not context.engine.knows_login(context, claimed)
+        return any(
+            each is not None and _locks(each, context.now_ns, self._rules_of(context.location.mount))
+            for each in (self._of_user(claimed, context), unknown if is_unknown else None)
+        )
+
+    def _of_user(self, claimed: str, context: RequestContext) -> _Failures | None:
+        if counted := self._counted(context.mount.accessor, claimed):
+            return counted[1]
+        return context.storage.get(_path(claimed), _Failures) if has_stored_lockouts(context) else None
+
+    def _counted(self, accessor: str, name: str) -> tuple[Existence, _Failures] | None:
+        """Return the failures in memory that would lock a user with this name."""
+        for existence, table in self._tables.items():
+            if table and existence is not Existence.UNKNOWN and (found := table.get(accessor, _key(name))):
+                return existence, found
+        return None
+
+    def _count_failure(self, claimed: str, context: RequestContext, failure: InvalidCredentials) -> None:
+        accessor, key, now_ns = context.mount.accessor, _key(claimed), context.now_ns
+        rules = self._rules_of(context.location.mount)
         if rules.is_disabled:
             return
-        found = self._failures.get(accessor, _key(name))
-        if found is None or now_ns - found.last_ns >= rules.counter_reset_seconds * NANOSECONDS:
-            found = _Failures(0, now_ns)
-        found.count += 1
-        found.last_ns = now_ns
-        self._failures.put(accessor, _key(name), found)
+        existence = _existence_of(claimed, context, failure)
+        table, count = self._tables[existence], 1
+        before = table.get(accessor, key) if existence is Existence.UNKNOWN else self._of_user(claimed, context)
+        if before is not None and now_ns - before.last_ns < rules.counter_reset_seconds * NANOSECONDS:
+            count += before.count
+        forgotten_ns = now_ns + max(rules.duration_seconds, rules.counter_reset_seconds) * NANOSECONDS
+        self._reset(accessor, claimed)
+        table.put(accessor, key, _Failures(key, count, now_ns, forgotten_ns))
 
-    def succeeded(self, accessor: str, name: str) -> None:
-        """Reset the failures of a name after a successful login or an unlock."""
-        self._failures.remove(accessor, _key(name))
+    def _reset(self, accessor: str, name: str) -> None:
+        for table in self._tables.values():
+            table.remove(accessor, _key(name))
 
-    def locked(
-        self, now_ns: int, rules_of: Callable[[str], LockoutSettings] = lambda _: DEFAULTS
-    ) -> dict[str, list[str]]:
-        """Return the sorted locked names by accessor; `rules_of` returns the settings of a mount by its accessor."""
-        by_accessor: dict[str, list[str]] = {}
-        for accessor, name in sorted(self._failures):
-            if self.is_locked(accessor, name, now_ns, rules_of(accessor)):
-                by_accessor.setdefault(accessor, []).append(name)
-        return by_accessor
+    def _store_with_rejection(self, claimed: str, context: RequestContext) -> None:
+        if context.attempt is not None:
+            context.attempt.store_lockout = partial(self._store, claimed, context)
+
+    def _store(self, claimed: str, context: RequestContext, view: StateView) -> None:
+        """Store a lockout that is only in memory so far, within the limit for its name."""
+        counted, mount = self._counted(context.mount.accessor, claimed), context.location.mount
+        if counted is None or mount is None or not context.supports(Feature.STORED_LOCKOUTS):
+            return
+        existence, failures = counted
+        if existence not in STORED_MAX or not _locks(failures, view.now_ns, self._rules_of(mount)):
+            return
+        view, limit = view_of_mount(view, mount.uuid), STORED_MAX[existence]
+        storage = view.mount_storage(mount.uuid)
+        before, is_first = storage.get(_path(claimed), _Failures), not storage.exists(LOCKED_USERS)
+        if before != failures and (before is not None or storage.directory.count(LOCKED_USERS, limit=limit) < limit):
+            storage.put(_path(claimed), failures)
+            if is_first:
+                index_mount(view, view.router.by_uuid[mount.uuid])
+
+    # -- operators and the sweeper --
+
+    def locked_names(self, view: StateView) -> dict[str, list[str]]:
+        """Return the sorted locked names of a namespace, by the accessor of their mount."""
+        mounts = sorted(MountTable(view.area(AREA_MOUNTS)).all(), key=lambda mount: mount.accessor)
+        return {mount.accessor: names for mount in mounts if mount.is_auth and (names := self._locked_at(mount, view))}
+
+    def _locked_at(self, mount: Mount, view: StateView) -> list[str]:
+        storage, rules = view.mount_storage(mount.uuid), self._rules_of(mount)
+        stored = (storage.get(LOCKED_USERS + name, _Failures) for name in storage.list(LOCKED_USERS))
+        found = {each.name: each for each in stored if each is not None}
+        for existence, table in self._tables.items():
+            suffix = NAME_UNKNOWN if existence is Existence.UNKNOWN else ""
+            found |= {each.name + suffix: each for each in table.values_of(mount.accessor)}
+        return sorted(name for name, each in found.items() if _locks(each, view.now_ns, rules))
+
+    def unlock(self, view: StateView, accessor: str, name: str) -> None:
+        """Remove the lockout and the failures of a name at an auth mount of this namespace."""
+        if (mount := view.router.auth_mounts.get(accessor)) is not None:
+            self._reset(accessor, name)
+            self._tables[Existence.UNKNOWN].remove(accessor, name.removesuffix(NAME_UNKNOWN))
+            view.mount_storage(mount.uuid).delete(_path(name))
+
+    def sweep(self, mount: Mount, storage: Storage, path: str, now_ns: int) -> None:
+        """Delete a stored lockout if it has ended."""
+        stored = storage.get(path, _Failures)
+        if stored is not None and not _locks(stored, now_ns, self._rules_of(mount)):
+            storage.delete(path)
+
+    def forget_expired(self, now_ns: int) -> int:
+        """Drop some failures that no longer count from memory, also those of removed mounts; return their number."""
+        return sum(
+            table.remove_oldest(lambda each: each.forgotten_ns <= now_ns, FORGOTTEN_MAX)
+            for table in self._tables.values()
+        )
+
+
+def _existence_of(claimed: str, context: RequestContext, failure: InvalidCredentials) -> Existence:
+    if type(context.engine).knows_login is not Engine.knows_login:
+        return Existence.KNOWN if context.engine.knows_login(context, claimed) else Existence.UNKNOWN
+    identities = Identities(context.view.area(AREA_IDENTITY), context.random, context.wall_ns)
+    if failure.user_exists or identities.alias_named(context.mount.accessor, claimed) is not None:
+        return Existence.KNOWN
+    return Existence.UNCERTAIN if failure.user_exists is None else Existence.ABSENT
 
 
 def _locks(failures: _Failures, now_ns: int, rules: LockoutSettings) -> bool:
@@ -186,3 +342,7 @@ def _locks(failures: _Failures, now_ns: int, rules: LockoutSettings) -> bool:
 
 def _key(name: str) -> str:
     return name if len(name) <= NAME_CHARACTERS_MAX else hash_text(name, "conclave-lockout")
+
+
+def _path(name: str) -> str:
+    return LOCKED_USERS + hash_text(_key(name), "conclave-lockout")

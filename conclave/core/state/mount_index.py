@@ -11,6 +11,8 @@ from conclave.core.state.view import StateView
 
 AREA_MOUNT_INDEX: Final = "mount-homes"
 SWEPT: Final = "swept/"
+LOCKED_USERS: Final = "locked-users/"
+"""The directory of an auth mount's storage with its lockouts, which the core sweeps."""
 
 
 def index_mount(view: StateView, mount: Mount) -> None:
@@ -23,6 +25,8 @@ def index_mount(view: StateView, mount: Mount) -> None:
     engine = view.engine_of(mount)
     if engine is not None and engine.swept:
         index.put(SWEPT + mount.uuid, engine.swept.encode())
+    elif mount.is_auth and view.mount_storage(mount.uuid).exists(LOCKED_USERS):
+        index.put(SWEPT + mount.uuid, LOCKED_USERS.encode())
     if engine is not None and engine.reads_certificates:
         view.namespaces.note_certificates(mount.uuid, are_wanted=True)
     if mount.path not in FIXED_PATHS:

@@ -1,7 +1,8 @@
 """A table in memory with one limit for many owners: when it is full, the largest owner loses its oldest entry. Pure."""
 
 from collections import OrderedDict
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterable
+from itertools import islice, takewhile
 from typing import Generic, TypeVar
 
 K = TypeVar("K", bound=Hashable)
@@ -24,9 +25,9 @@ class SharedTable(Generic[K, V]):
         """Return the number of entries."""
         return self._count
 
-    def __iter__(self) -> Iterator[tuple[str, K]]:
-        """Yield the owner and key of each entry."""
-        return ((owner, key) for owner, entries in self._by_owner.items() for key in entries)
+    def values_of(self, owner: str) -> Iterable[V]:
+        """Return an owner's values, the oldest first."""
+        return self._by_owner[owner].values() if owner in self._by_owner else ()
 
     def get(self, owner: str, key: K) -> V | None:
         """Return a value; None if there is none."""
@@ -50,3 +51,15 @@ class SharedTable(Generic[K, V]):
             self._count -= 1
             if not entries:
                 del self._by_owner[owner]
+
+    def remove_oldest(self, is_expired: Callable[[V], bool], limit: int) -> int:
+        """Remove each owner's entries up to its first unexpired one, at most `limit` in all; return their number."""
+        expired = (
+            (owner, key)
+            for owner, entries in self._by_owner.items()
+            for key, _ in takewhile(lambda entry: is_expired(entry[1]), entries.items())
+        )
+        removed = list(islice(expired, limit))
+        for owner, key in removed:
+            self.remove(owner, key)
+        return len(removed)

@@ -20,7 +20,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.methods.ldap.accounts import Account, Misconfigured, log_in
+from conclave.methods.ldap.accounts import Account, Misconfigured, Rejection, log_in
 from conclave.methods.ldap.connection import Connector
 from conclave.methods.ldap.mappings import NAME_CHARACTERS_MAX, MappingOperations, groups_and_policies
 from conclave.methods.ldap.rotation import RotationOperations
@@ -167,6 +167,6 @@ async def _account(ctx: MountContext, config: Config, name: str, password: str) 
         raise InvalidRequest(f"{_REJECTED}; the server's log has the reason") from None
     except Unavailable:
         raise InvalidRequest(_NO_RESPONSE) from None
-    if account is None:
-        raise InvalidCredentials(_REJECTED)
+    if isinstance(account, Rejection):
+        raise InvalidCredentials(_REJECTED, user_exists=account.user_exists)
     return account

@@ -41,8 +41,14 @@ class Account(NamedTuple):
     groups: list[str]
 
 
-async def log_in(connection: Connection, config: Config, name: str, password: str, now_ns: int) -> Account | None:
-    """Return a user's account; None if there is no such user, or the directory rejects the password.
+class Rejection(NamedTuple):
+    """There is no such user, or the directory rejects the password. Only a search tells which."""
+
+    user_exists: bool | None
+
+
+async def log_in(connection: Connection, config: Config, name: str, password: str, now_ns: int) -> Account | Rejection:
+    """Return a user's account if the directory accepts the password.
 
     Raises:
         Unavailable: the directory fails, or does not fit the configuration.
@@ -52,10 +58,12 @@ async def log_in(connection: Connection, config: Config, name: str, password: st
     try:
         if config.has_reader:
             config = await _bind_as_reader(connection, config, now_ns)
-        find = _search_then_bind if config.has_reader or config.discoverdn else _bind_then_search
-        user = await find(connection, config, name, password)
-        if user is None:
-            return None
+        if config.has_reader or config.discoverdn:
+            user = await _find_user(connection, config, name)
+            if user is None or not await _accepts(connection, user.dn, password):
+                return Rejection(user_exists=user is not None)
+        elif (user := await _bind_then_search(connection, config, name, password)) is None:
+            return Rejection(user_exists=None)
         groups = await _groups(connection, config, name, user.dn)
     except DirectoryRejection as rejection:
         reason = hidden(str(rejection), secrets)[:REASON_CHARACTERS_MAX]
@@ -86,11 +94,6 @@ async def _bind_as_reader(connection: Connection, config: Config, now_ns: int) -
             return structs.replace(config, bindpass=password)
     await connection.bind_as_reader(config.binddn, last)
     return structs.replace(config, bindpass=last)
-
-
-async def _search_then_bind(connection: Connection, config: Config, name: str, password: str) -> Entry | None:
-    user = await _find_user(connection, config, name)
-    return user if user is not None and await _accepts(connection, user.dn, password) else None
 
 
 async def _bind_then_search(connection: Connection, config: Config, name: str, password: str) -> Entry | None:

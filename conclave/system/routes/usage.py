@@ -78,8 +78,7 @@ class UsageOperations(Engine):
     @hints(title="Unlock a user")
     def unlock(self, ctx: RequestContext, mount_accessor: str, alias_identifier: str) -> Response:
         """Unlock a user."""
-        if mount_accessor in ctx.view.router.auth_mounts:
-            self.lifecycle.vault.pipeline.lockouts.succeeded(mount_accessor, alias_identifier)
+        self.lifecycle.vault.pipeline.lockouts.unlock(ctx.view, mount_accessor, alias_identifier)
         return Response()
 
     @operation("internal/counters/tokens", read=True, writes=True)

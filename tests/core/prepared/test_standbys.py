@@ -156,6 +156,25 @@ async def test_only_the_leader_counts_failed_logins_and_a_locked_role_gets_no_to
         assert nodes.standby.pipeline.lockouts.is_empty
 
 
+@on_loop
+async def test_a_stored_lockout_stops_logins_that_were_prepared_before_or_after_it():
+    async with pair() as nodes:
+        login = await nodes.approle()
+        for _ in range(3):
+            auth_of(await nodes.start(LOGIN, login))
+        assert nodes.sent == PREPARED
+
+        async def lock():
+            for _ in range(5):
+                await nodes.leader.write(LOGIN, login | {"secret_id": "wrong"})
+            nodes.leader.pipeline.lockouts.forget()
+
+        nodes.meanwhile = lock
+        for sent in (REDONE, FORWARDED):
+            assert "permission denied" in rejection(await nodes.start(LOGIN, login))
+            assert nodes.sent == sent
+
+
 @pytest.mark.parametrize(("is_disabled", "used"), [(False, ["r"]), (True, [])])
 @on_loop
 async def test_only_a_login_that_gets_its_token_is_a_use_of_the_role(is_disabled, used):

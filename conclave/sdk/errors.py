@@ -49,7 +49,17 @@ class InvalidRequest(RequestError):
 
 
 class InvalidCredentials(InvalidRequest):
-    """A failed login. It counts towards the lockout of the given name."""
+    """A failed login. It counts towards the lockout of the given name.
+
+    Args:
+        user_exists: whether the provider has a user with that name, if it tells. Clients never see this.
+    """
+
+    user_exists: bool | None = None
+
+    def __init__(self, *messages: str, user_exists: bool | None = None) -> None:
+        super().__init__(*messages)
+        self.user_exists = user_exists
 
 
 class PermissionDenied(RequestError):

@@ -261,7 +261,7 @@ class Server:
         pipeline = self.vault.pipeline
         pipeline.limits.default_lease_ttl_seconds = int(config.default_lease_ttl_seconds)
         pipeline.limits.max_lease_ttl_seconds = int(config.max_lease_ttl_seconds)
-        pipeline.lockouts = lockouts(config)
+        pipeline.lockouts.use_settings_of(lockouts(config))
         pipeline.caches.clear()  # plans hold the effective lifetimes of their mount
         self.vault.publish(Event.RULES_CHANGED)
         self.lifecycle.unsafe_options = unsafe_options(config)

@@ -157,7 +157,7 @@ class Background:
     def start(self) -> None:
         """Start, after this node has become active."""
         self.stop()
-        self._sweeper = Sweeper(self._node.store.now_ns())
+        self._sweeper = Sweeper(self._node.store.now_ns(), self._node.pipeline.lockouts)
         self._namespace_cleanup = NamespaceCleanup()
         self._indexing = MemberIndexing()
         self._trimming = Trimming()

@@ -103,6 +103,12 @@ class Execution(Executor, Runtime):
                 return
             result, transaction = self._runner.error_of(error, request.id), node.store.writing()
             pipeline.authorizer.count_use(plan, request, node.view(keys, transaction))
+            store_lockout, attempt.store_lockout = (
+                attempt.store_lockout,
+                None,
+            )  # It refers to the attempt: leave no cycle.
+            if store_lockout is not None:
+                store_lockout(node.view(keys, transaction))
         if isinstance(result, NotLoaded):
             result = result.for_client(is_forwarded=bool(request.forwarded_by))
         if isinstance(result, (Response, RequestError)):

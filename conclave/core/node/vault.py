@@ -219,6 +219,7 @@ class Vault(LocalNode):
         self.store.barrier = None
         self.publish(Event.STANDBY)
         self.execution.forget()
+        self.pipeline.lockouts.forget()
         self.search_indexes.clear()
         self.pipeline.caches.detach(self.store.overlay)
         for unsubscribe in self._unsubscribe:
@@ -320,6 +321,7 @@ class Vault(LocalNode):
         self.comparison.state_replaced()
         self.pipeline.caches.clear()
         self.validation.read_sets.forget()
+        self.pipeline.lockouts.forget()
         self.search_indexes.clear()
         self.audit_broker.end_runs()  # The new state may have older checkpoints, or another key.
         if self.keys is not None and not self.keys.refresh(self.store):
@@ -351,6 +353,7 @@ class Vault(LocalNode):
         is_working = self.is_active and self.store.gate.is_open
         if is_working and self.active_since_ns is None:
             self.active_since_ns = self.store.wall_ns()
+            self.pipeline.lockouts.forget()  # Logins of its last term may have ended late.
             self.background.start()
             self.jobs.start()
             self.namespace_keys.fetch()
@@ -360,6 +363,7 @@ class Vault(LocalNode):
             self.active_since_ns = None
             self.background.stop()
             self.jobs.stop()
+            self.pipeline.lockouts.forget()
             self.publish(Event.STANDBY)
             log.info("standby")
 

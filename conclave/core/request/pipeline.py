@@ -23,7 +23,7 @@ from conclave.core.context.caller import follows_secret
 from conclave.core.context.node_context import NodeContext
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
-from conclave.core.login.lockout import Lockouts, claimed_name
+from conclave.core.login.lockout import Lockouts, claimed_name, is_stored
 from conclave.core.login.mfa import is_enforced
 from conclave.core.request.authorization import Authorizer, NeedsLeader
 from conclave.core.request.completion import Completion, has_content, with_mount_type
@@ -138,8 +138,7 @@ class Pipeline:
         assert plan.engine is not None, "a plan without an engine has a rejection"
         assert plan.declaration is not None, "a plan without a handler has a rejection"
         context = RequestContext(plan, request, view, token, self.caches, self.runtime, attempt)
-        claimed = claimed_name(context) if not self.lockouts.is_empty else ""
-        self.lockouts.check(claimed, context)
+        claimed = self.lockouts.check(context)
         times, began_seconds = plan.times, time.perf_counter()
         try:
             result = self.call_handler(plan.engine, plan.declaration, plan.arguments, request, context)
@@ -150,8 +149,8 @@ class Pipeline:
             response = self.completion.complete(_warned(result, context.warnings), plan, request, view)
             if request.is_from_proxy and response.mount_type == "kv":
                 request.is_followed = follows_secret(context)
-        except InvalidCredentials:
-            self.lockouts.count(claimed_name(context), context, has_failed=True)
+        except InvalidCredentials as error:
+            self.lockouts.count(claimed_name(context), context, error)
             raise
         except LimitExceeded as error:
             raise TooLarge(str(error)) from error
@@ -160,7 +159,7 @@ class Pipeline:
         finally:
             if times is not None:
                 times.observe((time.perf_counter() - began_seconds) * 1e3)
-        self.lockouts.count(claimed, context, has_failed=False)
+        self.lockouts.count(claimed, context, None)
         return response
 
     def prepare(
@@ -172,7 +171,7 @@ class Pipeline:
             the response; and for a login that can be locked, the mount's accessor and the user's name.
 
         Raises:
-            NeedsLeader: the handler has to wait, or the login may need a second factor.
+            NeedsLeader: the handler has to wait, or the login may be locked or need a second factor.
             RequestError: the request was rejected.
         """
         assert plan.engine is not None, "a preparable plan has an engine"
@@ -186,6 +185,8 @@ class Pipeline:
         if result.login is not None and is_enforced(view):
             raise NeedsLeader
         claimed = claimed_name(context)
+        if claimed and is_stored(claimed, context):
+            raise NeedsLeader
         response = completion.complete(_warned(result, context.warnings), plan, request, view)
         return response, (context.mount.accessor, claimed) if claimed else None
 
@@ -204,13 +205,10 @@ class Pipeline:
             if context.plan.engine is None or not context.plan.engine.calls_outside:
                 raise
             raise Unavailable(f"the external system cannot be reached: {error}") from None
-        except InvalidCredentials:
-            self.lockouts.check(claimed, context)
-            self.lockouts.count(claimed, context, has_failed=True)
+        except InvalidCredentials as error:
+            await self.lockouts.count_later(claimed, context, error)
             raise
-        # Many guesses may have started before the first one failed: a result does not count if the name is locked by then.
-        self.lockouts.check(claimed, context)
-        self.lockouts.count(claimed, context, has_failed=False)
+        await self.lockouts.count_later(claimed, context, None)
         if not isinstance(response, Response):
             return await self.runtime.atomically(context, response, is_last=True)
         if context.attempt is not None and context.attempt.is_concluded:

@@ -9,7 +9,7 @@ The layout is that of LMDB 0.9 on a 64-bit machine (`MDB_page`, `MDB_node`, `MDB
 import contextlib
 import random
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from enum import StrEnum
 from pathlib import Path
 from typing import Final
@@ -60,7 +60,17 @@ class Page(Struct, frozen=True):
 
 def damage_page(directory: Path, kind: PageKind, damage: Damage, chooser: random.Random) -> str:
     """Damage a random page of a closed state, and return a description."""
-    candidates = [page for page in pages_of(directory) if page.kind is kind]
+    return damage_pages(directory, {kind: damage}, chooser)
+
+
+def damage_pages(directory: Path, damages: Mapping[PageKind, Damage], chooser: random.Random) -> str:
+    """Do the same for several kinds of pages."""
+    pages = pages_of(directory)
+    return "; ".join(_damage(directory, pages, kind, damage, chooser) for kind, damage in damages.items())
+
+
+def _damage(directory: Path, pages: list[Page], kind: PageKind, damage: Damage, chooser: random.Random) -> str:
+    candidates = [page for page in pages if page.kind is kind]
     assert candidates, f"the state has no {kind} page"
     page = chooser.choice(candidates)
     name = f"{kind} page {page.whole.start // len(page.whole)}" + (f" of `{page.table}`" if page.table else "")

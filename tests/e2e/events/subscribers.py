@@ -46,6 +46,7 @@ class _Subscriber:
     async def run(self) -> None:
         while not self.is_done:
             place = self._chooser.choice(self._load.places)
+            unaudited = self._load.unaudited
             try:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(self._chooser.uniform(0, self._chooser.choice(STAY_SECONDS))):
@@ -53,7 +54,8 @@ class _Subscriber:
                 self.ends["left"] += 1
             except Ended as end:
                 self.ends[str(end.status or "connection failed")] += 1
-                if end.status not in RESUMABLE:
+                is_unaudited = end.status == 500 and place.name in unaudited | self._load.unaudited
+                if end.status not in RESUMABLE and not is_unaudited:
                     self.surprises.append(f"{place.name} ended the stream at {self.cursor}: {end}")
                 await asyncio.sleep(PAUSE_SECONDS)
 

@@ -7,6 +7,7 @@ otherwise. A run that is told to end (SIGTERM, SIGINT) ends its nodes first.
 
 import argparse
 import asyncio
+import fnmatch
 import logging
 import shutil
 import signal
@@ -19,13 +20,13 @@ import msgspec
 
 from bench.harness.nodes import end_children
 from tests.e2e.processes.chaos import Verdict, can_have_small_disks, running
-from tests.e2e.processes.chaos_plans import chaos, describe, failover, kills, report, steady
+from tests.e2e.processes.chaos_plans import RAFT_FAULTS, Schedule, chaos, describe, failover, kills, report, steady
 from tests.e2e.processes.faults import libfaketime
 from tests.e2e.processes.lenders import LENDERS
 from tests.e2e.processes.orphans import lending
 from tests.e2e.processes.stores.members import STORES
 from tests.e2e.processes.stores.nodes import PLANTED
-from tests.e2e.processes.stores.run import running_on, store_chaos
+from tests.e2e.processes.stores.run import FAILOVERS, STORE_FAULTS, running_on, store_chaos
 
 
 def main() -> int:
@@ -68,17 +69,19 @@ def _play(options: argparse.Namespace) -> int:
 
 def _run(options: argparse.Namespace, directory: Path, *, has_wires: bool) -> Verdict:
     _say(f"seed {options.seed}, nodes in {directory}")
+    has_small_disks = bool(options.chaos) and can_have_small_disks()
+    schedule = Schedule(options.chaos * 60, options.faults)
     if options.store:
         with running_on(
             options.store,
             directory,
             options.seed,
+            has_small_disks=has_small_disks,
             has_clocks=options.has_clocks,
             workers=options.workers,
             plant=options.plant,
         ) as on_store:
-            return on_store.judged(lambda: store_chaos(on_store, options.chaos * 60))
-    has_small_disks = bool(options.chaos) and can_have_small_disks()
+            return on_store.judged(lambda: store_chaos(on_store, schedule))
     with running(
         directory,
         options.seed,
@@ -95,7 +98,7 @@ def _run(options: argparse.Namespace, directory: Path, *, has_wires: bool) -> Ve
         elif options.steady:
             steady(run, options.steady * 60, options.burners)
         else:
-            chaos(run, options.chaos * 60)
+            return run.judged(lambda: chaos(run, schedule))
         return run.finish()
 
 
@@ -137,6 +140,7 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--workers", type=int, help="of each node; default: 2 with --minutes, otherwise 1")
     parser.add_argument("--store", choices=list(STORES), help="with --minutes: run on this store instead of Raft")
+    parser.add_argument("--faults", nargs="+", default=(), help="with --minutes: only these, such as kill or 'clock-*'")
     parser.add_argument("--plant", choices=list(PLANTED), help="with --store: plant a fault; the run must then fail")
     parser.add_argument("--burners", type=int, default=6, help="with --steady: processes that use the cores besides")
     parser.add_argument(
@@ -150,8 +154,11 @@ def _options() -> argparse.Namespace:
         parser.error("--workers cannot be used with --orphans")
     if options.accounts and not options.orphans:
         parser.error("--accounts needs --orphans")
-    if options.store and not options.chaos:
-        parser.error("--store needs --minutes")
+    if (options.store or options.faults) and not options.chaos:
+        parser.error("--store and --faults need --minutes")
+    known = [*STORE_FAULTS, *FAILOVERS] if options.store else [*RAFT_FAULTS]
+    if unknown := [pattern for pattern in options.faults if not fnmatch.filter(known, pattern)]:
+        parser.error(f"no fault matches {unknown[0]}; there are: {', '.join(known)}")
     if options.plant and not options.store:
         parser.error("--plant needs --store")
     options.workers = options.workers or (2 if options.chaos else 1)

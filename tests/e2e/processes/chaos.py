@@ -1,12 +1,13 @@
 """One run: a cluster of real nodes, a load on it, faults one after the other, and the judgement at the end.
 
 Each fault is a method of `Run` that does its harm, waits for the cluster to be whole again, and leaves it so; `RANDOM_FAULTS`
-says which a run without a plan draws from. Beside what `history.judge` says, a run fails if
+lists them. `health/` and `worker_faults.py` have more. Beside what `history.judge` says, a run fails if
 
 * fewer than `RATE_MIN` writes a second were accepted, all in all: a cluster that stands still proves nothing,
 * any log of a node holds a traceback, or any file of its data something that clients have sent,
 * a node's memory or files have grown beyond their bounds,
-* a token ended early, late or not for good because a clock jumped,
+* a token ended early, late or not for good because a clock was wrong,
+* a node ended by itself or raised a false alarm, or the states differ at the end,
 * a worker process was not replaced or ended without a fault, or workers carried too little of the load,
 * no leader has committed a write that a standby had prepared,
 * a subscriber did not get exactly the writes, in order (`tests.e2e.events.deliveries`).
@@ -31,10 +32,11 @@ from msgspec import Struct, field
 from conclave.storage.environment import LMDB_FILE
 from conclave.storage.state.store import TABLES
 from tests.e2e.events.subscribers import Subscribers
-from tests.e2e.processes.faults import SickDisk, SmallDisk, WallClock, rot, rot_records, wipe
+from tests.e2e.processes.faults import AuditDisk, SickDisk, SmallDisk, WallClock, rot, wipe
+from tests.e2e.processes.health.watches import AlarmWatch, TokenWatch, differing_states
 from tests.e2e.processes.history import judge, judge_unfinished
-from tests.e2e.processes.load import MOUNT, ROLE, Load, places_of, read_everything
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
+from tests.e2e.processes.load import MOUNT, ROLE, Load, Unanswered, places_of, read_everything
+from tests.e2e.processes.nodes import Cluster, Node, reserved, wait_until
 from tests.e2e.processes.prepared_watch import PreparedWatch
 from tests.e2e.processes.wires import Wires, both_ways
 from tests.e2e.processes.worker_watch import WorkerWatch, workers_of
@@ -45,8 +47,6 @@ FOURTH: Final = "d"
 UNHEALTHY: Final = 474
 """What health says of a node that cannot do its part."""
 RATE_MIN: Final = 5
-ROTTING_BYTES_MIN: Final = 64 << 10
-"""A state that holds less has just been begun: its records are in the log, and memory, only."""
 MEMORY_BYTES_MAX: Final = 256 << 20
 FILE_BYTES_MAX: Final = 512 << 20
 STATE_SHARE_MAX: Final = 1.75
@@ -60,12 +60,10 @@ ACCEPTED_SECONDS_MAX: Final = 30.0
 HARM_SECONDS: Final = 2.0
 """How long a harm lasts, and what clients feel of it is measured; time for two elections."""
 DELAY_SECONDS: Final = 0.04
-JUMP_HOURS_MAX: Final = 20
-"""Below a day: so far apart the clocks of nodes may be that accept each other's certificates."""
-LASTING_TTL: Final = "30m"
-BRIEF_TTL: Final = "2s"
-BRIEF_SECONDS_MAX: Final = 10.0
-"""When a token of that lifetime is over at the latest, asked on a machine that has other work."""
+BALLAST_PATH: Final = "cubbyhole/ballast"
+BALLAST_BYTES: Final = 256 << 10
+AUDIT_DISK_BYTES: Final = 256 << 20
+"""A minute of the fastest load."""
 
 
 class Event(Struct, frozen=True):
@@ -75,6 +73,7 @@ class Event(Struct, frozen=True):
         gap_seconds: the longest time without an accepted write while the harm lasted.
         pause_seconds: the same until all was whole again, with new processes that want the same cores.
         failed: requests to nodes that were not harmed themselves that got no response, or a 503.
+        detail: the random choices of the fault.
     """
 
     fault: str
@@ -85,6 +84,7 @@ class Event(Struct, frozen=True):
     gap_seconds: float
     pause_seconds: float
     failed: list[str]
+    detail: str = ""
 
 
 class Verdict(Struct, frozen=True):
@@ -107,6 +107,7 @@ class NodeRuntime(Struct, frozen=True):
     small_disks: dict[str, SmallDisk]
     clocks: dict[str, WallClock]
     workers: int = 1
+    audit_disks: dict[str, AuditDisk] = field(default_factory=dict)
 
     @classmethod
     def create(cls, directory: Path, *, has_clocks: bool, workers: int) -> Self:
@@ -117,6 +118,13 @@ class NodeRuntime(Struct, frozen=True):
             {name: WallClock(directory / f"clock-{name}") for name in (*NAMES, FOURTH)} if has_clocks else {},
             workers,
         )
+
+    def mount_audit_disks(self, nodes: list[Node], stack: contextlib.ExitStack) -> None:
+        """Give each node a disk for its audit log, before it starts."""
+        for node in nodes:
+            disk = self.audit_disks[node.name] = AuditDisk(node.directory / f"audit-{node.name}", AUDIT_DISK_BYTES)
+            stack.callback(disk.close)
+            node.working_directory = disk.directory
 
     def environment(self, name: str) -> dict[str, str]:
         """Return what a node's process has to know of them."""
@@ -144,6 +152,8 @@ class Run:
         self.runtime = runtime
         self.workers = WorkerWatch(runtime.workers, load)
         self.prepared = PreparedWatch(cluster)
+        self.alarms = AlarmWatch()
+        self.tokens = TokenWatch(cluster)
         self.subscribers: Subscribers | None = None
         self.places = load.places
         self.chooser = chooser
@@ -152,6 +162,7 @@ class Run:
         self.complaints: list[str] = []
         self.notes: list[str] = []
         self.observed_at = 0.0
+        self.detail = ""
         self.began_at = time.monotonic()
 
     # -- the frame of every fault --
@@ -163,9 +174,13 @@ class Run:
         self.prepared.collect()
         has_led = node.health() == 200
         at = time.monotonic()
-        self.observed_at = 0.0
-        yield
-        self.wait_accepted(time.monotonic())
+        self.observed_at, self.detail = 0.0, ""
+        try:
+            yield
+            self.wait_accepted(time.monotonic())
+            assert not self._ended(), "a node has ended by itself"
+        except AssertionError as error:
+            raise AssertionError(f"{name} ({', '.join(filter(None, (node.name, self.detail)))}): {error}") from error
         ended_at = time.monotonic()
         self.workers.rebalance(self.cluster.nodes)
         history = self.load.history
@@ -182,6 +197,7 @@ class Run:
                 history.pause(before, self.observed_at or ended_at),
                 history.pause(before, ended_at),
                 [f"{moment.node}: {moment.what}" for moment in failed],
+                self.detail,
             )
         )
 
@@ -207,6 +223,11 @@ class Run:
         """Start a node that has ended, and unseal it."""
         node.start()
         self.cluster.unseal(node)
+
+    def write_ballast(self, node: Node, size_bytes: int) -> None:
+        """Overwrite one value, which fills the log and not the state."""
+        for _ in range(size_bytes // BALLAST_BYTES):
+            node.request("POST", BALLAST_PATH, {"value": "x" * BALLAST_BYTES}, self.cluster.token)
 
     # -- processes --
 
@@ -366,21 +387,6 @@ class Run:
                 node.start()
             self._replace(node)
 
-    def rot_state(self) -> None:
-        """Corruption records of a stopped node's state: what it shows is right, it says so, and it is replaced."""
-        node = self.any_node()
-        with self.fault("corrupt state", node):
-            wait_until(
-                lambda: _live_bytes(node.data / "state") > ROTTING_BYTES_MIN, f"{node.name} has flushed its state"
-            )
-            assert node.end(signal.SIGTERM) == 0, f"{node.name} did not end cleanly"
-            rot_records(node.data / "state", self.chooser)
-            node.start()
-            node.request("PUT", "sys/unseal", {"key": self.cluster.key})
-            wait_until(lambda: node.health() == UNHEALTHY, f"{node.name} says that its state is corrupt")
-            self.observe()
-            self._replace(node)
-
     def replace_member(self) -> None:
         """Remove a member, wipe its disk, and let it join anew."""
         node = self.any_node()
@@ -436,58 +442,21 @@ class Run:
 
         wait_until(is_changed, f"{change} {node.name}")
 
-    # -- clocks --
-
-    def jump_clock(self) -> None:
-        """Set a node's clock hours ahead or back while it runs, and right again; no token ends early, late or for a while."""
-        node = self.any_node()
-        clock = self.runtime.clocks[node.name]
-        seconds = self.chooser.choice((-1, 1)) * self.chooser.randrange(3600, JUMP_HOURS_MAX * 3600)
-        lasting = self._make_token(LASTING_TTL)
-        with self.fault("clock ahead" if seconds > 0 else "clock back", node):
-            clock.jump(seconds)
-            sync_config = self._make_token(BRIEF_TTL)
-            began_at = time.monotonic()
-            self.observe()
-            self._expect_of_tokens(f"{seconds / 3600:+.1f} h at {node.name}", [lasting], 200)
-            wait_until(lambda: self._is_over(sync_config), "a brief token is over")
-            if time.monotonic() - began_at > BRIEF_SECONDS_MAX:
-                self.complaints.append(f"a token of {BRIEF_TTL} took {time.monotonic() - began_at:.0f} s to end")
-            clock.back()
-            self.cluster.wait_whole()
-            self._expect_of_tokens(f"{node.name} is right again", [lasting], 200)
-            self._expect_of_tokens(f"{node.name} is right again", [sync_config], 403)
-
-    def _make_token(self, ttl: str) -> str:
-        def make() -> str:
-            fields = {"ttl": ttl, "policies": ["default"]}
-            status, response = self.cluster.leader().request("POST", "auth/token/create", fields, self.cluster.token)
-            return str(response["auth"]["client_token"]) if status == 200 else ""
-
-        token: str = wait_until(make, "a token is made")
-        return token
-
-    def _is_over(self, token: str) -> bool:
-        return self._status(self.chooser.choice(self.cluster.nodes), token) == 403
-
-    def _expect_of_tokens(self, when: str, tokens: list[str], expected: int) -> None:
-        for node in self.cluster.nodes:
-            for token in tokens:
-                status = self._status(node, token)
-                if status != expected:
-                    self.complaints.append(f"{node.name} answered {status} to a token, not {expected}, while {when}")
-
-    def _status(self, node: Node, token: str) -> int:
-        """Return what a node says of a token, once it says anything."""
-
-        def ask() -> int:
-            status = node.request("GET", "auth/token/lookup-self", token=token)[0]
-            return status if status in (200, 403) else 0
-
-        status: int = wait_until(ask, f"{node.name} answers to a token")
-        return status
-
     # -- the end --
+
+    def judged(self, play: Callable[[], None]) -> Verdict:
+        """Play faults, and judge the run; also one whose cluster does not recover."""
+        try:
+            play()
+            return self.finish()
+        except (AssertionError, ExceptionGroup) as error:
+            if isinstance(error, ExceptionGroup) and error.split(Unanswered)[1] is not None:
+                raise
+            self.notes += [f"conditions of {node.name}: {node.conditions()}" for node in self.cluster.alive()]
+            if self.wires is not None:
+                self.wires.heal()
+            reason = error.exceptions[0] if isinstance(error, ExceptionGroup) else error
+            return self.abandon(str(reason))
 
     def finish(self) -> Verdict:
         """End the load, read everything on every node, and judge."""
@@ -500,13 +469,13 @@ class Run:
         history = self.load.history
         reads, versions = asyncio.run(read_everything(self.places, self.cluster.token, self._written_keys()))
         history.operations += reads
-        complaints = [*judge(history, versions), *self._bounds()]
+        complaints = [*judge(history, versions), *self._bounds(), *self.tokens.complaints("at the end")]
         if self.subscribers is not None:
             complaints += self.subscribers.judge(self.cluster.leader(), versions)
             self.notes += self.subscribers.notes
         for node in self.cluster.nodes:
             complaints += self._canaries(node)
-        return self._verdict(complaints, seconds)
+        return self._verdict(complaints + differing_states(self.cluster.nodes), seconds)
 
     def abandon(self, reason: str) -> Verdict:
         """End the load on a cluster that has not recovered, and judge what the clients have seen."""
@@ -521,6 +490,7 @@ class Run:
     def _verdict(self, found: list[str], seconds: float) -> Verdict:
         history = self.load.history
         complaints = [*self.complaints, *found, *(each for node in self.cluster.nodes for each in self._logs(node))]
+        complaints += self._ended()
         if len(history.accepted_at) < RATE_MIN * seconds:
             complaints.append(f"only {len(history.accepted_at)} writes were accepted in {seconds:.0f} s")
         return Verdict(
@@ -533,6 +503,10 @@ class Run:
             dict(history.responses),
             [*self.notes, f"load average at the end: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores"],
         )
+
+    def _ended(self) -> list[str]:
+        codes = {node.name: node.process.poll() for node in self.cluster.nodes if node.process is not None}
+        return [f"{name} has ended with the code {code}" for name, code in codes.items() if code is not None]
 
     def _judge_workers(self) -> None:
         if self.workers.count:
@@ -568,7 +542,7 @@ class Run:
 
     def _logs(self, node: Node) -> list[str]:
         tracebacks = [f"{node.name} has logged a traceback"] if "Traceback" in node.log.read_text() else []
-        return tracebacks + self.workers.complaints(node)
+        return tracebacks + self.workers.complaints(node) + self.alarms.complaints(node)
 
     def _canaries(self, node: Node) -> list[str]:
         return [f"{file.name} of {node.name} holds a canary" for file in (*_files(node), node.log) if self._leaks(file)]
@@ -608,11 +582,9 @@ RANDOM_FAULTS: Final[dict[str, Callable[[Run], None]]] = {
     "slow-down": Run.slow_down,
     "fill-disk": Run.fill_disk,
     "rot-log": Run.rot_log,
-    "rot-state": Run.rot_state,
     "replace-member": Run.replace_member,
     "hang-disk": Run.hang_disk,
     "fail-disk": Run.fail_disk,
-    "jump-clock": Run.jump_clock,
     "demote-and-promote": Run.demote_and_promote,
     "grow-and-shrink": Run.grow_and_shrink,
 }
@@ -647,6 +619,8 @@ def running(
             Node(directory, name, known_port=ports.get(name, 0), more_environment=around.environment(name))
             for name in NAMES
         ]
+        if has_small_disks:
+            around.mount_audit_disks(cluster.nodes, stack)
         if wires is not None:
             wires.connect(cluster.nodes)
         load, subscribers = stack.enter_context(under_load(cluster, seed, has_subscribers=has_subscribers))
@@ -659,7 +633,9 @@ def running(
 @contextlib.contextmanager
 def under_load(cluster: Cluster, seed: int, *, has_subscribers: bool) -> Iterator[tuple[Load, Subscribers | None]]:
     """Start a cluster, subscribers and a load on it, and end them."""
-    try:
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(reserved(port for node in cluster.nodes for port in (node.api_port, node.cluster_port)))
+        stack.callback(cluster.stop)
         cluster.start()
         for path, body in {
             f"{MOUNT}/config": {"max_versions": VERSIONS_MAX},
@@ -673,8 +649,6 @@ def under_load(cluster: Cluster, seed: int, *, has_subscribers: bool) -> Iterato
         subscribers = Subscribers(load, cluster.leader(), seed) if has_subscribers else None
         with subscribers.running() if subscribers else contextlib.nullcontext(), load:
             yield load, subscribers
-    finally:
-        cluster.stop()
 
 
 def can_have_small_disks() -> bool:

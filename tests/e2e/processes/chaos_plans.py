@@ -6,16 +6,22 @@ chaos      faults of every kind, drawn at random, until the time is up; `stores/
 steady     no fault, but other programs that want the cores: the leader stays, and every request is answered
 """
 
+import itertools
 import math
+import random
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from fnmatch import fnmatch
 from typing import Final, TypeVar
 
 from msgspec import Struct
 
 from tests.e2e.processes.chaos import RANDOM_FAULTS, Event, Run, Verdict
 from tests.e2e.processes.faults import burning
+from tests.e2e.processes.health.clocks import CLOCK_FAULTS
+from tests.e2e.processes.health.resources import RESOURCE_FAULTS
+from tests.e2e.processes.health.states import STATE_FAULTS
 from tests.e2e.processes.load import UNREACHED, places_of
 from tests.e2e.processes.nodes import Node, wait_until
 from tests.e2e.processes.worker_faults import WORKER_FAULTS
@@ -24,6 +30,11 @@ R = TypeVar("R", bound=Run)
 
 MOMENT_SECONDS_MAX: Final = 0.5
 """Faults come at any moment: so much later than the one before, at most."""
+COMPLETE_SECONDS_MIN: Final = 600.0
+"""A run of this length has each kind of fault, even if a slow machine needs longer for that."""
+MACHINE_FAULTS: Final = WORKER_FAULTS | CLOCK_FAULTS | RESOURCE_FAULTS
+"""Those that are the same on any storage."""
+RAFT_FAULTS: Final = RANDOM_FAULTS | MACHINE_FAULTS | STATE_FAULTS
 
 LOSSES: Final[tuple[Callable[[Run, Node], None], ...]] = (
     Run.kill,
@@ -79,6 +90,26 @@ def spread(seconds: Iterable[float]) -> Spread:
 # -- plans --
 
 
+class Schedule(Struct, frozen=True):
+    """The length of a chaos run, and shell patterns for the names of its faults; without any, it has all."""
+
+    seconds: float
+    patterns: Sequence[str] = ()
+
+    def chosen(self, names: Iterable[str]) -> list[str]:
+        """Return the names that match."""
+        return [name for name in names if any(fnmatch(name, pattern) for pattern in self.patterns or ["*"])]
+
+    def draw(self, names: list[str], chooser: random.Random, elapsed_seconds: Callable[[], float]) -> Iterator[str]:
+        """Yield the names in shuffled rounds. A long run, or one with patterns, completes its first round."""
+        is_complete = bool(self.patterns) or self.seconds >= COMPLETE_SECONDS_MIN
+        for round_number in itertools.count():
+            for name in chooser.sample(names, len(names)):
+                if elapsed_seconds() >= self.seconds and (round_number > 0 or not is_complete):
+                    return
+                yield name
+
+
 def kills(run: Run, rounds: int) -> None:
     """Kill any node at any moment; every fifth time it comes back sealed, and another one is killed."""
     for number in range(rounds):
@@ -104,18 +135,22 @@ def failover(run: Run, rounds: int) -> None:
     run.load.only(run.places)
 
 
-def chaos(run: R, seconds: float, kinds: Mapping[str, Callable[[R], None]] = RANDOM_FAULTS) -> None:
+def chaos(run: R, schedule: Schedule, kinds: Mapping[str, Callable[[R], None]] = RAFT_FAULTS) -> None:
     """Draw faults until the time is up, each kind once before any comes again."""
-    around = run.runtime
-    absent = {"" if around.small_disks else "fill-disk", "" if around.clocks else "jump-clock"}
-    faults = {**kinds, **(WORKER_FAULTS if run.workers.count else {})}
-    names = [name for name in faults if name not in absent]
-    ends_at, waiting = time.monotonic() + seconds, list[str]()
-    while time.monotonic() < ends_at:
-        if not waiting:
-            waiting = run.chooser.sample(names, len(names))
+    absent = {
+        *(() if run.runtime.small_disks else ("fill-disk",)),
+        *(() if run.runtime.audit_disks else ("fill-audit-disk",)),
+        *(() if run.runtime.clocks else CLOCK_FAULTS),
+        *(() if run.workers.count else WORKER_FAULTS),
+    }
+    chosen = schedule.chosen(kinds)
+    if left_out := [name for name in chosen if name in absent]:
+        run.notes.append(f"left out for lack of mounts, libfaketime or workers: {', '.join(left_out)}")
+    names = [name for name in chosen if name not in absent]
+    assert names, "this run can have none of the chosen faults"
+    for name in schedule.draw(names, run.chooser, lambda: time.monotonic() - run.began_at):
         _wait_a_moment(run)
-        faults[waiting.pop()](run)
+        kinds[name](run)
 
 
 def steady(run: Run, seconds: float, burners: int) -> None:
@@ -247,12 +282,12 @@ def describe(told: Report) -> str:
 def _table(events: list[Event]) -> list[str]:
     if not events:
         return ["no faults"]
-    lines = [f"{'fault':<20}{'node led':<10}{'times':>6}{'gap p50':>10}{'p99':>8}{'max':>8}{'failed':>8}"]
+    lines = [f"{'fault':<22}{'node led':<10}{'times':>6}{'gap p50':>10}{'p99':>8}{'max':>8}{'failed':>8}"]
     for (fault, has_led), of_kind in sorted(_kinds(events).items()):
         gap = spread(event.gap_seconds for event in of_kind)
         failed = sum(len(event.failed) for event in of_kind)
         times = f"{gap.count:>6}{gap.p50:>10.3f}{gap.p99:>8.3f}{gap.max:>8.3f}"
-        lines.append(f"{fault:<20}{'yes' if has_led else 'no':<10}{times}{failed:>8}")
+        lines.append(f"{fault:<22}{'yes' if has_led else 'no':<10}{times}{failed:>8}")
     return [*lines, ""]
 
 

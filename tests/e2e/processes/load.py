@@ -225,6 +225,7 @@ class Load:
 
     Attributes:
         has_role: whether the cluster has the AppRole `ROLE`; then half of the tokens come from logins.
+        unaudited: the nodes that may respond with 500 because no audit device works; the outcome is then unknown.
     """
 
     def __init__(self, places: list[Place], token: str, *, canary: str, seed: int, clients: int = CLIENTS) -> None:
@@ -237,6 +238,7 @@ class Load:
         self._seed = seed
         self.clients = clients
         self.has_role = False
+        self.unaudited: set[str] = set()
         self._numbers = 0
         self._ends = threading.Event()
         self._error: BaseException | None = None
@@ -425,6 +427,7 @@ class Client:
         Raises:
             NotSent, Unanswered: see there.
         """
+        unaudited = self.load.unaudited
         try:
             status, response = await self.connection.request(method, path, fields, token or self.load.token)
         except NotSent:
@@ -436,6 +439,10 @@ class Client:
             if "sealed" in errors[0]:
                 raise NotSent(errors[0])
             raise Unanswered(f"503 {errors[0]}")
+        assert self.connection.place is not None
+        is_audit_error = status == 500 and "no audit device" in str(response)
+        if is_audit_error and self.connection.place.name in unaudited | self.load.unaudited:
+            raise Unanswered("500 no audit device")
         assert self.connection.tally is not None
         self.connection.tally.responses += 1
         return status, response

@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +58,17 @@ def free_ports(count: int) -> list[int]:
             probe.bind(("127.0.0.1", port))
             found.append(port)
     return found
+
+
+@contextlib.contextmanager
+def reserved(ports: Iterable[int]) -> Iterator[None]:
+    """Keep `free_ports` of other processes from choosing ports. A server can still listen on them."""
+    with contextlib.ExitStack() as stack:
+        for port in ports:
+            holder = stack.enter_context(socket.socket())
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            holder.bind(("127.0.0.1", port))
+        yield
 
 
 def _own_ports() -> Iterator[int]:
@@ -289,6 +300,16 @@ class Cluster:
 
     def alive(self) -> list[Node]:
         return [node for node in self.nodes if node.process is not None and node.process.poll() is None]
+
+    def insist(self, node: Node, method: str, path: str, body: Any = None) -> Any:
+        """Repeat a request while the node is unavailable, and return its successful response."""
+
+        def attempt() -> list[Any]:
+            status, response = node.request(method, path, body, self.token)
+            assert status in (0, 200, 204, 503), f"{node.name} answered {status} to {path}: {response}"
+            return [response] if status in (200, 204) else []
+
+        return wait_until(attempt, f"{node.name} serves {path}")[0]
 
     def write(self, node: Node, path: str, **data: Any) -> tuple[int, Any]:
         return node.request("POST", f"secret/data/{path}", {"data": data}, self.token)

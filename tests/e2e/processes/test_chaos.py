@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.processes.chaos import NAMES, Run, running
-from tests.e2e.processes.chaos_plans import failover, kills
+from tests.e2e.processes.chaos_plans import Schedule, chaos, failover, kills
 from tests.e2e.processes.nodes import WAIT_SECONDS_MAX, wait_until
 from tests.e2e.processes.worker_faults import freeze_node, freeze_worker, kill_worker
 
@@ -55,7 +55,6 @@ def test_members_wires_and_logs_may_fail_at_the_same_time_as_clients_write(tmp_p
             Run.demote_and_promote,
             Run.grow_and_shrink,
             Run.rot_log,
-            Run.rot_state,
             Run.kill_all,
         ):
             fault(run)
@@ -80,6 +79,19 @@ def test_a_node_whose_disk_was_full_comes_back_by_itself(tmp_path: Path) -> None
         run.harm_seconds = HARM_SECONDS
         run.fill_disk()
         verdict = run.finish()
+
+    assert verdict.complaints == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "pattern", ["damage-*", "diverge*", "clock-*", "fill-audit-disk", "*-connections", "*-descriptors"]
+)
+def test_a_fault_of_one_machine_stays_on_that_machine(tmp_path: Path, pattern: str) -> None:
+    """Needs libfaketime, and the right to mount a file system."""
+    with running(tmp_path, seed=7, has_wires=False, has_small_disks=True, has_clocks=True, workers=2) as run:
+        run.harm_seconds = HARM_SECONDS
+        verdict = run.judged(lambda: chaos(run, Schedule(0, [pattern])))
 
     assert verdict.complaints == []
 

@@ -1,7 +1,11 @@
-"""What a report makes of what was measured."""
+"""The faults that a schedule draws, and what a report makes of the measurements."""
+
+import random
+
+import pytest
 
 from tests.e2e.processes.chaos import Event, Verdict
-from tests.e2e.processes.chaos_plans import BOUNDS, describe, report
+from tests.e2e.processes.chaos_plans import BOUNDS, Schedule, describe, report
 
 
 def verdict(gaps: dict[str, float], *, has_led: bool = True) -> Verdict:
@@ -36,3 +40,15 @@ def test_a_report_says_how_often_there_was_each_fault_and_how_long_leaders_were_
 
     assert told.faults == {"kill": 2, "delay": 1}
     assert "2 leaders lost: gap p50 0.200 s, p99 0.400 s, max 0.400 s" in describe(told)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "expected"),
+    [(Schedule(600), ["cut-off", "kill"]), (Schedule(60, ["cut-*"]), ["cut-off"]), (Schedule(60), [])],
+)
+def test_a_late_run_completes_its_first_round_if_it_is_long_or_has_patterns(
+    schedule: Schedule, expected: list[str]
+) -> None:
+    drawn = schedule.draw(schedule.chosen(["kill", "cut-off"]), random.Random(1), lambda: schedule.seconds)
+
+    assert sorted(drawn) == expected

@@ -1,7 +1,6 @@
-"""Nodes on an external store: they start without local data, and do not join."""
+"""Nodes on an external store: they build a new cache at each start, and do not join."""
 
 import asyncio
-import shutil
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -18,8 +17,8 @@ from conclave.server.external_storage import open_store
 from tests.e2e.processes.nodes import Cluster, Node, wait_until
 from tests.e2e.processes.stores.members import Members
 
-PLANTED: Final = {"fencing": "tests.e2e.processes.stores.unfenced"}
-"""The modules that run a server with a planted fault."""
+PLANTED: Final = {"fencing": Path(__file__).with_name("unfenced.py")}
+"""The scripts that run a server with a planted fault."""
 STOPPED: Final = "this node has stopped"
 """What a node logs if the store has lost data, or cannot be loaded. No fault of a run may cause that."""
 CALL_SECONDS: Final = 5.0
@@ -32,7 +31,7 @@ class StoreNode(Node):
         self, directory: Path, name: str, members: Members, environment: Mapping[str, str], plant: str | None
     ) -> None:
         self._members = members
-        program = (sys.executable, "-W", "error", "-m", PLANTED[plant]) if plant else ()
+        program = (sys.executable, "-W", "error", str(PLANTED[plant])) if plant else ()
         port = members.wires.ports[name]
         super().__init__(directory, name, known_port=port, more_environment=environment, program=program)
 
@@ -45,12 +44,6 @@ class StoreNode(Node):
     def state(self) -> Path:
         (found,) = self.data.rglob("state")
         return found
-
-    @override
-    def start(self, umask: int = 0o022) -> None:
-        shutil.rmtree(self.data, ignore_errors=True)
-        self.data.mkdir()
-        super().start(umask)
 
     @override
     def _responds(self) -> bool:

@@ -21,9 +21,10 @@ from typing_extensions import override
 from conclave.cluster.external.compaction import LOG_BYTES_MIN
 from conclave.cluster.external.timing import StoreTiming
 from tests.e2e.processes.chaos import DELAY_SECONDS, NAMES, RANDOM_FAULTS, NodeRuntime, Run, Verdict, under_load
-from tests.e2e.processes.chaos_plans import chaos
+from tests.e2e.processes.chaos_plans import MACHINE_FAULTS, Schedule, chaos
+from tests.e2e.processes.health.states import CACHE_FAULTS
 from tests.e2e.processes.history import SHOWN_MAX
-from tests.e2e.processes.load import Load, Unanswered
+from tests.e2e.processes.load import Load
 from tests.e2e.processes.nodes import Node, wait_until
 from tests.e2e.processes.stores.members import STORES, Members, PostgreSql
 from tests.e2e.processes.stores.nodes import StoreCluster, StoreNode, stops_of
@@ -31,11 +32,8 @@ from tests.e2e.processes.wires import Way, Wires, both_ways
 
 HARM_SECONDS_RANGE: Final = (0.5, StoreTiming().call_seconds + 1.5)
 """Some harms end before the calls to the store time out, and some after."""
-BALLAST_PATH: Final = "cubbyhole/ballast"
-BALLAST_BYTES: Final = 256 << 10
-"""Of a value that is overwritten: it fills the log and not the state, so that checkpoints are due often."""
-BALLAST_WRITES: Final = 4
-"""Before each fault."""
+FAULT_BALLAST_BYTES: Final = 1 << 20
+"""Written before each fault, so that checkpoints are due often."""
 TRIMMED_SECONDS_MAX: Final = 120.0
 """A checkpoint and its trimming take two rounds of five seconds, and begin again in a new term."""
 
@@ -57,12 +55,9 @@ class StoreRun(Run):
     @contextlib.contextmanager
     def fault(self, name: str, node: Node, *more: Node) -> Iterator[None]:
         self.harm_seconds = self.chooser.uniform(*HARM_SECONDS_RANGE)
-        self._write_ballast(node, BALLAST_WRITES)
-        try:
-            with super().fault(name, node, *more):
-                yield
-        except AssertionError as error:
-            raise AssertionError(f"{name} ({node.name}): {error}") from error
+        self.write_ballast(node, FAULT_BALLAST_BYTES)
+        with super().fault(name, node, *more):
+            yield
 
     @contextlib.contextmanager
     def store_fault(self, name: str) -> Iterator[None]:
@@ -97,10 +92,6 @@ class StoreRun(Run):
 
     def _to_peers(self, node: Node) -> list[Way]:
         return both_ways(node.name, *(other.name for other in self.others(node)))
-
-    def _write_ballast(self, node: Node, writes: int) -> None:
-        for _ in range(writes):
-            node.request("POST", BALLAST_PATH, {"value": "x" * BALLAST_BYTES}, self.cluster.token)
 
     # -- between nodes and the store --
 
@@ -166,7 +157,7 @@ class StoreRun(Run):
             def is_trimmed() -> bool:
                 head, _ = self.cluster.stored()
                 if head.checkpoint.index <= before.index and head.log_bytes < due_bytes:
-                    self._write_ballast(other, due_bytes // BALLAST_BYTES)
+                    self.write_ballast(other, due_bytes)
                 return head.trimmed_index > before.index
 
             wait_until(is_trimmed, "the log is trimmed", TRIMMED_SECONDS_MAX, poll_seconds=1.0)
@@ -264,17 +255,10 @@ class StoreRun(Run):
 
     # -- the end --
 
+    @override
     def judged(self, play: Callable[[], None]) -> Verdict:
-        """Play faults, and judge the run; also one whose cluster does not recover."""
         try:
-            play()
-            return self.finish()
-        except (AssertionError, ExceptionGroup) as error:
-            if isinstance(error, ExceptionGroup) and error.split(Unanswered)[1] is not None:
-                raise
-            self.the_wires.heal()
-            reason = error.exceptions[0] if isinstance(error, ExceptionGroup) else error
-            return self.abandon(str(reason))
+            return super().judged(play)
         finally:
             self.members.keep_logs(self.cluster.directory)
 
@@ -315,10 +299,12 @@ class StoreRun(Run):
 
 _OF_NODES: Final = (
     "kill", "freeze", "terminate", "step-down", "leave-sealed", "roll", "kill-all", "cut-off", "cut-one-way", "cut-one-link",
-    "slow-down", "jump-clock",
+    "slow-down",
 )  # fmt: skip
 STORE_FAULTS: Final[dict[str, Callable[[StoreRun], None]]] = {
     **{name: RANDOM_FAULTS[name] for name in _OF_NODES},
+    **MACHINE_FAULTS,
+    **CACHE_FAULTS,
     "cut-from-store": StoreRun.cut_from_store,
     "lose-responses": StoreRun.lose_responses,
     "isolate": StoreRun.isolate,
@@ -339,24 +325,32 @@ FAILOVERS: Final[dict[str, Callable[[StoreRun], None]]] = {
 }
 
 
-def store_chaos(run: StoreRun, seconds: float) -> None:
+def store_chaos(run: StoreRun, schedule: Schedule) -> None:
     """Draw faults until the time is up. Even the shortest run tests the fence, and has a checkpoint."""
-    ends_at = time.monotonic() + seconds
     run.depose()
     run.fall_behind()
-    chaos(run, ends_at - time.monotonic(), STORE_FAULTS | (FAILOVERS if isinstance(run.members, PostgreSql) else {}))
+    chaos(run, schedule, STORE_FAULTS | (FAILOVERS if isinstance(run.members, PostgreSql) else {}))
 
 
 @contextlib.contextmanager
 def running_on(
-    store: str, directory: Path, seed: int, *, has_clocks: bool = False, workers: int = 1, plant: str | None = None
+    store: str,
+    directory: Path,
+    seed: int,
+    *,
+    has_small_disks: bool = False,
+    has_clocks: bool = False,
+    workers: int = 1,
+    plant: str | None = None,
 ) -> Iterator[StoreRun]:
     """Yield a run on a new store and a new cluster, and end all of it; `plant` is a key of `PLANTED`."""
     kind = STORES[store]
-    with Wires([*NAMES, *kind.relays()]) as wires, (members := kind(wires)).start():
+    with Wires([*NAMES, *kind.relays()]) as wires, (members := kind(wires)).start(), contextlib.ExitStack() as stack:
         runtime = NodeRuntime.create(directory, has_clocks=has_clocks, workers=workers)
         cluster = StoreCluster(directory)
         cluster.nodes = [StoreNode(directory, name, members, runtime.environment(name), plant) for name in NAMES]
+        if has_small_disks:
+            runtime.mount_audit_disks(cluster.nodes, stack)
         wires.connect(cluster.nodes)
         with under_load(cluster, seed, has_subscribers=True) as (load, subscribers):
             run = StoreRun(cluster, load, members, runtime, random.Random(seed))

@@ -93,6 +93,7 @@ nav:
           - Audit: guides/operate/audit.md
           - Verify the audit log: guides/operate/audit-chain.md
           - Backups: guides/operate/backups.md
+          - Integrity: guides/operate/integrity.md
           - Repair a damaged state: guides/operate/repair.md
           - Run on etcd: guides/operate/etcd.md
           - Change the storage: guides/operate/changing-storage.md
@@ -215,4 +216,5 @@ nav:
           - "0033: standbys prepare writes": internals/adr/0033-standbys-prepare-writes.md
           - "0034: tokens of one second are stored together": internals/adr/0034-bucketed-tokens.md
           - "0035: conditions rank the members for leadership": internals/adr/0035-node-health.md
+          - "0036: members compare digests of key ranges": internals/adr/0036-state-digests.md
           - "0037: the cluster's time is only for expiry": internals/adr/0037-clocks.md

@@ -28,6 +28,7 @@ class StoredLog:
     """Every method raises `StoreError` if the store fails, and `StorageError` if a record does not decode."""
 
     def __init__(self, store: Store, call_seconds: float) -> None:
+        self.has_history = store.has_history
         self._store = store
         self._call_seconds = call_seconds
         self.on_fault: Callable[[], None] = lambda: None  # called after `fault` has changed
@@ -59,7 +60,16 @@ class StoredLog:
         deleted: tuple[str, str] | None = None,
     ) -> Head | None:
         """Replace the head, together with other changes; return it as stored, or None if it is no longer `old`."""
-        new = structs.replace(new, serial=new.serial + 1)
+        return await self.replace(old, structs.replace(new, serial=new.serial + 1), puts, deleted)
+
+    async def replace(
+        self,
+        old: Head | None,
+        new: Head,
+        puts: Sequence[tuple[str, bytes]] = (),
+        deleted: tuple[str, str] | None = None,
+    ) -> Head | None:
+        """Do the same as `swap`, but store `new` with the serial that it has."""
         change = Change(HEAD_KEY, None if old is None else records.encode(old), records.encode(new), puts, deleted)
         return new if await self.change(change) else None
 

@@ -5,8 +5,8 @@
     data/state/NUMBER     a chunk of a checkpoint (`storage/snapshot/stream.py`)
     node/ADDRESS          a running node's `Registration`
 
-A record is a version byte, its CRC-32C and a msgpack array. New fields go last, with defaults. Those of the head keep their
-default until the cluster version allows them, because older nodes must encode it to the same bytes.
+A record is a version byte, its CRC-32C and a msgpack array. New fields go last, with defaults. Those of the head are left
+out until the cluster version allows them, because older nodes must encode it to the same bytes.
 """
 
 from typing import Final, TypeVar
@@ -60,7 +60,7 @@ class Batch(Struct, array_like=True, frozen=True):
         return self.first_index + len(self.entries) - 1
 
 
-class Head(Struct, array_like=True, frozen=True, omit_defaults=True):
+class Head(Struct, array_like=True, frozen=True):
     """The record that every write compares and replaces.
 
     Attributes:
@@ -77,6 +77,7 @@ class Head(Struct, array_like=True, frozen=True, omit_defaults=True):
         log_bytes: the size of the log after the checkpoint.
         trimmed_index, trimmed_chunk: batches up to this index, and chunks below this number, are deleted.
         lost_index: an applied entry that the store has lost; no node works until an operator accepts that.
+        is_renewable: whether the leader may renew its read lease without changing this head (`election.py`).
     """
 
     cluster_id: str
@@ -93,6 +94,7 @@ class Head(Struct, array_like=True, frozen=True, omit_defaults=True):
     trimmed_index: int = 0
     trimmed_chunk: int = 0
     lost_index: int = 0
+    is_renewable: bool = False
 
     @property
     def term(self) -> Term:
@@ -106,7 +108,11 @@ class Head(Struct, array_like=True, frozen=True, omit_defaults=True):
     def claimed_by(self, leader: int) -> "Head":
         """Return the head of a new term, before its first entry."""
         term = Term(self.term.number + 1, leader, self.index + 1)
-        return structs.replace(self, terms=(*self.terms, term)[-TERMS_MAX:], is_led=True)
+        return structs.replace(self, terms=(*self.terms, term)[-TERMS_MAX:], is_led=True, is_renewable=False)
+
+    def challenged(self) -> "Head":
+        """Return the head that a challenge leaves. It is the same for each challenger, so the leader need not read it."""
+        return structs.replace(self, serial=self.serial + 1, is_renewable=False)
 
     def term_at(self, index: int) -> Term | None:
         """Return the term of an entry; None if it is older than the remembered ones."""
@@ -145,7 +151,10 @@ def node_key(cluster_address: str) -> str:
 
 
 def encode(record: Head | Batch | Registration) -> bytes:
-    body = msgspec.msgpack.encode(record)
+    fields = structs.astuple(record)
+    if isinstance(record, Head) and not record.is_renewable:
+        fields = fields[:-1]  # as in format 7: heads are compared as bytes, and msgspec omits no default from an array
+    body = msgspec.msgpack.encode(fields)
     return b"".join((bytes([VERSION]), checksum(body).to_bytes(4), body))
 
 

@@ -38,9 +38,21 @@ class Change(Struct, frozen=True):
     puts: Sequence[tuple[str, bytes]] = ()
     deleted: tuple[str, str] | None = None
 
+    @property
+    def is_renewal(self) -> bool:
+        """Whether it changes nothing. It still succeeds only on a store that accepts writes."""
+        return self.old == self.new and not self.puts and self.deleted is None
+
 
 class Store(Protocol):
-    """A connection to a store. Several calls may be in progress at once."""
+    """A connection to a store. Several calls may be in progress at once.
+
+    Attributes:
+        has_history: whether the store keeps old values. Then a renewal must add none, and no read may show a change
+            that can still be lost.
+    """
+
+    has_history: bool = False
 
     async def read(self, start: str, end: str, limit: int) -> list[tuple[str, bytes]]:
         """Return the first keys from `start` up to, and without, `end`, with their values, in order.
@@ -57,6 +69,10 @@ class Store(Protocol):
         Raises:
             StoreError: the outcome is unknown.
         """
+
+    async def compaction_problem(self) -> str:
+        """Return why the history grows without bound, and what to do; empty if it does not. Raises like `read`."""
+        return ""
 
     async def close(self) -> None:
         """Close all connections."""

@@ -25,7 +25,7 @@ def check(settings: ExternalStorage, name: str) -> Iterator[Result]:
     if problem := write_problem(cache_parent(settings.cache_path) / CACHE_PREFIX, creates_directories=True):
         yield Result(name, Status.FAIL, problem, "Set cache_path to a directory that the server's user can write.")
     try:
-        head = asyncio.run(_read_head(settings))
+        head, compaction_problem = asyncio.run(_read(settings))
     except (StartFailed, StoreError, StorageError) as error:
         yield Result(name, Status.FAIL, f'storage "{settings.name}": {error}')
         return
@@ -37,15 +37,17 @@ def check(settings: ExternalStorage, name: str) -> Iterator[Result]:
         yield Result(name, Status.FAIL, objection)
     else:
         yield Result(name, Status.OK, f"the store is reachable, and holds a cluster up to entry {head.index}")
+    if compaction_problem:
+        yield Result(name, Status.WARN, compaction_problem)
 
 
-async def _read_head(settings: ExternalStorage) -> Head | None:
+async def _read(settings: ExternalStorage) -> tuple[Head | None, str]:
     store = open_store(settings)
     stored = StoredLog(store, READ_SECONDS_MAX)
     logging.getLogger(StoredLog.__module__).addHandler(logging.NullHandler())  # The report has the fault.
     try:
-        return await stored.head()
-    except StoreError as error:
-        raise StoreError(stored.fault) from error
+        return await stored.head(), await asyncio.wait_for(store.compaction_problem(), READ_SECONDS_MAX)
+    except (StoreError, TimeoutError) as error:
+        raise StoreError(stored.fault or str(error) or "no response") from error
     finally:
         await store.close()

@@ -1,6 +1,7 @@
 """Opens an external store and the cache of a node on it; `measured_store.py` times its calls. Raft needs neither."""
 
 import logging
+from collections.abc import Callable
 from pathlib import Path
 
 from msgspec import structs
@@ -9,6 +10,7 @@ from conclave.cluster.external.compaction import RecordCheck
 from conclave.cluster.external.node import ExternalNode, StoreSettings
 from conclave.cluster.external.stores.store import Store, StoreMisconfigured
 from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.health import Check, Health
 from conclave.cluster.node.node import tls_transport_factory
 from conclave.cluster.replica import ClusterNode, StateMachine
 from conclave.config.addresses import Addresses
@@ -29,7 +31,10 @@ class StoreAndCache:
     def __init__(self, settings: ExternalStorage, where: Addresses, advice_on_corruption: str) -> None:
         self._settings = settings
         self._where = where
-        self._store = MeasuredStore(open_store(settings))
+        self._health = Health()  # replaced by that of the node, which is created after its store
+        self._store = MeasuredStore(
+            open_store(settings, lambda text: self._health.report(Check.STORE_COMPACTION, text))
+        )
         self.node_id = settings.node_id or where.cluster
         self.advice_on_corruption = advice_on_corruption
         self._cache = CacheDirectory(settings.cache_path)
@@ -54,6 +59,7 @@ class StoreAndCache:
             settings=StoreSettings(_timing(settings), settings.accept_data_loss),
         )
         node.set_record_check(check)
+        self._health = node.health
         return node
 
     def report_to(self, metrics: Metrics) -> None:
@@ -65,14 +71,14 @@ class StoreAndCache:
         self._cache.close()
 
 
-def open_store(settings: ExternalStorage) -> Store:
-    """Return the driver of a store, which connects at its first call.
+def open_store(settings: ExternalStorage, report: Callable[[str], None] = lambda _: None) -> Store:
+    """Return the driver of a store, which connects at its first call. It calls `report` with a problem of compaction.
 
     Raises:
         StartFailed: its extra is not installed, or its settings are invalid.
     """
     try:
-        return _driver(settings)
+        return _driver(settings, report)
     except StoreMisconfigured as error:
         raise StartFailed(f'storage "{settings.name}": {error}') from error
     except ImportError as error:
@@ -90,7 +96,7 @@ def _timing(settings: ExternalStorage) -> StoreTiming:
     return timing
 
 
-def _etcd_driver(settings: EtcdStorage) -> Store:
+def _etcd_driver(settings: EtcdStorage, report: Callable[[str], None]) -> Store:
     from conclave.cluster.external.stores.etcd import EtcdSettings, EtcdStore  # noqa: PLC0415  (an extra)
 
     return EtcdStore(
@@ -107,13 +113,14 @@ def _etcd_driver(settings: EtcdStorage) -> Store:
             tls_key_file=settings.tls_key_file,
             compaction_seconds=settings.compaction_interval_seconds,
             compaction_bytes=settings.compaction_size_bytes,
-        )
+        ),
+        report,
     )
 
 
-def _driver(settings: ExternalStorage) -> Store:
+def _driver(settings: ExternalStorage, report: Callable[[str], None]) -> Store:
     if isinstance(settings, EtcdStorage):
-        return _etcd_driver(settings)
+        return _etcd_driver(settings, report)
     assert isinstance(settings, PostgreSqlStorage), "there is no other store"
     from conclave.cluster.external.stores.postgresql import PostgreSqlStore  # noqa: PLC0415  (an extra)
 

@@ -21,6 +21,7 @@ class MeasuredStore(Store):
 
     def __init__(self, driver: Store) -> None:
         self.metrics = Metrics()
+        self.has_history = driver.has_history
         self._driver = driver
 
     @override

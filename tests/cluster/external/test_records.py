@@ -14,6 +14,7 @@ HEAD = Head("id", 1, b"\xaa", True, 9, (TERM,), True, 6, 5, Checkpoint(4, 3, 6, 
 GOLDEN = [
     (Head("id", 1, b"\xaa"), "019ea3aff39ea2696401c401aac20090c20000940000000000000000"),
     (HEAD, "012c9229a29ea2696401c401aac3099193024d05c3060594040306cd03e8ccc8040308"),
+    (Head("id", 6, b"\xaa", is_renewable=True), "015c84bdf29fa2696406c401aac20090c20000940000000000000000c3"),
     (Batch(TERM, 5, [b"", b"entry"]), "01a8d381b89393024d050592c400c405656e747279"),
 ]
 

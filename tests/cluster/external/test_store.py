@@ -39,6 +39,16 @@ def test_a_key_is_created_replaced_and_removed_only_from_its_expected_value(with
     with_stores(story)
 
 
+def test_a_renewal_only_compares(with_stores):
+    async def story(store):
+        values = [None, b"one", b"", None]
+        for old, new in itertools.pairwise(values):
+            assert {each for each in values[1:3] if await store.swap(Change("key", each, each))} == {old} - {None}
+            assert await store.swap(Change("key", old, new))
+
+    with_stores(story)
+
+
 def test_a_change_happens_completely_or_not_at_all(with_stores):
     async def story(store):
         await store.swap(Change("head", None, b"1", [(key, b"old") for key in "abcd"]))

@@ -8,9 +8,9 @@ from conclave.cluster.external.stores.store import Change, StoreError
 
 
 @contextlib.asynccontextmanager
-async def driver(*urls, **settings):
+async def driver(*urls, report=lambda _: None, **settings):
     """Yield a driver, and close it."""
-    store = EtcdStore(EtcdSettings(endpoints=urls, **settings))
+    store = EtcdStore(EtcdSettings(endpoints=urls, **settings), report)
     try:
         yield store
     finally:

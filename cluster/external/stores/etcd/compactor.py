@@ -4,52 +4,85 @@ Like kube-apiserver, it notes the current revision at intervals, and compacts to
 also ends after a number of written bytes. So the history holds between one and two intervals, under any load.
 
 Nodes need no agreement: a compaction to a revision that is already compacted is rejected, and does no harm.
+
+A compaction applies to all keys. So an etcd that may hold another program's is compacted only if the operator has set the
+interval. A node that does not compact watches whether anybody else does, and reports it if not.
 """
 
 import asyncio
+import contextlib
 import logging
 import time
+from collections.abc import Callable
 from typing import Final
 
 from aetcd import rpc
 
-from conclave.cluster.external.stores.etcd.connection import COMPACT
+from conclave.cluster.external.stores.etcd.connection import COMPACT, RANGE
 from conclave.cluster.external.stores.etcd.faults import Denied, NoSuchRevision
 from conclave.cluster.external.stores.etcd.members import Members
+from conclave.cluster.external.stores.etcd.settings import COMPACTION_SECONDS, PREFIX_END, EtcdSettings
 from conclave.cluster.external.stores.store import StoreError
 
 log = logging.getLogger(__name__)
 
 CALL_SECONDS_MAX: Final = 30.0
+RECHECK_SECONDS: Final = 15.0
+"""The longest interval while a problem is reported, so that the report ends soon after its cause."""
+STALLED_SECONDS: Final = 25 * 3600.0
+STALLED_BYTES: Final = 256 << 20
+"""A history has stalled after this long, or after this node has written this much, without anybody's compaction."""
+STALLED_REVISIONS: Final = 100_000
+"""The same for a single check, which cannot watch the history."""
+FUTURE_REVISION: Final = 1 << 62
+
+DENIED: Final = (
+    "etcd denies compaction to this user, so its history grows until it is full; "
+    "run etcd with --auto-compaction-retention=1h"
+)
+SHARED: Final = (
+    "compaction is off because etcd may hold other programs' keys, so its history grows until it is full; "
+    "run etcd with --auto-compaction-retention=1h, or set compaction_interval to compact all keys"
+)
 
 
 class Compactor:
-    """The compaction for one node's writes. Every node writes regularly, so it needs no timer.
+    """The compaction for one node's writes. Every node writes or renews regularly, so it needs no timer.
 
     Args:
-        interval_seconds: 0 turns it off.
+        report: gets `DENIED` or `SHARED` when nobody compacts, and an empty text when that is over.
     """
 
-    def __init__(self, members: Members, interval_seconds: float, interval_bytes: int) -> None:
+    def __init__(self, members: Members, settings: EtcdSettings, report: Callable[[str], None]) -> None:
         self._members = members
-        self._interval_seconds = interval_seconds
-        self._interval_bytes = interval_bytes
+        self._settings = settings
+        self._report = report
+        self._reported = ""
         self._noted_revision = 0
         self._due_at = 0.0
-        self._written_bytes = 0
-        self._has_warned = False
+        self._written_bytes = 0  # in this interval
+        self._oldest_revision = 0  # in the history; 0: unknown
+        self._stalls_at = 0.0
+        self._uncompacted_bytes = 0
         self._task: asyncio.Task[None] | None = None
 
     def written(self, revision: int, size_bytes: int) -> None:
         """Count a write, and start a compaction if one is due."""
         self._written_bytes += size_bytes
-        now = time.monotonic()
-        is_due = now >= self._due_at or self._written_bytes >= self._interval_bytes
-        if not self._interval_seconds or not is_due or (self._task is not None and not self._task.done()):
+        self._uncompacted_bytes += size_bytes
+        now, seconds = time.monotonic(), self._settings.compaction_seconds
+        is_due = now >= self._due_at or self._written_bytes >= self._settings.compaction_bytes
+        if seconds == 0 or not is_due or (self._task is not None and not self._task.done()):
             return
-        if 0 < self._noted_revision < revision:  # After a restore, the noted revision may be in the future.
-            self._task = asyncio.get_running_loop().create_task(self._compact(self._noted_revision), name="compactor")
-        self._noted_revision, self._due_at, self._written_bytes = revision, now + self._interval_seconds, 0
+        self._task = asyncio.create_task(self._end_interval(self._noted_revision, revision), name="compactor")
+        self._noted_revision, self._due_at, self._written_bytes = revision, now + (seconds or COMPACTION_SECONDS), 0
+
+    async def problem(self) -> str:
+        """See `Store.compaction_problem`. This changes nothing in etcd."""
+        if self._settings.compaction_seconds == 0 or not (obstacle := await self._obstacle()):
+            return ""
+        response = await self._members.call(RANGE, rpc.RangeRequest(key=self._settings.prefix))
+        return obstacle if await self._is_kept(max(1, response.header.revision - STALLED_REVISIONS)) else ""
 
     async def stop(self) -> None:
         """Cancel a compaction that is in progress."""
@@ -57,18 +90,68 @@ class Compactor:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
 
-    async def _compact(self, revision: int) -> None:
+    async def _end_interval(self, noted_revision: int, revision: int) -> None:
         try:
             async with asyncio.timeout(CALL_SECONDS_MAX):
-                await self._members.call(COMPACT, rpc.CompactionRequest(revision=revision))
-        except NoSuchRevision:
-            pass  # Another client was first.
-        except Denied:
-            if not self._has_warned:
-                log.warning(
-                    "this user may not compact etcd's history; run etcd with --auto-compaction-retention, "
-                    "and set compaction_interval = 0"
-                )
-            self._has_warned = True
+                if obstacle := await self._obstacle():
+                    is_problem = await self._has_stalled(revision) or (obstacle, self._oldest_revision) == (DENIED, 1)
+                    self._set_problem(obstacle if is_problem else "")
+                    return
+                self._set_problem("")
+                if 0 < noted_revision < revision:  # After a restore, the noted revision may be in the future.
+                    await self._compact(noted_revision)
         except (StoreError, TimeoutError) as error:
             log.info("cannot compact etcd's history this time", extra={"reason": str(error) or "no response"})
+
+    def _set_problem(self, problem: str) -> None:
+        if problem:
+            self._due_at = min(self._due_at, time.monotonic() + RECHECK_SECONDS)
+            if problem != self._reported:
+                log.warning(problem)
+        self._reported = problem
+        self._report(problem)
+
+    async def _obstacle(self) -> str:
+        """Return why this node does not compact; empty if it does."""
+        try:
+            await self._compact(FUTURE_REVISION)  # etcd checks the permission before the revision.
+        except Denied:
+            return DENIED
+        return SHARED if self._settings.compaction_seconds is None and await self._may_be_shared() else ""
+
+    async def _compact(self, revision: int) -> None:
+        with contextlib.suppress(NoSuchRevision):  # Another client may have been first.
+            await self._members.call(COMPACT, rpc.CompactionRequest(revision=revision))
+
+    async def _may_be_shared(self) -> bool:
+        """Look for a key of another program, or one that this user cannot read. Other Conclave clusters need no history."""
+        request = rpc.RangeRequest(key=b"\0", range_end=b"\0", limit=1, keys_only=True)
+        try:
+            while found := (await self._members.call(RANGE, request)).kvs:
+                path, end, _ = found[0].key.partition(PREFIX_END)
+                if not end:
+                    return True
+                request.key = path + end.removesuffix(b"/") + b"0"  # the first key after this prefix
+        except Denied:
+            return True
+        return False
+
+    async def _has_stalled(self, revision: int) -> bool:
+        if not self._oldest_revision or not await self._is_kept(self._oldest_revision):
+            self._oldest_revision = await self._find_oldest(revision)
+            self._stalls_at, self._uncompacted_bytes = time.monotonic() + STALLED_SECONDS, 0
+        return time.monotonic() >= self._stalls_at or self._uncompacted_bytes >= STALLED_BYTES
+
+    async def _find_oldest(self, revision: int) -> int:
+        low, high = 1, revision
+        while low < high:
+            middle = (low + high) // 2
+            low, high = (low, middle) if await self._is_kept(middle) else (middle + 1, high)
+        return low
+
+    async def _is_kept(self, revision: int) -> bool:
+        try:
+            await self._members.call(RANGE, rpc.RangeRequest(key=self._settings.prefix, revision=revision))
+        except NoSuchRevision:
+            return False
+        return True

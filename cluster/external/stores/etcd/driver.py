@@ -1,10 +1,11 @@
 """A store in etcd: a read is a linearizable range, and a change is one transaction.
 
-It uses no watch, lease or past revision, so compaction by others does not affect it.
+Neither uses a watch, lease or past revision, so compaction by others does not affect them.
 """
 
 import contextlib
 import logging
+from collections.abc import Callable
 from typing import Final
 
 from aetcd import rpc
@@ -28,13 +29,19 @@ REVISION_OVERHEAD_BYTES: Final = 200
 
 
 class EtcdStore(Store):
-    """The driver. It connects at its first call."""
+    """The driver. It connects at its first call.
 
-    def __init__(self, settings: EtcdSettings) -> None:
+    Args:
+        report: see `Compactor`.
+    """
+
+    has_history = True
+
+    def __init__(self, settings: EtcdSettings, report: Callable[[str], None] = lambda _: None) -> None:
         self._settings = settings
         self._prefix = settings.prefix
         self._members = Members(settings, self._check_server)
-        self._compactor = Compactor(self._members, settings.compaction_seconds, settings.compaction_bytes)
+        self._compactor = Compactor(self._members, settings, report)
 
     @override
     async def read(self, start: str, end: str, limit: int) -> list[tuple[str, bytes]]:
@@ -47,12 +54,28 @@ class EtcdStore(Store):
 
     @override
     async def swap(self, change: Change) -> bool:
+        if change.is_renewal:
+            return await self._renew(change)
         response = await self._members.call(TXN, self._transaction(change))
         if response.succeeded:
             values = [change.new or b"", *(value for _, value in change.puts)]
             size_bytes = sum(len(value) + REVISION_OVERHEAD_BYTES for value in values)
             self._compactor.written(response.header.revision, size_bytes)
         return bool(response.succeeded)
+
+    async def _renew(self, change: Change) -> bool:
+        """Read the key in a transaction whose put never runs. etcd commits and checks it as a write, but adds no revision."""
+        request, key = rpc.TxnRequest(), self._key(change.key)
+        request.compare.add(key=key, target=rpc.Compare.VERSION, result=rpc.Compare.LESS, version=0)
+        request.success.add().request_put.key = key
+        request.failure.add().request_range.key = key
+        response = await self._members.call(TXN, request)
+        self._compactor.written(response.header.revision, 0)
+        return next((pair.value for pair in response.responses[0].response_range.kvs), None) == change.old
+
+    @override
+    async def compaction_problem(self) -> str:
+        return await self._compactor.problem()
 
     @override
     async def close(self) -> None:

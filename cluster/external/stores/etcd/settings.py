@@ -1,9 +1,13 @@
 """The settings of the driver, and the keys that follow from them. Pure."""
 
 import posixpath
+from typing import Final
 
 from msgspec import Struct
 from typing_extensions import override
+
+PREFIX_END: Final = b"//conclave/"
+COMPACTION_SECONDS: Final = 300.0
 
 
 class EtcdSettings(Struct, frozen=True, kw_only=True):
@@ -11,7 +15,7 @@ class EtcdSettings(Struct, frozen=True, kw_only=True):
 
     Attributes:
         endpoints: `http://HOST:PORT`, `https://HOST:PORT` or `unix://PATH`; empty with `discovery_srv`.
-        compaction_seconds: 0 turns compaction off.
+        compaction_seconds: 0 turns compaction off. None: `COMPACTION_SECONDS`, and only without other programs' keys.
     """
 
     endpoints: tuple[str, ...] = ()
@@ -24,7 +28,7 @@ class EtcdSettings(Struct, frozen=True, kw_only=True):
     tls_ca_file: str = ""
     tls_cert_file: str = ""
     tls_key_file: str = ""
-    compaction_seconds: float = 300.0
+    compaction_seconds: float | None = None
     compaction_bytes: int = 16 << 20
 
     @override
@@ -44,4 +48,4 @@ class EtcdSettings(Struct, frozen=True, kw_only=True):
         It is within `path`, so a role that was made for Vault covers it. Vault removes double slashes from every key that
         it uses, so it cannot read, overwrite or migrate ours.
         """
-        return self.vault_prefix + b"/conclave/"
+        return self.vault_prefix.removesuffix(b"/") + PREFIX_END

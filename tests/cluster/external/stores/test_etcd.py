@@ -3,16 +3,16 @@
 import asyncio
 import json
 import logging
+import os
 import socket
 import uuid
-from types import SimpleNamespace
 
 import dns.asyncresolver
 import grpc
 import pytest
 
-from conclave.cluster.external.stores.etcd import EtcdSettings
-from conclave.cluster.external.stores.etcd.compactor import Compactor
+from conclave.cluster.external.stores.etcd import EtcdSettings, compactor
+from conclave.cluster.external.stores.etcd.connection import COMPACT, Connection
 from conclave.cluster.external.stores.etcd.faults import fault_of
 from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX, Change, StoreError, StoreMisconfigured
 from tests.e2e.acme.hosts import Hosts
@@ -326,7 +326,7 @@ async def compactions_done():
     [
         ({}, False),
         ({"compaction_seconds": 1e-6}, True),
-        ({"compaction_bytes": 10_000}, True),
+        ({"compaction_bytes": 10_000, "compaction_seconds": 300}, True),
         ({"compaction_bytes": 10_000, "compaction_seconds": 0}, False),
     ],
 )
@@ -336,7 +336,7 @@ async def test_history_is_compacted_by_age_and_by_size(etcd, path, settings, is_
 
     async with driver(etcd.address, path=path, **settings) as store:
         for _ in range(3):
-            await put(store, bytes(10_000))
+            await put(store, os.urandom(10_000))
             await compactions_done()
 
     assert is_kept(etcd, first) is not is_compacted
@@ -346,8 +346,9 @@ async def test_history_is_compacted_by_age_and_by_size(etcd, path, settings, is_
 @on_loop
 async def test_a_compaction_by_another_client_is_no_fault(etcd, path, caplog):
     caplog.set_level(logging.INFO)
-    async with driver(etcd.address, path=path, compaction_bytes=1) as store:
+    async with driver(etcd.address, path=path, compaction_bytes=1, compaction_seconds=300) as store:
         await put(store, b"1")
+        await compactions_done()
         etcd.ask("put", "other", "value")
         etcd.ask("compact", str(revision(etcd)))
         caplog.clear()
@@ -359,16 +360,72 @@ async def test_a_compaction_by_another_client_is_no_fault(etcd, path, caplog):
     assert caplog.messages == []
 
 
-@on_loop
-async def test_a_missing_permission_to_compact_causes_one_warning(caplog):
-    # etcd 3.4 lets every user compact, so the rejection of later versions is made up.
-    async def deny(*_):
-        raise fault_of(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
-
-    compactor = Compactor(SimpleNamespace(call=deny), 300, 1)
-
-    for number in range(1, 5):
-        compactor.written(number, 1)
+async def end_intervals(store):
+    for _ in range(3):
+        await put(store, os.urandom(8))
         await compactions_done()
 
-    assert ["--auto-compaction-retention" in message for message in warnings(caplog)] == [True]
+
+@on_loop
+async def test_a_renewal_adds_no_revision(etcd, path):
+    async with driver(etcd.address, path=path) as store:
+        await put(store, b"1")
+        before = revision(etcd)
+
+        assert await store.swap(Change("head", b"1", b"1"))
+
+    assert revision(etcd) == before
+
+
+@pytest.mark.parametrize(
+    ("key", "is_foreign"), [("/other/a", True), ("/vault/core/a", True), ("/other//conclave/head", False)]
+)
+@on_loop
+async def test_the_history_of_another_program_is_left_alone(key, is_foreign):
+    with etcd_cluster() as etcd:
+        etcd.ask("put", key, "value")
+
+        async with driver(etcd.address, compaction_bytes=1) as store:
+            await end_intervals(store)
+
+            assert is_kept(etcd, 2) is is_foreign
+            assert bool(await store.compaction_problem()) is is_foreign
+
+
+@pytest.mark.parametrize("limit", ["STALLED_SECONDS", "STALLED_BYTES"])
+@on_loop
+async def test_a_user_who_cannot_see_all_keys_only_reports_a_stalled_history(guarded, monkeypatch, path, limit):
+    monkeypatch.setattr(compactor, limit, 1e-9)
+    guarded.ask("put", "other", "value")
+    guarded.ask("compact", str(first := revision(guarded)))
+    reports = []
+
+    async with driver(
+        guarded.address, path=f"/vault{path}", compaction_bytes=1, report=reports.append, **LOGIN
+    ) as store:
+        await end_intervals(store)
+
+    assert is_kept(guarded, first)
+    assert "--auto-compaction-retention" in reports[-1]
+
+
+@on_loop
+async def test_a_denied_compaction_is_reported_until_etcd_is_compacted(monkeypatch, caplog):
+    call, reports = Connection.call, []
+
+    async def deny(self, method, request):  # Debian's etcd lets every user compact.
+        if method is COMPACT:
+            raise fault_of(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
+        return await call(self, method, request)
+
+    monkeypatch.setattr(Connection, "call", deny)
+    with etcd_cluster() as etcd:
+        async with driver(etcd.address, compaction_bytes=1, report=reports.append) as store:
+            await end_intervals(store)
+            reports.append(await store.compaction_problem())
+            etcd.ask("compact", str(revision(etcd)))
+            await end_intervals(store)
+            reports.append(await store.compaction_problem())
+
+    assert reports == [compactor.DENIED] * 4 + [""] * 4
+    assert warnings(caplog) == [compactor.DENIED]

@@ -228,8 +228,13 @@ class EtcdStorage(ExternalStorage, frozen=True, kw_only=True):
         float, Meta(le=SECONDS_MAX, description="The time limit of a call; by default 3s times performance_multiplier.")
     ] = field(default=0.0, name="request_timeout")
     compaction_interval_seconds: Annotated[
-        float, Meta(ge=0, le=SECONDS_MAX, description="How often etcd's history is compacted; 0: never.")
-    ] = field(default=300.0, name="compaction_interval")
+        float | None,
+        Meta(
+            ge=0,
+            le=SECONDS_MAX,
+            description="How often etcd's history is compacted; 0: never. By default 5m, if all keys are Conclave's.",
+        ),
+    ] = field(default=None, name="compaction_interval")
     compaction_size_bytes: Annotated[
         int, Meta(ge=1 << 20, description="It is compacted earlier when this node has written this many bytes.")
     ] = field(default=16 << 20, name="compaction_size")

@@ -52,6 +52,7 @@ class Feature(Enum):
 
     BUCKETED_TOKENS = 5, "tokens whose records are stored in buckets"
 
+    RENEWABLE_HEADS = 6, "read leases that add nothing to the history of a store"
     STATE_DIGESTS = 6, "comparing the members' states"
     STATE_REPAIR = 6, "repairing a member's state"
     STORED_LOCKOUTS = 6, "lockouts that survive a failover"

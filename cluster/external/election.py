@@ -3,6 +3,10 @@
 A claim is a compare-and-swap of the head, so one node wins, and the old leader can write nothing more. It could still serve
 reads, on the read lease that began when it *sent* its last write. So a node claims only a head that it has known for longer
 than that lease lasts.
+
+A *renewable* head stays the same while its leader renews the lease, so its age proves nothing, and no other node claims it.
+A node that misses the leader *challenges* it: it replaces the head by one that is not renewable. Renewals fail from then on,
+and the rule above applies. A leader that is alive responds with a new head.
 """
 
 import math
@@ -23,13 +27,20 @@ class Election:
         self._timing = timing
         self._head: Head | None = None
         self._seen_at = 0.0
+        self._alive_at = 0.0  # the leader's last sign of life
         self._lost = (0, -math.inf)  # a peer whose connection broke, and when
         self._not_before = 0.0
 
     def observe(self, head: Head, now: float) -> None:
         """Note a head that has arrived."""
         if head != self._head:
+            if self._head is None or not self._head.is_renewable or head != self._head.challenged():
+                self._alive_at = now
             self._head, self._seen_at = head, now
+
+    def leader_heard(self, now: float) -> None:
+        """Note that the leader has reported a write, which may be a renewal."""
+        self._alive_at = now
 
     def forget(self) -> None:
         """Start to wait again: the store has failed, which is no fault of the leader."""
@@ -52,9 +63,15 @@ class Election:
         peer, lost_at = self._lost
         return peer == head.leader and now - lost_at < self._timing.silence_seconds
 
+    def should_challenge(self, head: Head, now: float) -> bool:
+        """Tell whether another node's renewals of this head are overdue."""
+        if not head.is_renewable or head.leader == self._raft_id:
+            return False
+        return self.suspects(head, now) or now - self._alive_at >= self._timing.idle_heartbeat_seconds
+
     def may_claim(self, head: Head, now: float, *, defers: bool = False) -> bool:
         """Tell whether this node may replace this head by that of its own term. If it `defers`, others go first."""
-        if head != self._head or self.holds_off(now):
+        if head != self._head or self.holds_off(now) or (head.is_renewable and head.leader != self._raft_id):
             return False
         if defers:
             return now - self._seen_at >= DEFERRAL_SILENCES * self._timing.silence_seconds
@@ -62,4 +79,6 @@ class Election:
             return True
         if self.suspects(head, now) and now - max(self._seen_at, self._lost[1]) >= self._timing.lease_seconds:
             return True
-        return now - self._seen_at >= self._timing.silence_seconds
+        # An idle leader needs time to notice a challenge.
+        is_unchanged = now - self._seen_at >= max(self._timing.lease_seconds, self._timing.idle_heartbeat_seconds)
+        return is_unchanged and now - self._alive_at >= self._timing.silence_seconds

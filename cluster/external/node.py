@@ -221,7 +221,12 @@ class ExternalNode(ClusterNode):
         if head is None and not self._replica.objects:
             return
         leads = self.node_state is NodeState.LEADER
-        await self._roster.refresh(self._announcement(), is_listening=self._identity is not None, removes_expired=leads)
+        # The leader's registration always changes: `offline.py` tells by it that the cluster runs.
+        others = {self._replica.leader, *(peer.raft_id for peer in self.peers())} - {self._raft_id}
+        is_heard = not leads and not self._replica.is_sealed and all(map(self._links.reaches, others))
+        await self._roster.refresh(
+            self._announcement(), is_listening=self._identity is not None, removes_expired=leads, is_heard=is_heard
+        )
         self._links.dial()
         version = min(peer.protocol or 0 for peer in self.peers())
         if leads and head is not None and version > head.version:

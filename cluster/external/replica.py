@@ -249,6 +249,7 @@ class StoreReplica:
             return
         self._heard_at = self._clock()
         if head.serial >= known.serial:
+            self._election.leader_heard(self._heard_at)
             self._follow(head)
         self._cache.offer(head, batch)
         self._rounds.retry(at_once=False)  # A new leader ignores requests until it has caught up.
@@ -423,6 +424,10 @@ class StoreReplica:
             is_wanted = not self.is_sealed or not head.is_founded or head.committed < head.index
             if is_wanted and self._election.may_claim(head, self._clock(), defers=self.defers_claim()):
                 await self._claim(head)
+            elif is_wanted and self._election.should_challenge(head, self._clock()):
+                challenged = await self._stored.replace(head, head.challenged())
+                if challenged is not None and self.head == head:
+                    self._follow(challenged)
 
     async def _repair(self) -> None:
         finding = self._health.message(Check.STATE)

@@ -126,8 +126,14 @@ class Roster:
 
     # -- the store; these raise `StoreError` --
 
-    async def refresh(self, announce: Announce, *, is_listening: bool, removes_expired: bool) -> None:
-        """Read the registrations, and renew that of this node if it is time."""
+    async def refresh(
+        self, announce: Announce, *, is_listening: bool, removes_expired: bool, is_heard: bool = False
+    ) -> None:
+        """Read the registrations, and renew that of this node if it is time.
+
+        Args:
+            is_heard: whether all nodes get this node's frames. Then its registration need not change.
+        """
         stored = await self._stored.registrations()
         expired = self._take(stored)
         public = structs.replace(announce, unsealing=0)
@@ -136,10 +142,11 @@ class Roster:
             own is not None
             and stored.get(key) == records.encode(own)
             and (own.announce.is_sealed, own.is_listening) == (public.is_sealed, is_listening)
-            and self._clock() - self._registered_at < self._timing.registration_seconds
         )
-        if not is_current or self._stored.fault:  # A successful write ends the fault of an earlier one.
-            self._own = Registration(self._raft_id, public, is_listening, own.serial + 1 if own else 0)
+        is_due = self._clock() - self._registered_at >= self._timing.registration_seconds
+        if not is_current or is_due or self._stored.fault:  # A successful write ends the fault of an earlier one.
+            if self._own is None or not (is_current and is_heard and self._stored.has_history):
+                self._own = Registration(self._raft_id, public, is_listening, own.serial + 1 if own else 0)
             self._registered_at = self._clock()
             await self._stored.change(Change(key, stored.get(key), records.encode(self._own)))
         for each in expired if removes_expired else ():

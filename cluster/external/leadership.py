@@ -8,6 +8,8 @@ Rules enforced here:
 * A successful write shows that no other node had claimed leadership when it was sent. That confirms the reads that were
   waiting, and starts a read lease (`election.py`).
 * Heartbeats are frequent only while they are useful, so that an idle cluster hardly loads its store.
+* On a store with a history, a heartbeat is a renewal: it replaces the head by itself, so that reads do not fill the store.
+  If a follower has challenged the head, the leader writes a new one.
 """
 
 import asyncio
@@ -24,6 +26,7 @@ from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import Batch, Head
 from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX
 from conclave.cluster.external.timing import StoreTiming
+from conclave.cluster.features import Feature
 from conclave.cluster.replica import LogPosition, OpenEntry
 from conclave.cluster.replication.proposals import UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX
 
@@ -149,8 +152,9 @@ class Leadership:
             return
         timing = self._timing
         is_busy = self._clock() < self._busy_until or self.head.committed < self.head.index
+        idle_seconds = timing.idle_heartbeat_seconds / (2 if self.head.is_renewable else 1)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timing.busy_heartbeat_seconds if is_busy else timing.idle_heartbeat_seconds):
+            async with asyncio.timeout(timing.busy_heartbeat_seconds if is_busy else idle_seconds):
                 await self._is_due.wait()
 
     async def _write(self) -> bool:
@@ -160,9 +164,11 @@ class Leadership:
         is_last = self.is_resigning and not self._entries
         batch = self._take_batch(CHANGE_BYTES_MAX - sum(len(value) for _, value in amendment.puts))
         confirming, self._confirming = self._confirming, []
-        wanted = structs.replace(amendment.change(self.head), committed=self.head.index, is_led=not is_last)
         sent_at = self._clock()
-        head = await self._log.append(self.head, wanted, batch, amendment.puts, amendment.deleted)
+        head = await self._replace(self.head, amendment, batch, is_last=is_last)
+        if head is None and self.head.is_renewable:
+            self.show_presence()
+            head = await self._replace(self.head.challenged(), amendment, batch, is_last=is_last)
         if head is None:
             return False
         self.head = head
@@ -176,6 +182,15 @@ class Leadership:
             if not done.done():
                 done.set_result(None)
         return not is_last
+
+    async def _replace(self, old: Head, amendment: Amendment, batch: Batch, *, is_last: bool) -> Head | None:
+        # Older nodes would claim without a challenge. A founder shows that it is alive by changing the head.
+        may_renew = self._log.has_history and old.is_founded and old.version >= Feature.RENEWABLE_HEADS.version
+        is_renewable = may_renew and not (batch.entries or amendment.puts or amendment.deleted or is_last)
+        new = structs.replace(amendment.change(old), committed=old.index, is_led=not is_last, is_renewable=is_renewable)
+        if is_renewable and new == old:
+            return await self._log.replace(old, old)
+        return await self._log.append(old, new, batch, amendment.puts, amendment.deleted)
 
     def _take_batch(self, free_bytes: int) -> Batch:
         entries = self._entries.take(free_bytes - BATCH_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES)

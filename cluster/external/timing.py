@@ -12,7 +12,7 @@ class StoreTiming(Struct, frozen=True):
         lease_seconds: no node takes over before the head has been the same for this long.
         silence_seconds: the same, unless the connection to the leader has just broken.
         busy_heartbeat_seconds: between a leader's writes while it serves reads, or while a peer may suspect it.
-        idle_heartbeat_seconds: between its writes at other times.
+        idle_heartbeat_seconds: between its writes at other times; renewals are twice as frequent.
         fast_poll_seconds: between a follower's reads of the head while it expects a change.
         poll_seconds: between these reads at other times.
         call_seconds: the time limit of one call to the store.

@@ -19,6 +19,7 @@ SITUATIONS = {
     "failed after",
     "late effect",
     "lost write",
+    "renewal",
     "swap",
     "abandon",
     "snapshot",
@@ -59,7 +60,7 @@ def test_a_seed_on_a_store_can_be_replayed():
 
 
 @pytest.mark.parametrize(
-    "name", ["no_fence", "no_wait_for_the_lease", "applies_beyond_committed", "read_without_the_leader"]
+    "name", ["no_fence", "no_wait_for_the_lease", "no_challenge", "applies_beyond_committed", "read_without_the_leader"]
 )
 def test_a_planted_fault_in_the_replica_is_detected(name):
     count, _ = judge(name)

@@ -50,6 +50,7 @@ class Connection(Store):
 
     def __init__(self, store: Store) -> None:
         self.store = store
+        self.has_history = store.has_history
         self.before_swap: Callable[[Change], Coroutine[Any, Any, None]] = lambda _: asyncio.sleep(0)
         self.after_swap = self.before_swap
         self.is_open = asyncio.Event()

@@ -6,10 +6,13 @@ import os
 import re
 import signal
 import subprocess
+import time
 
 import pytest
 
 from tests.e2e.processes.nodes import Cluster, Node, conclave, wait_until
+from tests.e2e.upgrade.released import HERE, program_of, unpacked
+from tests.e2e.upgrade.test_upgrade import let_lead
 from tests.support.stores.etcd import etcd_cluster
 
 LOGIN = {"username": "vault", "password": "hunter2"}
@@ -20,12 +23,12 @@ def configure(node, block):
 
 
 @contextlib.contextmanager
-def nodes_on(block, directory):
+def nodes_on(block, directory, **variables):
     cluster = Cluster(directory)
     try:
         for node in cluster.nodes:
             configure(node, block)
-            node.more_environment = {"TMPDIR": str(directory)}
+            node.more_environment = {"TMPDIR": str(directory), **variables}
             node.start()
         cluster.initialize()
         unseal_all(cluster)
@@ -115,6 +118,59 @@ def test_nodes_report_the_quota_and_resume_after_the_documented_steps(tmp_path):
             cluster.wait_serving(node)
         assert cluster.read(cluster.leader(), "key") == {"value": "before"}
         write_through_all(cluster, "after")
+
+
+def wait_until_reads_leave_the_head_alone(cluster, etcd):
+    def is_unchanged():  # Background work writes now and then, and a slow leader is challenged.
+        before, statuses = etcd.ask("get", "/vault//conclave/head", "--hex"), set()
+        for node in cluster.nodes * 5:
+            statuses.add(node.request("GET", "secret/data/key", token=cluster.token)[0])
+            time.sleep(0.2)
+        return statuses == {200} and before and etcd.ask("get", "/vault//conclave/head", "--hex") == before
+
+    wait_until(is_unchanged, "reads add no revision")
+
+
+def test_reads_add_no_revision_after_an_upgrade_node_by_node(tmp_path):
+    unpacked(HERE / "format-7.tar.xz", tmp_path)
+    with etcd_cluster() as etcd, nodes_on(etcd.block(), tmp_path, **program_of(tmp_path)) as cluster:
+        for node in cluster.nodes:
+            assert node.end(signal.SIGTERM) == 0
+            node.more_environment = {"TMPDIR": str(tmp_path)}
+            node.start()
+            unseal_all(cluster)
+            for leader in (node, cluster.nodes[-1]):  # The last one is old, and claims the head of a new one.
+                let_lead(cluster, leader)
+                write_through_all(cluster, node.name)
+
+        wait_until_reads_leave_the_head_alone(cluster, etcd)
+
+
+def test_health_and_diagnose_warn_of_a_denied_compaction_until_etcd_compacts_by_itself(tmp_path):
+    def warnings(cluster):
+        return {"store_compaction" in str(node.request("GET", "sys/health")[1]) for node in cluster.nodes}
+
+    def diagnosis(cluster):
+        command = conclave("operator", "diagnose", f"-config={cluster.nodes[0].config}")
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+
+    with etcd_cluster() as etcd:
+        etcd.add_user("vault", "hunter2", "/vault//conclave/")
+        etcd.enable_auth()
+        if etcd.members[0].ask("compact", "1", "--user=vault:hunter2") is not None:
+            pytest.skip("this etcd lets every user compact; set CONCLAVE_TEST_ETCD to a current one")
+        with nodes_on(etcd.block(**LOGIN), tmp_path) as cluster:
+            write_through_all(cluster, "value")
+            wait_until_reads_leave_the_head_alone(cluster, etcd)
+            wait_until(lambda: warnings(cluster) == {True}, "all nodes warn")
+            assert "denies compaction" in diagnosis(cluster)
+
+            etcd.stop()
+            etcd.members[0].flags.append("--auto-compaction-retention=1s")
+            etcd.resume()
+
+            wait_until(lambda: warnings(cluster) == {False}, "no node warns", 90)
+            assert "denies compaction" not in diagnosis(cluster)
 
 
 def test_a_restored_snapshot_stops_all_nodes_until_the_loss_is_accepted(tmp_path):

@@ -2,6 +2,8 @@
 
 A change is visible at once, and acknowledged when the standby has it. A failover loses the changes in between. A call may
 fail before or after its effect, and take effect long after its caller has given up.
+
+A store with a history is like etcd instead: reads show only what the standby has.
 """
 
 import asyncio
@@ -33,7 +35,8 @@ class Database:
         is_stalled: whether the standby receives nothing.
     """
 
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: Network, *, has_history: bool) -> None:
+        self.has_history = has_history
         self.network = network
         self.primary = MemoryStore()
         self.standby = MemoryStore()
@@ -51,6 +54,8 @@ class Database:
         if not self.primary.perform(change):
             respond(False)
             return
+        if change.is_renewal:
+            self.network.note("renewal", change.key)
         self._unreplicated.append((change, respond))
         self.network.loop.in_world(self.network.delay_seconds(NAME, NAME), self.replicate)
 
@@ -73,13 +78,15 @@ class Connection(Store):
     """The driver on one machine."""
 
     def __init__(self, name: str, database: Database) -> None:
+        self.has_history = database.has_history
         self._name = name
         self._database = database
         self._network = database.network
 
     @override
     async def read(self, start: str, end: str, limit: int) -> list[tuple[str, bytes]]:
-        return list(await self._call(lambda respond: respond(self._database.primary.find(start, end, limit))))
+        visible = self._database.standby if self.has_history else self._database.primary
+        return list(await self._call(lambda respond: respond(visible.find(start, end, limit))))
 
     @override
     async def swap(self, change: Change) -> bool:

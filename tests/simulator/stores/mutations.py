@@ -42,6 +42,16 @@ def no_wait_for_the_lease() -> AbstractContextManager[None]:
     return replaced(Election, "may_claim", hasty)
 
 
+def no_challenge() -> AbstractContextManager[None]:
+    """A node claims a renewable head by its age, as releases before cluster version 6 would."""
+
+    def by_age(self: Any, head: Head, now: float, **_: bool) -> bool:
+        seconds = self._timing.lease_seconds if self.suspects(head, now) else self._timing.silence_seconds
+        return head == self._head and (head.leader in (0, self._raft_id) or now - self._seen_at >= seconds)
+
+    return replaced(Election, "may_claim", by_age)
+
+
 def applies_beyond_committed() -> AbstractContextManager[None]:
     """A node applies every entry that the store shows."""
     catch_up = Cache.catch_up
@@ -79,6 +89,7 @@ MUTATIONS: Final[dict[str, Mutation]] = {
     for mutation in (
         no_fence,
         no_wait_for_the_lease,
+        no_challenge,
         applies_beyond_committed,
         read_without_the_leader,
         trimming_deletes_nothing,

@@ -29,8 +29,10 @@ class StoreWorld(World):
         super().__init__(seed, trace)
         # There are no members to change. A clock that jumps breaks the assumption of every read lease.
         faults = structs.replace(self.faults, add=0.0, remove=0.0, vote=0.0, replace=0.0, jump=0.0)
+        if seed % 4 == 0:  # A leader renews its head only between writes.
+            faults = structs.replace(faults, write_share=0.01)
         self.faults = structs.replace(faults, disturb_seconds=3 * faults.disturb_seconds)
-        self.database = Database(self.network)
+        self.database = Database(self.network, has_history=seed % 2 == 0)
         self.checkers = checkers = StoreCheckers(self.loop.world_time, self.note)
         checkers.database, checkers.servers = self.database, cast("list[StoreServer]", self.servers)
         self._watch = LogWatch(checkers, self.note)

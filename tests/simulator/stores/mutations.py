@@ -36,8 +36,8 @@ def no_wait_for_the_lease() -> AbstractContextManager[None]:
     """A node claims as soon as its connection to the leader breaks."""
     may_claim = Election.may_claim
 
-    def hasty(self: Election, head: Head, now: float) -> bool:
-        return may_claim(self, head, now) or self.suspects(head, now)
+    def hasty(self: Election, head: Head, now: float, *, defers: bool) -> bool:
+        return may_claim(self, head, now, defers=defers) or self.suspects(head, now)
 
     return replaced(Election, "may_claim", hasty)
 

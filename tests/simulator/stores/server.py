@@ -44,7 +44,13 @@ class StoreCheckers(Checkers):
     def node_state_changed(self, name: str, raft_id: int, node_state: NodeState, term: int, applied_index: int) -> None:
         super().node_state_changed(name, raft_id, node_state, term, applied_index)
         for other in self.servers if node_state is NodeState.LEADER else ():
-            if other.name != name and other.is_up and other.process.boot_seconds() < other.lease_until:
+            # A node may learn of its claim after the next one. It is fenced then, and gets no read lease.
+            if (
+                other.name != name
+                and other.is_up
+                and other.node.term <= term
+                and other.process.boot_seconds() < other.lease_until
+            ):
                 self.fail(f"{name} leads during the read lease of {other.name}")
 
 

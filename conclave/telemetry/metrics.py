@@ -8,7 +8,7 @@ increment takes well under a microsecond, without allocations. The names are Vau
 import re
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from typing_extensions import override
@@ -236,26 +236,43 @@ class Routes:
 
     Args:
         logins: all logins.
+
+    Attributes:
+        prune: drops the series of deleted mounts and namespaces; awaited before the metrics are shown.
     """
 
     def __init__(self, logins: Summary) -> None:
         self.name = "route"
+        self.prune: Callable[[], Awaitable[None]] | None = None
         self._logins = logins
         self._found: dict[str, Summary] = {}
 
     def to(self, operation: str, mount_path: str, *, is_login: bool = False) -> Times:
         """Return the receiver of the durations for one operation ("read") on a mount ("auth/userpass/")."""
-        name = f"route.{operation}.{mount_path.replace('/', '-')}"
+        name = f"route.{operation}.{mount_label(mount_path)}"
         route = self.named(name, f"Duration of {operation} requests below {mount_path}.")
         return LoginTimes(route, self._logins) if is_login else route
 
     def named(self, name: str, help_text: str) -> Summary:
         """Return the summary with this name; create it if it is missing."""
-        if name not in self._found and len(self._found) >= SERIES_MAX:
+        if name not in self._found and self.is_full:
             name = f"route.{OTHER}"
         if name not in self._found:
             self._found[name] = Summary(name, help_text, samples=ROUTE_SAMPLES)
         return self._found[name]
+
+    @property
+    def is_full(self) -> bool:
+        """Whether further routes count as `OTHER`."""
+        return len(self._found) >= SERIES_MAX
+
+    def mount_labels(self, count_min: int = 0) -> set[str]:
+        """Return the `mount_label` of each route with this many samples."""
+        return {name.split(".", 2)[-1] for name, each in self._found.items() if each.count >= count_min} - {OTHER}
+
+    def drop(self, mount_labels: set[str]) -> None:
+        """Remove the routes of some mounts. Their receivers must no longer be used."""
+        self._found = {name: each for name, each in self._found.items() if name.split(".", 2)[-1] not in mount_labels}
 
     def __iter__(self) -> Iterator[Summary]:
         """Yield the summaries of all routes in use."""
@@ -422,6 +439,11 @@ class Metrics:
 
 _TTL_STEPS: Final = (60, 600, 1200, 3600, 7200, 86_400, 172_800, 604_800, 2_592_000)
 _TTL_LABELS: Final = ("1m", "10m", "20m", "1h", "2h", "1d", "2d", "7d", "30d", "+Inf")
+
+
+def mount_label(mount_path: str) -> str:
+    """Return a mount's part of the name of a route."""
+    return mount_path.replace("/", "-")
 
 
 def ttl_label(ttl_seconds: int) -> str:

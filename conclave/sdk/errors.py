@@ -120,12 +120,12 @@ class TooManyRequests(RequestError):
 
     Args:
         messages: as for every request error.
-        headers: the recommended pause, and the remaining quota.
+        headers: the recommended pause, by default one second, and the remaining quota.
     """
 
     def __init__(self, *messages: str, headers: Mapping[str, str] | None = None) -> None:
         super().__init__(*messages)
-        self.headers = headers or {}
+        self.headers = {"Retry-After": "1"} if headers is None else headers
 
 
 class InternalError(RequestError):

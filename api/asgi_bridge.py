@@ -109,7 +109,18 @@ class AsgiBridge(HttpToolsProtocol):
     @override
     def on_response_complete(self) -> None:
         """Notify the connection, which handles the next request itself; uvicorn needs no timer for one."""
+        self._release()
         self._done()
+
+    @override
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        self._release()
+
+    def _release(self) -> None:
+        """Drop uvicorn's objects, which refer back to this one."""
+        self.connections.discard(self)
+        self.parser = self.cycle = None  # type: ignore[assignment]  # uvicorn starts and ends with None, too
 
 
 def _new_config(context: ListenerContext) -> Config:

@@ -83,6 +83,8 @@ class MetricsPage(Protocol):
 
 async def render_metrics(metrics: Metrics, *, is_prometheus: bool) -> bytes:
     """Return the `MetricsPage` of one table."""
+    if metrics.routes.prune is not None:
+        await metrics.routes.prune()
     if is_prometheus:
         return prometheus.prometheus(metrics)
     return prometheus.as_json(metrics, f"{dt.datetime.now(dt.UTC):%Y-%m-%d %H:%M:%S} +0000 UTC")

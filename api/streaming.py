@@ -19,7 +19,7 @@ from conclave.api.protocol import envelope
 from conclave.api.protocol.envelope import HttpResponse
 from conclave.api.protocol.head import Headers
 from conclave.sdk.engine import Download, Response
-from conclave.sdk.errors import RequestError, Unavailable
+from conclave.sdk.errors import RequestError, Unavailable, forget_frames
 
 log = logging.getLogger(__name__)
 
@@ -50,6 +50,9 @@ class Framing(Protocol):
 
     def ending(self, reason: RequestError | None) -> bytes:
         """Return the last bytes."""
+
+    def release(self) -> None:
+        """Break any reference cycles, after the end of the connection."""
 
 
 class _EventStream(Framing):
@@ -118,6 +121,7 @@ class Streaming:
             if not framing.is_over:
                 await self._pump(framing)
         except RequestError as error:
+            forget_frames(error)
             self._finish(error)
         except Exception:  # the edge of a connection
             log.exception("a stream failed")
@@ -136,7 +140,7 @@ class Streaming:
             self._transport.close()
         elif self._download is not None and not self._framing.is_over:
             self._write(self._framing.ending(reason))
-        self.close()
+        self._close_download()
 
     def _write(self, data: bytes) -> None:
         if self._transport.is_closing():
@@ -178,10 +182,16 @@ class Streaming:
         self._transport.close()
 
     def close(self) -> None:
-        """Release the download."""
+        """Release everything, after the end of the connection."""
+        self._close_download()
+        if self._framing is not None:
+            self._framing.release()
+
+    def _close_download(self) -> None:
         download, self._download = self._download, None
         if download is not None:
             self._task.cancel()
+            del self._task  # Its traceback will refer to this object.
             download.close()
 
 

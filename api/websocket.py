@@ -36,9 +36,9 @@ class WebSocket:
     """One WebSocket; `headers` are those of the client's handshake."""
 
     def __init__(self, headers: Headers) -> None:
-        self.head = _handshake(headers)
-        self.is_over = not self.head.is_streamed
         self._protocol = ServerProtocol(state=State.OPEN, max_size=MESSAGE_BYTES_MAX, logger=_SILENT)
+        self.head = _handshake(self._protocol, headers)
+        self.is_over = not self.head.is_streamed
 
     def framed(self, piece: bytes) -> bytes:
         """Return the frames for a list of messages; an empty one is a ping. JSON is sent as text, protobuf as binary."""
@@ -65,19 +65,23 @@ class WebSocket:
             self._protocol.send_close(code, text.encode()[:_REASON_BYTES_MAX].decode(errors="ignore"))
         return self._output()
 
+    def release(self) -> None:
+        self._protocol.parser.close()
+        self._protocol.parser_exc = None
+
     def _output(self) -> bytes:
         pieces = self._protocol.data_to_send()
         self.is_over = self.is_over or b"" in pieces  # An empty piece asks for the end of the connection.
         return b"".join(pieces)
 
 
-def _handshake(headers: Headers) -> HttpResponse:
+def _handshake(protocol: ServerProtocol, headers: Headers) -> HttpResponse:
     given = datastructures.Headers()
     try:
         for name, value in headers.fields():
             if name in _HANDSHAKE:
                 given[name.decode()] = value.decode("ascii")
-        accept, _, _ = ServerProtocol(logger=_SILENT).process_request(http11.Request("/", given))
+        accept, _, _ = protocol.process_request(http11.Request("/", given))
     except (InvalidHandshake, ValueError) as error:
         added = ((b"sec-websocket-version", b"13"), (b"connection", b"close"))
         return HttpResponse(400, errors_text(f"could not accept as websocket: {error}"), headers=added)

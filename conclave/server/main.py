@@ -35,6 +35,7 @@ from conclave.server.reloading import Reloader
 from conclave.server.sockets import node_addresses
 from conclave.telemetry import logs, prometheus
 from conclave.telemetry.log_files import Rotation
+from conclave.telemetry.memory import release_memory
 from conclave.telemetry.metrics import Metrics
 from conclave.telemetry.runtime import settle_memory, share_interpreter
 from conclave.telemetry.stack_dumps import log_stacks
@@ -131,6 +132,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: "
     with _pid_file(config.pid_file):
         await server.start()
         following = loop.create_task(manager.follow(), name="service manager")
+        releasing = loop.create_task(release_memory(server.vault.pipeline.caches.forget_unused), name="memory")
         try:
             if options.dev is not None:
                 await _prepare_dev(server, options.dev)
@@ -148,6 +150,7 @@ async def run(loaded: Loaded, options: Options, signals: Signals, fork_server: "
         finally:
             signals.ignore(signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
             following.cancel()
+            releasing.cancel()
             await server.stop()
     signals.ignore(signal.SIGUSR1, signal.SIGUSR2)  # until here, they help with a stop that hangs
     end_within(END_SECONDS_MAX)

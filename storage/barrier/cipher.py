@@ -203,6 +203,10 @@ class Barrier:
         self.forget_derived()
         self._names.clear()
         self.sorted_names.clear()
+        self.forget_paths()
+
+    def forget_paths(self) -> None:
+        """Empty the caches of hashed paths, which are cheap to fill again."""
         for cache in (self._descend, self._marker_key, self._recalled):
             cache.cache_clear()
 

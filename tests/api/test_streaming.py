@@ -1,6 +1,7 @@
 """Subscriptions over a listener: WebSockets, server-sent events, and the client that reads these."""
 
 import asyncio
+import gc
 import io
 import json
 import socket
@@ -22,6 +23,7 @@ from conclave.client.events import Change, Connected, CursorTooOld, FrameReader,
 from conclave.client.settings import Settings
 from conclave.formats.protobuf import message
 from conclave.system.events import hub
+from tests.e2e.soak.clients import EVENTS, WEBSOCKET
 from tests.support.fakes import on_loop, started_vault
 from tests.support.subscriptions import ROUTE, new_token, put, rule
 from tests.system.snapshot_files import come_true
@@ -231,3 +233,25 @@ def test_frames_may_be_split_anywhere():
     frames = [frame for byte in stream for frame in reader.feed(bytes([byte]))]
 
     assert frames == [("1", "", ""), ("", "error", "ä\nb")]
+
+
+@pytest.mark.parametrize("headers", [EVENTS, WEBSOCKET], ids=["events", "websocket"])
+@pytest.mark.parametrize("is_ended_by_node", [False, True])
+@on_loop
+async def test_a_departed_subscriber_is_freed_without_the_garbage_collector(headers, is_ended_by_node, request):
+    def remaining():
+        return sum(type(each).__name__ in {"Streaming", "Subscriber", "ServerProtocol"} for each in gc.get_objects())
+
+    request.addfinalizer(gc.enable)
+    gc.disable()
+    async with served() as fake:
+        before = remaining()
+        reader, writer = await raw(fake, headers.strip())
+        await reader.readuntil(b"\r\n\r\n")
+
+        if is_ended_by_node:
+            fake.vault.seal()
+            await reader.read(1)
+        writer.close()
+
+        await come_true(lambda: not fake.listeners.capacity.occupants and remaining() <= before)

@@ -60,6 +60,7 @@ class Caches:
         self._tokens: dict[str, object] = {}
         self._token_names: dict[bytes, str] = {}  # storage key -> name of a cached token
         self._overlay: Overlay | None = None
+        self._barrier: Barrier | None = None
         self._area_ids: dict[str, bytes] = {}
         self._unsubscribe: list[Callable[[], None]] = []
 
@@ -69,7 +70,7 @@ class Caches:
         """Start to cache the records of this barrier, and follow the feed."""
         assert self._overlay is None, "detach() comes first"
         self.clear()
-        self._overlay = overlay
+        self._overlay, self._barrier = overlay, barrier
         areas = (AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, AREA_IDENTITY)
         self._area_ids = {name: area_id(barrier, name) for name in areas}
         self._unsubscribe = [
@@ -85,7 +86,7 @@ class Caches:
         for unsubscribe in self._unsubscribe:
             unsubscribe()
         self._unsubscribe = []
-        self._overlay = None
+        self._overlay = self._barrier = None
         self.clear()
 
     def clear(self) -> None:
@@ -100,6 +101,12 @@ class Caches:
         self._rights.clear()
         self._tokens.clear()
         self._token_names.clear()
+
+    def forget_unused(self) -> None:
+        """Drop the entries that deleted tokens and namespaces would leave behind; called regularly."""
+        self._namespace_routes.forget_unused()
+        if self._barrier is not None:
+            self._barrier.forget_paths()
 
     def _mount_changed(self, _index: int, key: bytes) -> None:
         self._routes.mount_changed(key)

@@ -72,6 +72,7 @@ class NamespaceRouterCache:
 
     def __init__(self) -> None:
         self._known: OrderedDict[str, tuple[RouterCache, Callable[[], None]]] = OrderedDict()
+        self._used: set[str] = set()
 
     def router(self, view: StateView, overlay: Overlay) -> Router:
         """Return a router with the mounts of a namespace, as seen by the transaction of `view`."""
@@ -82,7 +83,14 @@ class NamespaceRouterCache:
             routes, area = RouterCache(), view.area(AREA_MOUNTS).directory.id
             self._known[uuid] = routes, overlay.subscribe(area, lambda _index, key: routes.mount_changed(key))
         self._known.move_to_end(uuid)
+        self._used.add(uuid)
         return self._known[uuid][0].router(view)
+
+    def forget_unused(self) -> None:
+        """Drop the routers that were not used since the last call."""
+        while self._known and next(iter(self._known)) not in self._used:
+            self._drop_oldest()
+        self._used.clear()
 
     def clear(self) -> None:
         while self._known:

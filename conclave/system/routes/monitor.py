@@ -91,6 +91,7 @@ class LogStream:
         """Stop receiving lines."""
         if self._closed is not None:
             self._end()
+            del self._end  # It refers back to this object and its lines.
             self._closed()
             self._closed = None
 

@@ -4,7 +4,9 @@ The writer never waits for readers: it overwrites the oldest records. A position
 contains its position and a checksum, so a reader detects that it was overtaken.
 """
 
+import mmap
 import struct
+from contextlib import suppress
 from typing import Final
 
 from conclave.storage.checksums import checksum
@@ -12,6 +14,10 @@ from conclave.workers.ipc.lease_page import PAGE_BYTES, Memory
 
 MEMORY_BYTES: Final = 32 << 20
 """Twice the unflushed changes at which a flush is due."""
+RELEASE_BYTES: Final = 256 << 10
+"""Memory is returned in pieces of this size, a multiple of any page size."""
+KEPT_BYTES: Final = 1 << 20
+"""Of flushed records, for workers that are slightly behind."""
 _HEADER: Final = struct.Struct("=qII")
 
 
@@ -26,6 +32,7 @@ class Ring:
         self.end = 0
         self.size_bytes = len(memory) - PAGE_BYTES
         self._memory = memory
+        self._start = self._released = 0
 
     def append(self, record: bytes) -> None:
         """Add a record. One that is larger than the ring cannot be read."""
@@ -36,6 +43,20 @@ class Ring:
             self._memory[offset : offset + len(head)] = head
             self._memory[PAGE_BYTES : PAGE_BYTES + len(tail)] = tail
         self.end += len(data)
+
+    def release(self, start: int) -> None:
+        """Note the first record that LMDB lacks, and return the memory of those that the flush before has covered."""
+        if start == self._start or not isinstance(self._memory, mmap.mmap):
+            return
+        until, self._start = self._start - KEPT_BYTES, start
+        position = max(self._released, self.end - self.size_bytes)
+        while position + RELEASE_BYTES <= until:
+            offset = PAGE_BYTES + position % self.size_bytes
+            if offset % RELEASE_BYTES == 0:  # So the first piece, with the lease page, always stays.
+                with suppress(OSError):  # a sandbox may forbid it
+                    self._memory.madvise(mmap.MADV_REMOVE, offset, RELEASE_BYTES)
+            position += min(RELEASE_BYTES - offset % RELEASE_BYTES, len(self._memory) - offset)
+        self._released = position
 
     def read(self, position: int) -> tuple[bytes, int] | None:
         """Return the record at a position, and the position of the next; None if it was overwritten."""

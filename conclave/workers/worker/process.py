@@ -28,6 +28,7 @@ from conclave.methods import REGISTRY as METHODS
 from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
 from conclave.system.routes.policies import PolicyOperations
+from conclave.telemetry.memory import release_memory
 from conclave.telemetry.stack_dumps import log_stacks
 from conclave.workers.ipc import config_sync, connections, messages
 from conclave.workers.ipc.channel import Channel, Replied
@@ -102,6 +103,7 @@ class Worker:
         tasks = [
             loop.create_task(each) for each in (self._local.keep_up(), stopping.wait(), self._channel.closed.wait())
         ]
+        tasks.append(loop.create_task(release_memory(self._forget_unused)))
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         intake.stop()
         self._connections.close()
@@ -161,6 +163,14 @@ class Worker:
         timings = Timings() if local.barrier is None else local.barrier.timings
         report = take_report(local.pipeline.metrics, timings, local.http_rules, self._listeners.capacity.shortage)
         reply(messages.Reply(messages.Verdict.DONE, msgspec.msgpack.encode(report)))
+
+    def _forget_unused(self) -> None:
+        pipeline = self._local.pipeline
+        pipeline.caches.forget_unused()
+        routes = pipeline.metrics.routes
+        if routes.is_full:  # Mounts may have been deleted. Routes with unreported samples stay.
+            routes.drop(routes.mount_labels() - routes.mount_labels(count_min=1))
+            pipeline.caches.plans.clear()
 
     async def _metrics_page(self, *, is_prometheus: bool) -> bytes:
         reply = await self._channel.call(messages.Render(is_prometheus))

@@ -1,5 +1,8 @@
 """A reader gets the record that was written at a position, or none."""
 
+import mmap
+import os
+
 from hypothesis import given
 from hypothesis.strategies import binary, integers, lists
 
@@ -56,3 +59,20 @@ def test_any_overwritten_byte_is_detected(place, change):
     memory[PAGE_BYTES + place] ^= change
 
     assert Ring(memory).read(0) is None
+
+
+def test_only_flushed_records_give_their_memory_back():
+    with os.fdopen(os.memfd_create("ring"), "wb") as file:
+        file.truncate(8 << 20)
+        memory = mmap.mmap(file.fileno(), 0)
+        memory[:PAGE_BYTES] = page = b"p" * PAGE_BYTES
+        ring = Ring(memory)
+        for size in [100_000] * 100 + [7 << 20] * 3 + [100_000] * 30:
+            position, record = ring.end, b"r" * size
+            ring.append(record)
+
+            ring.release(position)
+
+            assert ring.read(position) == (record, ring.end)
+        assert memory[:PAGE_BYTES] == page
+        assert os.fstat(file.fileno()).st_blocks * 512 < 3 << 20

@@ -1,0 +1,76 @@
+"""Drops the series of deleted namespaces and mounts from the metrics, before these are read.
+
+A route's name lacks its namespace, so the namespaces are searched until each route has a mount.
+"""
+
+import asyncio
+import time
+from typing import Final
+
+from conclave.core.node.vault import Vault
+from conclave.core.routing.mounts import MountTable
+from conclave.core.routing.namespaces import ROOT_NAME, ROOT_NAMESPACE, Namespace
+from conclave.core.state.view import AREA_MOUNTS, StateView
+from conclave.sdk.errors import RequestError
+from conclave.storage.errors import StorageError
+from conclave.telemetry.metrics import OTHER, mount_label
+
+WAIT_SECONDS_MAX: Final = 0.2
+"""A longer search goes on in the background."""
+PAUSE_FACTOR: Final = 100
+"""The pause after it, as a multiple of its time in the background."""
+
+
+class SeriesPruner:
+    """The hook `Routes.prune` of one node."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+        self._metrics = vault.pipeline.metrics
+        self._next_seconds = 0.0
+
+    async def __call__(self) -> None:
+        if time.monotonic() >= self._next_seconds:
+            self._next_seconds = float("inf")
+            await asyncio.wait([self._vault.spawn(self._prune())], timeout=WAIT_SECONDS_MAX)
+
+    async def _prune(self) -> None:
+        began = time.monotonic()
+        try:
+            self._prune_tokens()
+            await self._prune_routes()
+        except RequestError:  # The node does not serve its state now.
+            return
+        except StorageError as error:
+            self._vault.failure(error)
+        finally:
+            self._next_seconds = began + PAUSE_FACTOR * (time.monotonic() - began - WAIT_SECONDS_MAX)
+
+    def _prune_tokens(self) -> None:
+        root, series = self._view(), self._metrics.token_creation.values
+        for labels in list(series):
+            _, _, mount_path, name, _ = labels
+            namespace, rest = root.namespaces.descend(ROOT_NAMESPACE, "" if name == ROOT_NAME else f"{name}/")
+            view = root.within(namespace)
+            exists = not rest and (view.is_sealed or MountTable(view.area(AREA_MOUNTS)).at(mount_path) is not None)
+            if not exists and mount_path != OTHER:
+                del series[labels]
+
+    async def _prune_routes(self) -> None:
+        missing, namespaces = self._metrics.routes.mount_labels(), [ROOT_NAMESPACE]
+        while missing and namespaces:
+            namespace = namespaces.pop()
+            missing -= self._mount_labels(namespace)
+            if missing:
+                namespaces += self._view().namespaces.children(namespace)
+                await asyncio.sleep(0)
+        if missing:
+            self._metrics.routes.drop(missing)
+            self._vault.pipeline.caches.plans.clear()  # They refer to the summaries.
+
+    def _mount_labels(self, namespace: Namespace) -> set[str]:
+        view = self._view().within(namespace)
+        return set() if view.is_sealed else {mount_label(mount.path) for mount in view.router.mounts}
+
+    def _view(self) -> StateView:
+        return self._vault.view(self._vault.serving_keys(), self._vault.store.reading())

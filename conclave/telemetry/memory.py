@@ -1,0 +1,53 @@
+"""Frees the memory that a process no longer needs: reference cycles, old cache entries, and the C library's free blocks.
+
+Python's collector counts allocations, so it may never run on a quiet node (`runtime.py`). This one goes by time. Its pause
+grows with the number of live objects. So after a long pause they are frozen, and later collections skip them. Frozen objects
+are still freed when their last reference goes.
+"""
+
+import asyncio
+import ctypes
+import gc
+import itertools
+import sys
+import time
+from collections.abc import Callable
+from typing import Final
+
+CHECK_SECONDS: Final = 5
+CHANGED_BLOCKS_MIN: Final = 10_000
+"""A check collects if the number of Python's memory blocks has changed by this much: about a megabyte."""
+CHECKS_PER_ROUND: Final = 12
+"""Each round collects in any case, and drops unused cache entries."""
+PAUSE_SECONDS_MAX: Final = 0.02
+THAW_CHECKS_MIN: Final = 720
+THAW_GROWTH: Final = 1.25
+"""Frozen objects may become cycles, too. They are examined at most once an hour, if the process has grown by this factor."""
+
+_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)  # other C libraries lack it
+
+
+async def release_memory(forget_unused: Callable[[], None]) -> None:
+    """Run until cancelled; `forget_unused` drops the cache entries."""
+    blocks = thawed_blocks = sys.getallocatedblocks()
+    for check in itertools.count(1):
+        await asyncio.sleep(CHECK_SECONDS)
+        is_round = check % CHECKS_PER_ROUND == 0
+        if is_round:
+            forget_unused()
+        if check % THAW_CHECKS_MIN == 0 and blocks > thawed_blocks * THAW_GROWTH:
+            gc.unfreeze()
+            blocks = thawed_blocks = _collect()
+        elif is_round or abs(sys.getallocatedblocks() - blocks) >= CHANGED_BLOCKS_MIN:
+            blocks = _collect()
+
+
+def _collect() -> int:
+    """Collect, and return the number of blocks that remain."""
+    began = time.thread_time()
+    gc.collect()
+    if time.thread_time() - began > PAUSE_SECONDS_MAX:
+        gc.freeze()
+    if _trim is not None:
+        _trim(0)
+    return sys.getallocatedblocks()

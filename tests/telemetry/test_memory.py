@@ -1,0 +1,28 @@
+"""Collections by time."""
+
+import asyncio
+import gc
+import weakref
+
+from conclave.telemetry import memory
+from tests.support.fakes import on_loop
+
+
+class Cycle:
+    def __init__(self):
+        self.itself = self
+
+
+@on_loop
+async def test_a_cycle_is_collected_within_a_round_and_a_long_pause_is_not_repeated(monkeypatch, request):
+    monkeypatch.setattr(memory, "CHECK_SECONDS", 0)
+    monkeypatch.setattr(memory, "PAUSE_SECONDS_MAX", 0)
+    request.addfinalizer(gc.unfreeze)
+    kept, dropped, round_ended = Cycle(), weakref.ref(Cycle()), asyncio.Event()
+
+    task = asyncio.create_task(memory.release_memory(round_ended.set))
+    await round_ended.wait()
+    task.cancel()
+
+    assert dropped() is None
+    assert not any(each is kept for each in gc.get_objects())

@@ -43,6 +43,7 @@ from conclave.server.options import StartFailed
 from conclave.server.recover import recover_stores
 from conclave.server.reloading import in_use
 from conclave.server.self_init.marker import require_complete
+from conclave.server.series import SeriesPruner
 from conclave.server.settings import declared_devices, diagnostics, lockouts, node_info, snapshot_schedule
 from conclave.server.sockets import join_targets, listener_settings, require_free_addresses, unsafe_options
 from conclave.server.storages import open_node_storage, open_storage, track_corruption
@@ -137,6 +138,7 @@ class Server:
         self.metrics = pipeline.metrics
         self._storage.report_to(self.metrics)
         track_corruption(self.store, self._storage.state, self.metrics)
+        self.metrics.routes.prune = SeriesPruner(self.vault)
         self._collector = CollectorWatch(self.metrics)
         self.vault.subscribe(Event.ACTIVE, Gauges(self.vault, self.metrics, has_votes=config.storage.takes_joins).start)
         self._pod_labels = _pod_labels(config, self.lifecycle)

@@ -91,6 +91,7 @@ class Feed:
         while records and records[0][0] <= durable_index:
             records.popleft()
         start = records[0][1] if records else ring.end
+        ring.release(start)
         until_seconds, commit_index, _ = self._shown
         offsets = self._offsets_ns()
         self._page.write(

@@ -25,7 +25,7 @@ from typing_extensions import override
 
 from conclave.api.connection import Connection
 from conclave.api.listener_context import Address, ListenerContext
-from conclave.api.load.admission import Admission
+from conclave.api.load.admission import Handshakes
 from conclave.api.load.capacity import Intake, Occupant
 from conclave.api.moving import MovableConnection, NewConnection
 from conclave.api.protocol.proxy_headers import Networks
@@ -37,6 +37,8 @@ log = logging.getLogger(__name__)
 
 HANDSHAKE_SECONDS_MAX: Final = 10.0
 """Time limit for each step before HTTP: the PROXY header, the first byte of TLS, the handshake."""
+QUEUE_SECONDS_MAX: Final = 50.0
+"""Further time for a handshake that had to wait for others."""
 LINGER_SECONDS_MAX: Final = 1.0
 """How long to read from a rejected client: closing earlier would discard the response before the client has read it."""
 
@@ -143,18 +145,18 @@ class Acceptor:
     def _prepare(self, accepted: socket.socket, peer: object, connection: Connection) -> None:
         accepted.setblocking(False)
         address = (str(peer[0]), int(peer[1])) if isinstance(peer, tuple) else ("", 0)
-        self._context.capacity.occupants[connection] = _Arrival(accepted, self._context.admission)
-        task = asyncio.create_task(self._begin(accepted, address, connection), name="begin")
+        arrival = self._context.capacity.occupants[connection] = _Arrival(accepted, self._context.admission.handshakes)
+        task = asyncio.create_task(self._begin(arrival, address, connection), name="begin")
         self._handshakes.add(task)
         task.add_done_callback(self._handshakes.discard)
 
-    async def _begin(self, accepted: socket.socket, address: Address, connection: Connection) -> None:
+    async def _begin(self, arrival: "_Arrival", address: Address, connection: Connection) -> None:
         """Prepare one connection for HTTP, or close it."""
-        is_passed_on = False
+        accepted, is_passed_on = arrival.socket, False
         try:
             connection.set_client(await self._client(accepted, address))
             is_passed_on = self._tls_context() is None or await _speaks_tls(accepted)
-            await (self._open(accepted, connection) if is_passed_on else _reject_plain_http(accepted))
+            await (self._open(arrival, connection) if is_passed_on else _reject_plain_http(accepted))
         except (OSError, TimeoutError, BadProxyHeader) as error:  # ssl.SSLError is an OSError
             log.debug("a connection failed before HTTP", extra={"reason": str(error) or type(error).__name__})
             forget_frames(error)
@@ -178,40 +180,59 @@ class Acceptor:
             named = await _take_proxy_header(accepted)
         return named if named is not None and self._proxy.trusts(address[0]) else address
 
-    async def _open(self, accepted: socket.socket, connection: Connection) -> None:
+    async def _open(self, arrival: "_Arrival", connection: Connection) -> None:
         """Give the socket to the event loop, which closes it in any case."""
         loop, tls_context = asyncio.get_running_loop(), self._tls_context()
         if tls_context is None:
-            await loop.connect_accepted_socket(lambda: connection, accepted)
-            return
-        tls = TlsTransport(tls_context, connection, self._context.admission.handshakes.run)
-        await loop.connect_accepted_socket(lambda: tls, accepted)
-        try:
-            async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
-                failure = await tls.handshake
-        finally:
-            if tls.handshake.cancelled():
-                tls.abort()
-        if failure:
-            raise ConnectionError(failure)
+            await loop.connect_accepted_socket(lambda: connection, arrival.socket)
+        else:
+            await arrival.shake_hands(tls_context, connection)
 
 
 class _Arrival(Occupant):
     """A connection that has not reached HTTP."""
 
-    def __init__(self, accepted: socket.socket, admission: Admission) -> None:
-        self._accepted = accepted
-        self._handshakes = admission.handshakes
-        self._accepted_seconds = time.perf_counter()
+    def __init__(self, accepted: socket.socket, handshakes: Handshakes) -> None:
+        self.socket = accepted
+        self._handshakes = handshakes
+        self._idle_since = time.perf_counter()
+        self._has_begun = self._is_delayed = False
+
+    async def shake_hands(self, context: ssl.SSLContext, connection: Connection) -> None:
+        """Complete TLS, or close the connection and raise `ConnectionError`."""
+        tls = TlsTransport(context, connection, self._schedule)
+        await asyncio.get_running_loop().connect_accepted_socket(lambda: tls, self.socket)
+        try:
+            await asyncio.wait([tls.handshake], timeout=HANDSHAKE_SECONDS_MAX)
+            if not tls.handshake.done() and self._is_delayed:
+                await asyncio.wait([tls.handshake], timeout=QUEUE_SECONDS_MAX)
+        finally:
+            self._handshakes.cancel(self)
+            if not tls.handshake.done():
+                tls.abort()
+        if failure := await tls.handshake:
+            raise ConnectionError(failure)
+
+    def _schedule(self, step: Callable[[], None]) -> None:
+        if self._has_begun:
+            self._handshakes.later_steps.run(step)
+        else:
+            self._has_begun, self._idle_since = True, math.inf
+            self._handshakes.begin(self, partial(self._first_step, step))
+            self._is_delayed = self._idle_since == math.inf
+
+    def _first_step(self, step: Callable[[], None]) -> None:
+        self._idle_since = time.perf_counter()
+        step()
 
     @override
     def idle_since(self) -> float:
-        return math.inf if self._handshakes.waiting else self._accepted_seconds  # It may be waiting for this process.
+        return self._idle_since
 
     @override
     def abort(self, reason: str) -> None:
         with contextlib.suppress(OSError):  # the client may have left
-            self._accepted.shutdown(socket.SHUT_RDWR)
+            self.socket.shutdown(socket.SHUT_RDWR)
 
 
 async def _take_proxy_header(accepted: socket.socket) -> Address | None:

@@ -84,6 +84,39 @@ class Slices:
         self.open_until = end
 
 
+class Handshakes:
+    """Runs the steps of TLS handshakes.
+
+    A client cannot be rejected before its handshake. So an overloaded queue serves the newest first: a health check passes
+    at once, and no time goes to clients that have given up.
+
+    Attributes:
+        later_steps: they do not wait behind new handshakes.
+    """
+
+    def __init__(self) -> None:
+        self.later_steps, self._first_steps = Slices(), Slices()
+        self._waiting: OrderedDict[object, tuple[float, _Work]] = OrderedDict()
+        self._turns = 0  # in `_first_steps`; cancelled handshakes leave theirs to others
+
+    def begin(self, key: object, step: _Work) -> None:
+        """Run a first step, at once or later."""
+        self._waiting[key] = perf_counter(), step
+        if self._turns < len(self._waiting):
+            self._turns += 1
+            self._first_steps.run(self._begin_next)
+
+    def cancel(self, key: object) -> None:
+        self._waiting.pop(key, None)
+
+    def _begin_next(self) -> None:
+        self._turns -= 1
+        if self._waiting:
+            oldest, _ = next(iter(self._waiting.values()))
+            _, (_, step) = self._waiting.popitem(last=is_overloaded(len(self._waiting), perf_counter() - oldest))
+            step()
+
+
 class Admission:
     """A `Handler` in front of another one.
 
@@ -93,7 +126,8 @@ class Admission:
     """
 
     def __init__(self, handler: Handler, connections: Sized, shed: Counter) -> None:
-        self.requests, self.handshakes, self._essential = Slices(), Slices(), Slices()
+        self.requests, self._essential = Slices(), Slices()
+        self.handshakes = Handshakes()
         self._handler = handler
         self._connections = connections
         self._shed = shed

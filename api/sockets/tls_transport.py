@@ -60,7 +60,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._closing.cancel()
         if self._is_established:
             protocol.connection_lost(exc)
-        self._end_handshake("the client closed the connection during the TLS handshake")
+        self._end_handshake("the TLS handshake was interrupted, or took too long")
 
     @override
     def data_received(self, data: bytes) -> None:

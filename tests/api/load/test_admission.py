@@ -91,3 +91,21 @@ async def test_a_request_that_cannot_start_in_time_is_rejected_without_effect(pr
     await Served.until(lambda: len(process.outcomes) == 3000)
 
     assert (bool(process.shed.value), len(process.requests)) == (is_shed, 3000 - process.shed.value)
+
+
+@pytest.mark.parametrize(("count", "expected"), [(100, 2), (2000, 1999)])
+@on_loop
+async def test_only_a_storm_of_handshakes_serves_the_newest_first(process, count, expected):
+    handshakes, begun = process.admission.handshakes, []
+
+    def step(number):
+        process.now += 0.1
+        begun.append(number)
+
+    for number in range(count):
+        handshakes.begin(number, lambda number=number: step(number))
+    handshakes.cancel(1)
+    process.now += 2
+    await Served.until(lambda: len(begun) == count - 1)
+
+    assert begun[:2] == [0, expected]

@@ -53,6 +53,7 @@ class Framing(Protocol):
 
     def release(self) -> None:
         """Break any reference cycles, after the end of the connection."""
+        return
 
 
 class _EventStream(Framing):

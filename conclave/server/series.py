@@ -9,9 +9,10 @@ from typing import Final
 
 from conclave.core.node.vault import Vault
 from conclave.core.routing.mounts import MountTable
-from conclave.core.routing.namespaces import ROOT_NAME, ROOT_NAMESPACE, Namespace
+from conclave.core.routing.namespaces import ROOT_NAMESPACE, Namespace
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.sdk.errors import RequestError
+from conclave.sdk.names import ROOT_NAME
 from conclave.storage.errors import StorageError
 from conclave.telemetry.metrics import OTHER, mount_label
 

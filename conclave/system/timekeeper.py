@@ -8,12 +8,15 @@ import contextlib
 import logging
 from typing import Final
 
-from conclave.cluster.clocks import Comparison
+from conclave.cluster.clocks import TOLERANCE_NS, Comparison
 from conclave.cluster.errors import ClusterError
+from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.core.local_node import Event
+from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
-from conclave.core.state.clock import MARK_NS, SLEWED_NS_MAX, ClockRecord, ClusterClock
+from conclave.core.state.clock import ACCEPTED, MARK_NS, SLEWED_NS_MAX, ClusterClock, stored_offset_ns
+from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.errors import StorageError
 
@@ -26,6 +29,8 @@ AHEAD_NS_MIN: Final = NANOSECONDS
 """A smaller difference between the two times is ignored, so that all nodes show the same dates."""
 AHEAD_STEP_NS: Final = NANOSECONDS // 10
 """A smaller change of the difference is ignored, so that a node keeps showing the same dates."""
+LAST_MARK_SECONDS_MAX: Final = 1.0
+"""How long a cluster without a quorum delays the stop or seal of a node."""
 
 OUTLIER: Final = "the clock of this node is {} those of most members; correct it"
 REJECTING: Final = "most members' certificates are not valid by this node's clock; correct it, or unseal those members"
@@ -43,6 +48,7 @@ class Timekeeper:
         self._accepted_ns = 0
         self._failing_since_ns: dict[Check, int] = {}
         self._clocks.progress, self._clocks.on_sample = clock.progress, self.steer
+        node.forwarder.writers[RpcKind.MARK_TIME] = lambda _: _commit_time(node)
         for event in (Event.SEAL_CHANGED, Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
             node.subscribe(event, self.steer)
         self.steer()
@@ -71,7 +77,7 @@ class Timekeeper:
         node, clocks = self._node, self._clocks
         if node.keys is not None:
             with contextlib.suppress(StorageError):  # The scrubber reports it; the last value stays.
-                self._accepted_ns = ClockRecord.load(node.view(node.keys, node.store.reading())).accepted_ns
+                self._accept(stored_offset_ns(node.view(node.keys, node.store.reading()), ACCEPTED))
         began_ns, found = clocks.steady_ns(), clocks.compare()
         cautious_ns = clocks.cautious_ns(found)
         expected_ns = (found.wall_ns if cautious_ns is None else cautious_ns) + self._accepted_ns
@@ -84,6 +90,12 @@ class Timekeeper:
             node.store.ahead_ns = node.pipeline.ahead_ns = ahead_ns
         node.background.clock_steered()
         node.publish(Event.CLOCK_STEERED)
+
+    def _accept(self, accepted_ns: int) -> None:
+        # A reset stores the present offset. Another cluster's snapshot brings one that is larger by its age.
+        if accepted_ns != self._accepted_ns and accepted_ns > self._node.store.ahead_ns + TOLERANCE_NS:
+            self._clock.unsettle()
+        self._accepted_ns = accepted_ns
 
     def _clock_fault(self, found: Comparison) -> str:
         if found.is_outlier:
@@ -110,6 +122,32 @@ class Timekeeper:
         else:
             log.info("the clocks agree again", extra={"check": check.label})
         health.report(check, message)
+
+
+async def mark_last_time(node: Vault) -> None:
+    """Try to commit the time before a node stops serving, so that a restart with a slow clock revives no batch token.
+
+    A standby does so too, because the leader may lose its quorum with it.
+    """
+    leader = node.replica.leader
+    if node.is_sealed or node.store.now_ns() == node.store.overlay.now_ns:
+        return
+    with contextlib.suppress(ClusterError, TimeoutError):
+        async with asyncio.timeout(LAST_MARK_SECONDS_MAX):
+            if node.is_active:
+                await _commit_time(node)
+            elif leader is not None and (leader.protocol or 0) >= Feature.TIME_RESET.version:
+                await node.forwarder.submit(RpcKind.MARK_TIME, b"")
+
+
+async def _commit_time(node: Vault) -> bool:
+    if node.active_since_ns is None:
+        return False
+    try:
+        node.store.mark_time()
+    except ClusterError:
+        return False
+    return await result_of(node.store.settled) is ProposalResult.COMMITTED
 
 
 def _direction(offset_ns: int) -> str:

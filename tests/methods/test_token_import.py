@@ -425,3 +425,24 @@ def test_each_lease_of_a_skipped_mount_is_reported_without_its_secrets(old):
     assert "leases" not in report["counts"]
     assert "hunter2" not in str(report)
     assert "hvs." not in str(report)
+
+
+@pytest.mark.parametrize("ahead", [DAY, -DAY])
+def test_lifetimes_stay_true_in_a_cluster_whose_time_was_reset(old, ahead):
+    fake = old.vault.fake
+    fake.store.ahead_ns = fake.pipeline.ahead_ns = ahead * SECOND
+    old.now -= ahead
+    parent = old.token("parent")
+    tokens = parent, old.batch({3: parent.encode()}), old.token("dead", left=-5), old.batch({10: SECOND})
+    old.secret("valid", parent)
+    old.secret("expired", parent, left=-5)
+    with pytest.raises(AssertionError, match="sys/clock/reset"):
+        old.run()
+
+    old.vault.write("sys/clock/reset")
+    old.run()
+
+    assert old.valid(*tokens) == [True, True, False, False]
+    assert old.revoked() == {"expired"}
+    old.vault.pass_time(HOUR)
+    assert not any(old.valid(*tokens))

@@ -12,17 +12,21 @@ from typing import Any
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_public_identity
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
+from cryptography.x509 import ocsp
 
 from conclave.core.state.clock import ClusterClock
 from conclave.core.state.state_machine import result_of
-from conclave.sdk.engine import Operation, Response
+from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
-from conclave.system.backup.snapshots import Snapshots
-from conclave.system.timekeeper import Timekeeper
+from conclave.system.timekeeper import Timekeeper, mark_last_time
 from tests.engines.identity.company import code_at, request_id
+from tests.support import certificates
 from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
-from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby, started_vault
+from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault
+from tests.system.snapshot_files import restore, saved
 
 WRONG = pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR, -DECADE])
 
@@ -73,6 +77,21 @@ async def single(wrong: float = 0) -> AsyncIterator[Node]:
         yield node
     finally:
         await fake.stop()
+
+
+async def move(source: Node, target: Node) -> None:
+    outcome = await restore(target.fake, await saved(source.fake), "sys/storage/raft/snapshot-force")
+    assert isinstance(outcome, Response)
+    target.fake.made = source.fake.made
+    await target.fake.unseal()
+
+
+async def restart(node: Node, stopped_seconds: float, wrong: float = 0) -> Node:
+    node.fake.vault.seal()
+    node.world.seconds += stopped_seconds
+    again = Node(node.world, node.fake, wrong)
+    await node.fake.unseal()
+    return again
 
 
 async def correct(node: Node) -> None:
@@ -186,14 +205,8 @@ async def test_a_restart_with_a_clock_that_is_behind_brings_no_batch_token_back(
 async def test_a_snapshot_from_the_future_gives_its_tokens_no_longer_life() -> None:
     async with single(DECADE) as source, single() as target:
         token = await source.token()
-        request = request_for(Operation.UPDATE, "sys/storage/raft/snapshot-force", token=target.fake.root)
-        saved = await Snapshots(source.fake.vault).save()
-        request.upload = aiter(saved)
 
-        assert isinstance(await target.fake.start(request), Response)
-        saved.close()
-        target.fake.made = source.fake.made
-        await target.fake.unseal()
+        await move(source, target)
 
         assert await target.ttl(token) == HOUR
 
@@ -309,3 +322,154 @@ async def test_audit_records_have_the_wall_clock(wrong: int, tmp_path: Path) -> 
 
         record = json.loads((tmp_path / "a").read_text().splitlines()[-1])
         assert node.ahead_seconds(record["time"]) == node.ahead_seconds(record["auth"]["token_issue_time"]) == 0
+
+
+@pytest.mark.parametrize("ending", ["seal", "leader", "standby"])
+@on_loop
+async def test_a_clock_that_is_a_little_behind_revives_nothing_after_an_orderly_stop(ending: str) -> None:
+    async with single() as node, started_standby(node.fake) as fake:
+        expired = await node.token(6, "batch")
+        Node(node.world, fake)
+        await node.wait(8)
+
+        if ending == "seal":
+            await node.fake.write("sys/seal")
+        else:
+            await mark_last_time((node.fake if ending == "leader" else fake).vault)
+        again = await restart(node, 20, -26)
+
+        assert await again.ttl(expired) is None
+
+
+@WRONG
+@on_loop
+async def test_a_reset_outlasts_the_restore_of_an_earlier_snapshot(wrong: int) -> None:
+    async with single(wrong) as node:
+        token = await node.token()
+        content = await saved(node.fake)
+        await correct(node)
+        await node.fake.write("sys/clock/reset")
+
+        assert isinstance(await restore(node.fake, content), Response)
+        again = await restart(node, 592)
+        await again.wait(4)
+
+        assert (await again.ttl(token), again.conditions) == (3000, [])
+
+
+@on_loop
+async def test_the_age_of_a_snapshot_from_after_a_reset_counts_in_a_new_cluster() -> None:
+    async with single(DECADE) as source, single() as target:
+        expired, valid = await source.token(300), await source.token()
+        await correct(source)
+        await source.fake.write("sys/clock/reset")
+        await target.wait(600)
+
+        await move(source, target)
+
+        assert (await target.ttl(expired), await target.ttl(valid)) == (None, 3000)
+        again = await restart(target, 996)
+        await again.wait(4)
+        assert (await again.ttl(valid), again.conditions) == (2000, [])
+
+
+async def issued(node: Node, *ttls: int) -> list[Any]:
+    await node.fake.mount("pki/", "pki")
+    await node.fake.write("pki/root/generate/internal", {"common_name": "a", "key_type": "ec"})
+    await node.fake.write("pki/roles/a", {"allow_any_name": True, "key_type": "ec"})
+    return [data_of(await node.fake.write("pki/issue/a", {"common_name": "b", "ttl": ttl})) for ttl in ttls]
+
+
+async def revoke(node: Node, certificate: Any) -> None:
+    assert isinstance(await node.fake.write("pki/revoke", {"serial_number": certificate["serial_number"]}), Response)
+
+
+async def tidied(node: Node) -> int:
+    """Run a tidy, and return how many revocations it has removed."""
+    await node.fake.write("pki/tidy", {"tidy_revoked_certs": True, "safety_buffer": 1})
+    async with asyncio.timeout(20):
+        while (status := data_of(await node.fake.read("pki/tidy-status")))["state"] != "Finished":  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
+    return int(status["revoked_cert_deleted_count"])
+
+
+@pytest.mark.parametrize("accepted", [0, DECADE, -DECADE])
+@on_loop
+async def test_a_jump_forward_loses_no_revocation_of_a_valid_certificate(accepted: int) -> None:
+    async with single(accepted) as node:
+        await correct(node)
+        await node.fake.write("sys/clock/reset")
+        expired, earlier, later = await issued(node, 10, HOUR, HOUR)
+        await revoke(node, expired)
+        await revoke(node, earlier)
+
+        node.wrong_seconds = DECADE
+        await node.wait(40)
+        await revoke(node, later)
+
+        assert await tidied(node) == 1
+        assert len(x509.load_pem_x509_crl(data_of(await node.fake.read("pki/cert/crl"))["certificate"].encode())) == 2
+
+
+@on_loop
+async def test_a_tidy_from_the_future_blocks_no_later_one() -> None:
+    async with single() as node:
+        first, second = await issued(node, 60, 60)
+        await revoke(node, first)
+        again = await restart(node, 0, DECADE)
+        assert await tidied(again) == 1
+
+        await correct(again)
+        await revoke(again, second)
+        await again.wait(100)
+
+        assert await tidied(again) == 1
+
+
+@WRONG
+@on_loop
+async def test_an_ocsp_response_has_the_wall_clock(wrong: int) -> None:
+    async with single(wrong) as node:
+        await correct(node)
+        (made,) = await issued(node, HOUR)
+        await revoke(node, made)
+        leaf, root = (x509.load_pem_x509_certificate(made[name].encode()) for name in ("certificate", "issuing_ca"))
+        query = ocsp.OCSPRequestBuilder().add_certificate(leaf, root, hashes.SHA256()).build()
+
+        outcome: Any = await node.fake.read("pki/ocsp/" + base64.b64encode(query.public_bytes(Encoding.DER)).decode())
+
+        response: Any = ocsp.load_der_ocsp_response(outcome.raw)
+        assert node.ahead_seconds(response.this_update_utc) == node.ahead_seconds(response.revocation_time_utc) == 0
+
+
+@WRONG
+@on_loop
+async def test_an_ssh_certificate_has_the_wall_clock(wrong: int) -> None:
+    async with single(wrong) as node:
+        await node.fake.mount("ssh/", "ssh")
+        await node.fake.write("ssh/config/ca", {"key_type": "ed25519"})
+        await node.fake.write("ssh/roles/a", {"key_type": "ca", "allow_user_certificates": True, "allowed_users": "a"})
+        key = Ed25519PrivateKey.generate().public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+        await correct(node)
+
+        signed = data_of(await node.fake.write("ssh/sign/a", {"public_key": key, "valid_principals": "a", "ttl": 60}))
+
+        found: Any = load_ssh_public_identity(signed["signed_key"].strip().encode())
+        now = node.world.now_ns // 10**9
+        assert (found.valid_after, found.valid_before) == (now - 30, now + 60)
+
+
+@WRONG
+@on_loop
+async def test_a_client_certificate_expires_by_the_wall_clock(wrong: int) -> None:
+    async with single(wrong) as node:
+        root = certificates.issue("CN=root", None, certificates.CA)
+        chain = (certificates.issue("CN=a", root, valid=(certificates.NOW, certificates.NOW + certificates.HOUR)).der,)
+        await node.fake.write("sys/auth/cert", {"type": "cert"})
+        await node.fake.write("auth/cert/certs/a", {"certificate": root.pem})
+
+        await correct(node)
+
+        assert isinstance(await node.fake.write("auth/cert/login", client_certificates=chain), Response)
+        await node.wait(HOUR)
+        assert isinstance(await node.fake.write("auth/cert/login", client_certificates=chain), InvalidRequest)

@@ -5,12 +5,10 @@ The end of a round is stored, so the next leader repeats an unfinished one.
 
 from typing import Final
 
-from msgspec import structs
-
 from conclave.cluster.clocks import TOLERANCE_NS
 from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount
-from conclave.core.state.clock import ClockRecord
+from conclave.core.state.clock import NOTIFIED, store_offset, stored_offset_ns
 from conclave.core.state.view import AREA_MOUNTS, AREA_NAMESPACES, StateView
 
 NOTIFIED_MAX: Final = 64
@@ -35,8 +33,7 @@ class ClockTasks:
 
     def step(self, root: StateView, limit: int) -> int:
         """Examine at most `limit` mounts; return 0 if nothing is left to do now."""
-        record = ClockRecord.load(root)
-        if abs(self.ahead_ns - record.notified_ns) < CHANGE_NS_MIN:
+        if abs(self.ahead_ns - stored_offset_ns(root, NOTIFIED)) < CHANGE_NS_MIN:
             return 0
         if self._places:
             self._visit(root, limit)
@@ -44,7 +41,7 @@ class ClockTasks:
             ids, cursor = root.area(AREA_NAMESPACES).directory.list_piece("id", self._cursor, limit=limit)
             self._places, self._cursor = [(each, b"") for each in ids], cursor or None
         else:
-            structs.replace(record, notified_ns=self.ahead_ns).save(root)
+            store_offset(root, NOTIFIED, self.ahead_ns)
         return int(not self.is_waiting)
 
     def _visit(self, root: StateView, limit: int) -> None:

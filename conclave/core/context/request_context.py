@@ -26,6 +26,7 @@ from conclave.core.policy.acl import Acl
 from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, parse_password_policy, stored_policy
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, normalize
+from conclave.core.state.clock import cautious_wall_ns
 from conclave.core.state.view import AREA_MOUNTS, StateView
 from conclave.core.threads.pool import NODE, Requester
 from conclave.core.tokens.store import TokenRecord
@@ -275,6 +276,11 @@ class RequestContext(FeatureGates, MountContext):
         self.attempt.is_confidential = True
 
     # -- the node --
+
+    @property
+    @override
+    def cautious_wall_ns(self) -> int:
+        return cautious_wall_ns(self.view)
 
     @property
     @override

@@ -64,6 +64,7 @@ class RpcKind(IntEnum):
     AUDIT_CHECKPOINTS = 6  # requires `Feature.AUDIT_CHAIN`
     PREPARED = 7  # see submissions.py; requires the same protocol, as does the next
     BORROW = 8
+    MARK_TIME = 9  # see system/timekeeper.py; requires `Feature.TIME_RESET`
 
 
 class Reply(IntEnum):

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct
 
 from conclave.core.routing.mounts import Mount
+from conclave.core.state.clock import cautious_wall_ns
 from conclave.core.state.view import StateView
 from conclave.crypto.primitives import hash_text
 from conclave.formats.durations import NANOSECONDS
@@ -75,7 +76,7 @@ def note_client(view: StateView, mount: Mount, auth: Auth) -> None:
         return
     area.put(path, Activity(client, bool(auth.entity_id), namespace.shown_id, namespace.path, mount.path, mount.type))
     oldest = area.list(MONTHS)[0]
-    if oldest < month_name(month - config.retention_months):
+    if oldest < month_name(month_of(cautious_wall_ns(view)) - config.retention_months):
         area.directory.walk_delete(MONTHS + oldest, limit=DELETED_PER_RECORD)
 
 

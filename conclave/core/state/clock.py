@@ -27,23 +27,36 @@ MARK_NS: Final = 10 * 10**9
 """After this time without entries, the active node writes one that has only its time."""
 UNMARKED_NS_MAX: Final = MARK_NS + 2 * 10**9
 """How far the time may have got beyond the last entry before all nodes stopped."""
-_RECORD: Final = "clock"
+ACCEPTED: Final = "clock-accepted"
+"""The offset when an operator last declared the wall clocks right. A restore keeps it, like the cluster's time."""
+NOTIFIED: Final = "clock-notified"
+"""The offset when the engines' clock tasks were last scheduled."""
 
 
-class ClockRecord(Struct, array_like=True, frozen=True):
-    """Two stored values of the cluster's time minus the wall clock. New fields go last, with defaults."""
+class _Offset(Struct, array_like=True, frozen=True):
+    """The cluster's time minus the wall clock. New fields go last, with defaults."""
 
-    accepted_ns: int = 0  # when an operator last declared the wall clocks right
-    notified_ns: int = 0  # when the engines' clock tasks were last scheduled
+    ahead_ns: int = 0
 
-    @staticmethod
-    def load(view: StateView) -> "ClockRecord":
-        """Return the record of the cluster."""
-        return view.root.area(AREA_CLUSTER).get(_RECORD, ClockRecord) or ClockRecord()
 
-    def save(self, view: StateView) -> None:
-        """Store it."""
-        view.root.area(AREA_CLUSTER).put(_RECORD, self)
+def stored_offset_ns(view: StateView, name: str) -> int:
+    """Return the offset `ACCEPTED` or `NOTIFIED`."""
+    return (view.root.area(AREA_CLUSTER).get(name, _Offset) or _Offset()).ahead_ns
+
+
+def store_offset(view: StateView, name: str, ahead_ns: int) -> None:
+    """Replace the offset `ACCEPTED` or `NOTIFIED`."""
+    view.root.area(AREA_CLUSTER).put(name, _Offset(ahead_ns))
+
+
+def shift_ns(view: StateView) -> int:
+    """Return how far the cluster's time is ahead of the wall clock, beyond the accepted offset."""
+    return view.ahead_ns - stored_offset_ns(view, ACCEPTED)
+
+
+def cautious_wall_ns(view: StateView) -> int:
+    """Return the wall clock without a jump forward that no operator has accepted."""
+    return view.wall_ns + min(0, shift_ns(view))
 
 
 class ClusterClock:
@@ -75,6 +88,10 @@ class ClusterClock:
     def progress(self) -> Progress:
         """Return the time and its reliability, for the other members."""
         return Progress(self.now_ns(), self._is_settled, self._is_active)
+
+    def unsettle(self) -> None:
+        """Take the time from the members or the wall clock again, as after a start."""
+        self._is_settled = False
 
     def steer(self, expected_ns: int, guide: Sample | None, *, is_agreed: bool, is_active: bool) -> None:
         """Adjust the time.

@@ -50,6 +50,7 @@ class BatchKeys(Struct, array_like=True, frozen=True):
     keys: list[tuple[int, bytes]]  # with their terms, which repeat after imports from several sources
     imported_ns: int  # later tokens are rejected
     expires_ns: int
+    ahead_ns: int = 0  # the cluster's time minus the source's, at the import
 
 
 class BatchToken(Struct, frozen=True):
@@ -95,7 +96,7 @@ def open_batch(text: str, keys: BatchKeys) -> BatchToken | None:
     """Return the content of a batch token without its namespace's suffix; None unless Conclave accepts it."""
     try:
         plaintext = _decrypted(_decoded(text.partition(".")[2]), keys)
-        token = None if plaintext is None else _batch_token(_Message(plaintext))
+        token = None if plaintext is None else _batch_token(_Message(plaintext), keys.ahead_ns)
     except (ValueError, InvalidRequest):
         return None
     # A source that still runs must not issue tokens for this cluster, and no real batch token is a root token.
@@ -113,10 +114,10 @@ def _decrypted(value: bytes, keys: BatchKeys) -> bytes | None:
     return None
 
 
-def _batch_token(message: "_Message") -> BatchToken | None:
+def _batch_token(message: "_Message", ahead_ns: int) -> BatchToken | None:
     if message.number(18) != _BATCH_TYPE or not message.number(10):
         return None
-    path, meta, created_ns = message.text(5), message.text_map(6), message.number(9) * NANOSECONDS
+    path, meta, created_ns = message.text(5), message.text_map(6), message.number(9) * NANOSECONDS + ahead_ns
     namespace_id = "" if message.text(16) == ROOT else message.text(16)
     expires_ns, entity_id = created_ns + message.number(10), message.text(14)
     internal_meta = message.text_map(19)

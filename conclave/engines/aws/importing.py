@@ -94,7 +94,7 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record, current: 
         external_id=record.text("external_id"),
         user_id=record.text("id"),
         key=Key(current.text("access_key"), current.text("secret_key")),
-        due_ns=current.time_ns("expiration") or ctx.now_ns + period * NANOSECONDS,
+        due_ns=ctx.from_wall(current.time_ns("expiration")) or ctx.now_ns + period * NANOSECONDS,
     )
     static_roles.check_free(ctx, name, role)
     static_roles.save(ctx, name, role)

@@ -146,8 +146,8 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
     )
     role = changed_static_role(None, sent)
     planned_ns = account.time_ns("next_vault_rotation")
-    created_ns = planned_ns - role.period_seconds * NANOSECONDS if planned_ns and not role.schedule else ctx.now_ns
-    rotated_ns = account.time_ns("last_vault_rotation") or created_ns
+    created_ns = planned_ns - role.period_seconds * NANOSECONDS if planned_ns and not role.schedule else ctx.wall_ns
+    rotated_ns = ctx.from_wall(account.time_ns("last_vault_rotation") or created_ns)
     role = structs.replace(role, password=account.text("password"), rotated_ns=rotated_ns)
     ctx.storage.put(static_path(name), role)
     ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
@@ -165,6 +165,6 @@ def _resume_root_rotation(ctx: ImportContext, name: str, rotation: Record) -> No
 
 def _resume_rotation(ctx: ImportContext, name: str, rotation: Record) -> None:
     role = ctx.storage.get(static_path(name), StaticRole)
-    if role is not None and (password := pending_password(rotation, role.username, role.rotated_ns)):
+    if role is not None and (password := pending_password(rotation, role.username, ctx.to_wall(role.rotated_ns))):
         ctx.storage.put(static_path(name), structs.replace(role, next_password=password))
         ctx.schedule(STATIC_TASK + name, ctx.now_ns, target=role.db_name)

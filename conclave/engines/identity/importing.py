@@ -121,7 +121,7 @@ class IdentityImporter(Importer):
 def _identities(ctx: MountImport, changed: Any = None) -> Identities:
     """Return the store, as of the time of an object's last change."""
     return Identities(
-        ctx.view.area(AREA_IDENTITY), ctx.random, ctx.now_ns if changed is None else nanoseconds_of(changed)
+        ctx.view.area(AREA_IDENTITY), ctx.random, ctx.wall_ns if changed is None else nanoseconds_of(changed)
     )
 
 
@@ -351,7 +351,7 @@ def _key_of(ctx: ImportContext, name: str, record: Record) -> oidc.Key:
     ]  # an unused or old key lacks them
     retired = []
     for entry in map(Record, record.get("key_ring") or ()):
-        key_id, expires_ns = entry.text("key_id"), entry.time_ns("expire_at")
+        key_id, expires_ns = entry.text("key_id"), ctx.from_wall(entry.time_ns("expire_at"))
         public = ctx.source.record(f"oidc_tokens/public_keys/{key_id}")
         if public and expires_ns > ctx.now_ns and all(pair.jwk["kid"] != key_id for pair in pairs):
             retired.append(RetiredKey(dict(public.fields), expires_ns))
@@ -363,7 +363,7 @@ def _key_of(ctx: ImportContext, name: str, record: Record) -> oidc.Key:
         record.texts("allowed_client_ids"),
         pairs,
         retired[::-1],
-        rotated_ns=max(0, record.time_ns("next_rotation") - period_seconds * NANOSECONDS),
+        rotated_ns=max(0, ctx.from_wall(record.time_ns("next_rotation")) - period_seconds * NANOSECONDS),
     )
 
 

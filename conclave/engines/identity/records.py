@@ -257,7 +257,7 @@ def template_entity(ctx: RequestContext, entity: Entity) -> TemplateEntity:
 
 def group_aliases(ctx: RequestContext) -> GroupAliases:
     """Return the server's group aliases, within the request's transaction."""
-    return GroupAliases(ctx.view.area(AREA_IDENTITY), ctx.now_ns)
+    return GroupAliases(ctx.view.area(AREA_IDENTITY), ctx.wall_ns)
 
 
 def auth_mounts(ctx: RequestContext) -> Mapping[str, Mount]:

@@ -125,7 +125,7 @@ def _import_secret(ctx: ImportContext, old: Any, data_of: Callable[[int], bytes 
                 ctx.skip(f"data/{name}", f"version {number} is imported as destroyed: {error.reason}", error.remedy)
         versions[number] = Version(
             nanoseconds_of(version.created),
-            nanoseconds_of(version.deletion),
+            ctx.from_wall(nanoseconds_of(version.deletion)),
             is_destroyed,
             _number_of(version.created_by, authors),
             _number_of(version.deleted_by, authors),

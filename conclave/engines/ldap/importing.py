@@ -72,7 +72,7 @@ def _import_config(ctx: ImportContext, record: Record) -> None:
     config = replace(
         changed_config(Config(), convert_fields(WriteConfig, fields)),
         last_password=ldap.text("last_bind_password"),
-        rotated_ns=ldap.time_ns("last_bind_password_rotation"),
+        rotated_ns=ctx.from_wall(ldap.time_ns("last_bind_password_rotation")),
     )
     ctx.storage.put("config", config)
     note_root_schedule(ctx, "config", record)
@@ -93,7 +93,7 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
         password=stored.text("password"),
         last_password=stored.text("last_password"),
         period_seconds=period_seconds,
-        counted_ns=planned_ns - period_seconds * NANOSECONDS if planned_ns else rotated_ns or ctx.now_ns,
+        counted_ns=ctx.from_wall(planned_ns - period_seconds * NANOSECONDS if planned_ns else rotated_ns) or ctx.now_ns,
         rotated_ns=rotated_ns,
         password_policy=stored.text("password_policy") or record.text("password_policy"),
     )

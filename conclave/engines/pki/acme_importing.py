@@ -78,6 +78,7 @@ def _import_orders(ctx: ImportContext, account: Account) -> None:
         with ctx.item(f"{path}/orders/{order_id}"), _problems_reported("revoke its certificate by its key if needed"):
             if stored.text("cert-serial-number"):
                 order = _order(source, order_id, account.id, stored)
+                order.expires_ns = ctx.from_wall(order.expires_ns)
                 limits.count(ctx.storage, account, names=len(order.authorizations))
                 order.save(ctx.storage)
                 ctx.storage.put(SERIALS + order.serial, order.id.encode())

@@ -113,7 +113,7 @@ def _import_settings(ctx: ImportContext) -> None:
     if record := ctx.source.record("config/auto-tidy"):
         with ctx.item("config/auto-tidy", "", record):
             last_run = ctx.source.record("config/auto-tidy-last-run") or Record({})
-            tidy.resume(ctx, _auto_tidy(record), last_run.time_ns("LastRunTime") or ctx.now_ns)
+            tidy.resume(ctx, _auto_tidy(record), ctx.from_wall(last_run.time_ns("LastRunTime")) or ctx.now_ns)
 
 
 def _urls(record: Record) -> Urls:

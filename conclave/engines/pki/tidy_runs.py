@@ -150,6 +150,7 @@ def _advance(ctx: MountContext) -> Response:
     run = last_run(ctx.storage)
     if run is None or run.state is not State.RUNNING:
         return Response((False, ctx.now_ns, 0))
+    run.started_ns = min(run.started_ns, ctx.cautious_wall_ns)  # The clock may be ahead, or was at the start.
     progress = PHASES[run.phase](ctx, run)
     if progress is Progress.DONE:
         run.phase += 1
@@ -186,7 +187,7 @@ def _tidy_revocations(ctx: MountContext, run: Run) -> Progress:
         revocation = REVOCATIONS.get(ctx.storage, serial)
         assert revocation is not None, "a record and its index entry change together"
         store = CrlStore(ctx.storage, revocation.authority)
-        if store.state().cutoff < cutoff:
+        if not cutoff <= store.state().cutoff <= ctx.wall_ns // NANOSECONDS:
             crl.refresh(ctx, [revocation.authority], cutoff)
             return Progress.MORE
         published = store.published(FULL)

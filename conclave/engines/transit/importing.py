@@ -56,7 +56,9 @@ def _converted(ctx: ImportContext, name: str, policy: bytes) -> Key:
             "encryption with one of them gives another ciphertext",
             "rewrap their ciphertexts before you search for them",
         )
-    return structs.replace(key, name=name, last_vault_nonce_version=key.latest_version if key.is_convergent else 0)
+    versions = {n: structs.replace(each, created_ns=ctx.from_wall(each.created_ns)) for n, each in key.versions.items()}
+    nonce_version = key.latest_version if key.is_convergent else 0
+    return structs.replace(key, name=name, versions=versions, last_vault_nonce_version=nonce_version)
 
 
 def _store(ctx: ImportContext, key: Key) -> None:

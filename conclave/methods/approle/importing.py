@@ -68,16 +68,16 @@ def _import_secret_ids(ctx: ImportContext, name: str, role: Role, hashed_name: s
             accessor = record.text("secret_id_accessor")
             if ctx.source.get(f"accessor{suffix}/{_salted(ctx, accessor)}") is not None:
                 with ctx.item(f"role/{name}/secret-id-accessor/{accessor}", "approle_secret_ids", record):
-                    save_secret_id(ctx.storage, role, hashed, _secret_id(record))
+                    save_secret_id(ctx.storage, role, hashed, _secret_id(ctx, record))
 
 
-def _secret_id(record: Record) -> SecretId:
+def _secret_id(ctx: ImportContext, record: Record) -> SecretId:
     uses = (record.integer("secret_id_num_uses"), record.integer("SecretIDNumUses"))
     return SecretId(
         accessor=record.text("secret_id_accessor"),
         created_ns=record.time_ns("creation_time"),
         updated_ns=record.time_ns("last_updated_time"),
-        expires_ns=record.time_ns("expiration_time"),
+        expires_ns=ctx.from_wall(record.time_ns("expiration_time")),
         ttl_seconds=record.seconds("secret_id_ttl"),
         uses_left=min(filter(None, uses), default=0),
         metadata=record.text_map("metadata"),

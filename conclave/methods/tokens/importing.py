@@ -150,7 +150,7 @@ class _ServiceTokens:
             policies=token.policies or [],
             path=token.path,
             # A token must not be older than its parent, even if the source's clocks differed.
-            created_ns=max([_created_ns(token, lease), *(each.created_ns for each in ancestors)]),
+            created_ns=self._ctx.from_wall(max([_created_ns(token, lease), *(each.created_ns for each in ancestors)])),
             ttl_seconds=seconds_of(token.ttl),
             expires_ns=expires_ns,
             explicit_max_ttl_seconds=seconds_of(token.explicit_max_ttl),
@@ -162,7 +162,7 @@ class _ServiceTokens:
             meta=token.meta if login is None else dict(login.metadata) or token.meta,
             entity_id=qualified(token.entity_id.partition(".")[0], self._namespace_id) if token.entity_id else "",
             role=token.role,
-            renewed_ns=time_ns_of(lease.last_renewal_time) if lease else 0,
+            renewed_ns=self._ctx.from_wall(time_ns_of(lease.last_renewal_time)) if lease else 0,
             bound_cidrs=check_cidrs(token.bound_cidrs) if token.bound_cidrs else [],
             has_lease=lease is not None,
             evidence="" if login is None else login.evidence,
@@ -177,7 +177,7 @@ class _ServiceTokens:
         if token.num_uses < 0 or (lease and lease.revoke_error) or token.path.startswith(self._revoked_paths):
             return now_ns
         is_unlimited = token.policies == [ROOT] and not token.ttl
-        return (time_ns_of(lease.expire_time) if lease else 0) or (0 if is_unlimited else now_ns)
+        return (self._ctx.from_wall(time_ns_of(lease.expire_time)) if lease else 0) or (0 if is_unlimited else now_ns)
 
     def _ancestors(self, token: StoredToken) -> Iterator[_Parent]:
         """Yield the parent, its parent, and so on."""
@@ -266,10 +266,11 @@ def _keep_batch_keys(ctx: MountImport, seen_ttl_seconds: int) -> None:
     storage = ctx.view.area(AREA_TOKENS)
     if earlier := storage.get(BATCH_KEYS, BatchKeys):
         keys, expires_ns = keys.union(earlier.keys), max(expires_ns, earlier.expires_ns)
-    storage.put(BATCH_KEYS, BatchKeys(sorted(keys), ctx.now_ns, expires_ns))
+    storage.put(BATCH_KEYS, BatchKeys(sorted(keys), ctx.now_ns, expires_ns, ctx.ahead_ns))
     ctx.schedule(DROP_KEYS_TASK, expires_ns)
+    date = rfc3339(ctx.to_wall(expires_ns))[:10]
     ctx.run.report.notices.append(
-        f"The source's encryption keys are kept for its batch tokens until {rfc3339(expires_ns)[:10]}. To delete them "
+        f"The source's encryption keys are kept for its batch tokens until {date}. To delete them "
         f"and end those tokens at once, run `conclave delete {TOKEN_PATH}{BATCH_KEYS}`."
     )
 

@@ -156,6 +156,11 @@ class MountContext(Context, Protocol):
     """
 
     @property
+    def cautious_wall_ns(self) -> int:
+        """The wall clock without a jump forward, for deleting records by their dates."""
+        return self.wall_ns
+
+    @property
     def headers(self) -> Mapping[str, Sequence[str]]:
         """The request headers that the mount passes on (`passthrough_request_headers`), names in lower case."""
 

@@ -29,7 +29,7 @@ from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.core.importing.context import AuditRules, Import
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
-from conclave.core.state.clock import SLEWED_NS_MAX
+from conclave.core.state.clock import SLEWED_NS_MAX, shift_ns
 from conclave.core.state.router_cache import new_router
 from conclave.core.state.view import StateView
 from conclave.formats import import_stream
@@ -65,7 +65,7 @@ MALFORMED: Final = "the body is not a stream of `conclave operator import`; noth
 INCOMPLETE: Final = "the stream of the import is incomplete; nothing has changed"
 OTHER_VERSION: Final = "the command and the server have different versions; import with the server's program"
 NO_SPACE: Final = "there is no space on this node's disk for the import; nothing has changed"
-SHIFTED: Final = "this cluster has run with wrong clocks, which would falsify imported lifetimes; import into a new one"
+SHIFTED: Final = "wrong clocks would falsify imported lifetimes; correct them, then write to sys/clock/reset"
 FAILED: Final = "the import failed with an internal error, which the active node has logged; nothing has changed"
 
 
@@ -108,8 +108,6 @@ class ImportJob:
             InternalError: an importer has a bug; nothing has changed.
             Unavailable: a restore is in progress, or this node is no longer active; the message tells the outcome.
         """
-        if abs(self._vault.store.ahead_ns) > SLEWED_NS_MAX:
-            raise InvalidRequest(SHIFTED)
         unsubscribe = self._vault.subscribe(Event.STANDBY, self._interrupt)
         try:
             async with self._interruption:
@@ -165,7 +163,10 @@ class ImportJob:
         header = import_stream.decode_header(frame)
         if header.product not in {"vault", "openbao"} or len(header.cluster_id) > CLUSTER_ID_CHARACTERS_MAX:
             raise InvalidRequest(MALFORMED)
-        require_first_import(self._vault.view(self._vault.serving_keys(), self._vault.store.reading()))
+        view = self._vault.view(self._vault.serving_keys(), self._vault.store.reading())
+        require_first_import(view)
+        if abs(shift_ns(view)) > SLEWED_NS_MAX:
+            raise InvalidRequest(SHIFTED)
         self.progress = lambda: Progress("receiving", spool.record_count, max(spool.record_count, header.record_count))
         return header
 

@@ -33,18 +33,19 @@ def _record(namespace: NamespaceImport, lease: StoredLease, terms: Terms) -> Lea
             "revoke the lease before the snapshot, or remove the secret by hand",
         )
     token = _token(namespace.run, lease.client_token)
-    expires_ns = namespace.view.now_ns if lease.revoke_error else time_ns_of(lease.expire_time)
+    view = namespace.view
+    expires_ns = view.now_ns if lease.revoke_error else view.from_wall(time_ns_of(lease.expire_time))
     path, accessor = lease.path.removeprefix(mount.record.path), "" if token is None else token.accessor
     source = SourceLease(path, terms.internal_data or {}, lease.data or {}, expires_ns, accessor)
     imported = mount.importer.import_lease(mount, source)
     return LeaseRecord(
         id=lease.lease_id,
         kind=LeaseKind.SECRET,
-        issued_ns=time_ns_of(lease.issue_time),
+        issued_ns=view.from_wall(time_ns_of(lease.issue_time)),
         expires_ns=expires_ns,
         token=_holder(namespace.run, token),
         is_renewable=terms.renewable,
-        renewed_ns=time_ns_of(lease.last_renewal_time),
+        renewed_ns=view.from_wall(time_ns_of(lease.last_renewal_time)),
         ttl_seconds=seconds_of(terms.lease),
         max_ttl_seconds=seconds_of(terms.max_ttl),
         mount_uuid=mount.record.uuid,

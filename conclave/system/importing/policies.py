@@ -68,7 +68,7 @@ def import_policies(namespace: NamespaceImport, obstacles: Obstacles) -> None:
                     report.note(_path_of(namespace, name), text, "repeat the changes that you still need")
             store.put(policy)
         if store.read(name) is None:  # the report names it; without its denials, tokens could do more than before
-            store.put(StoredPolicy(name, _HEADING + _denial("*"), 1, namespace.view.now_ns))
+            store.put(StoredPolicy(name, _HEADING + _denial("*"), 1, namespace.view.wall_ns))
 
 
 def _path_of(namespace: NamespaceImport, name: str) -> str:
@@ -88,9 +88,8 @@ def _policy_of(namespace: NamespaceImport, name: str, record: Record) -> StoredP
         denied = "Conclave denies the requests of an entity whose value in a template has a slash or a wildcard"
         report.note(path, denied, "give such entities policies without templates")
     version = 1 if record.get("DataVersion") is None else record.integer("DataVersion")
-    modified_ns = record.time_ns("Modified") or namespace.view.now_ns
-    expires_ns = record.time_ns("Expiration")
-    expires_ns = expires_ns and min(max(expires_ns, 1), _LATEST_NS)
+    modified_ns = record.time_ns("Modified") or namespace.view.wall_ns
+    expires_ns = min(namespace.view.from_wall(record.time_ns("Expiration")), _LATEST_NS)
     return StoredPolicy(name, text, version, modified_ns, record.flag("CASRequired"), expires_ns)
 
 

@@ -1,9 +1,7 @@
 """sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/guides/operate/clocks.md."""
 
-from msgspec import structs
-
 from conclave.core.context.request_context import RequestContext
-from conclave.core.state.clock import ClockRecord
+from conclave.core.state.clock import ACCEPTED, shift_ns, store_offset
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Feature, Response, operation
@@ -25,7 +23,7 @@ class ClockOperations(Engine):
         peers = self.lifecycle.vault.membership.peers()
         return Response(
             {
-                "cluster_offset_seconds": round((ctx.ahead_ns - ClockRecord.load(ctx.view).accepted_ns) / NANOSECONDS),
+                "cluster_offset_seconds": round(shift_ns(ctx.view) / NANOSECONDS),
                 "member_offset_seconds": {peer.node_id: peer.clock_offset_seconds for peer in peers},
                 "time": rfc3339(ctx.wall_ns),
             }
@@ -38,5 +36,5 @@ class ClockOperations(Engine):
         ctx.require(Feature.TIME_RESET)
         if not self.lifecycle.vault.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
-        structs.replace(ClockRecord.load(ctx.view), accepted_ns=ctx.ahead_ns).save(ctx.view)
+        store_offset(ctx.view, ACCEPTED, ctx.ahead_ns)
         return Response()

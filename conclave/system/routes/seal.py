@@ -14,6 +14,7 @@ from conclave.sdk.fields.marks import ignored
 from conclave.sdk.hints import hints
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.redaction import redacted
+from conclave.system.timekeeper import mark_last_time
 
 
 class Initialize(Struct):
@@ -99,5 +100,6 @@ class SealOperations(Engine):
     async def seal(self, ctx: Context) -> Response:
         """Seal this node; leadership goes to another node first."""
         del ctx
+        await mark_last_time(self.lifecycle.vault)
         await self.lifecycle.seal()
         return Response()

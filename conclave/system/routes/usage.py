@@ -48,7 +48,7 @@ class UsageOperations(Engine):
             each.version: {
                 "build_date": "",
                 "previous_version": each.previous or None,
-                "timestamp_installed": rfc3339(each.installed_ns),
+                "timestamp_installed": rfc3339(ctx.to_wall(each.installed_ns)),
             }
             for each in found
         }

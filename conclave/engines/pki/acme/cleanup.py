@@ -98,7 +98,8 @@ def tidy(ctx: MountContext, progress: Progress, buffer_seconds: int, account_buf
     storage, directory = ctx.storage, _DIRECTORIES[progress.directory]
     assert isinstance(storage, Records), "engines get this type"
     names, progress.cursor = storage.directory.list_piece(directory, progress.cursor, limit=STEP_RECORDS_MAX)
-    before_ns = ctx.wall_ns - (buffer_seconds if directory == ORDERS else account_buffer_seconds) * NANOSECONDS
+    kept_seconds = buffer_seconds if directory == ORDERS else account_buffer_seconds
+    before_ns = ctx.cautious_wall_ns - kept_seconds * NANOSECONDS
     for path in (directory + name for name in names):
         if directory == ORDERS:
             _tidy_order(storage, path, before_ns, progress)

@@ -97,7 +97,7 @@ class RevocationOperations(Engine):
     def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         """Revoke the certificate of a lease, unless it has expired."""
         stored = find_certificate(ctx.storage, lease.read(LeasedCertificate).serial)
-        if stored is not None and stored.expires_at * NANOSECONDS > ctx.wall_ns:
+        if stored is not None and stored.expires_at * NANOSECONDS > ctx.cautious_wall_ns:
             revoke(ctx, stored.certificate)
 
 
@@ -121,7 +121,7 @@ def revoke(ctx: MountContext, certificate: Certificate) -> Revocation | None:
         raise InvalidRequest("unable to verify signature on presented cert from any present issuer in this mount")
     if earlier := earlier_revocation(ctx, serial, authority):
         return earlier
-    has_expired = expiry_of(certificate) * NANOSECONDS < ctx.wall_ns
+    has_expired = expiry_of(certificate) * NANOSECONDS < ctx.cautious_wall_ns
     if has_expired and not crl_settings_of(ctx.storage).allow_expired_cert_revocation:
         ctx.warn(f"certificate with serial {serial_text(serial)} already expired; refusing to add to CRL")
         return None

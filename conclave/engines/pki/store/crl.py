@@ -22,6 +22,7 @@ from conclave.engines.pki.store.crl_store import (
     FULL,
     PAGE_ENTRIES,
     SMALL_PAGES_MAX,
+    CrlState,
     CrlStore,
     Entries,
     Published,
@@ -47,13 +48,12 @@ class _Build:
         self._issuer = issuer
         self._key = private_key_of(ctx.storage, issuer.key_id)
         self._store = CrlStore(ctx.storage, issuer.authority)
-        self._state = state = self._store.state()
+        self._state = state = _state_of(ctx, self._store)
         self._base = self._store.published(FULL) if kind == DELTA else None
         self._validity = now, now + parse_seconds(settings.expiry)
         self._is_disabled = settings.disable
         start = state.start if self._base is None else self._base.selection.end
-        cutoff = state.cutoff if state.cutoff <= now else 0  # A tidy may have run while the clock was ahead.
-        self._selection = Selection(state.end if settings.disable else start, state.end, cutoff)
+        self._selection = Selection(state.end if settings.disable else start, state.end, state.cutoff)
         self._delta_urls: list[Extension] = []
         with suppress(InvalidRequest):  # a template without a value must not prevent a revocation
             self._delta_urls = delta_locations(locations_of(ctx.storage, issuer.id, issuer.settings))
@@ -111,6 +111,14 @@ class _Build:
         return Response()
 
 
+def _state_of(ctx: Context, store: CrlStore) -> CrlState:
+    """Return the state, without the cutoff of a tidy that has run while the clock was ahead."""
+    state = store.state()
+    if state.cutoff > ctx.wall_ns // NANOSECONDS:
+        state.start = state.cutoff = 0
+    return state
+
+
 def crl_extensions(issuer: Issuer, number: int, base: int) -> list[Extension]:
     """Return the extensions that every CRL has; `base` is the number of a delta CRL's full CRL, or negative."""
     listed = [issuer.key_identifier, extension(x509.CRLNumber(number))]
@@ -122,7 +130,7 @@ def refresh(ctx: MountContext, authorities: Iterable[str], cutoff: int = 0) -> N
     builds = 0
     for authority in dict.fromkeys(authorities):
         store = CrlStore(ctx.storage, authority)
-        state = store.state()
+        state = _state_of(ctx, store)
         state.revision += 1
         state.cutoff = max(state.cutoff, cutoff)
         store.save(state)

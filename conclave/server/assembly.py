@@ -56,7 +56,7 @@ from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes import WHOLE_SYSTEM, BasicSystem
 from conclave.system.seals import load_seals
-from conclave.system.timekeeper import Timekeeper
+from conclave.system.timekeeper import Timekeeper, mark_last_time
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
 
@@ -224,6 +224,7 @@ class Server:
     async def _stop_parts(self) -> None:
         if self.vault.is_active:  # If no other node takes over, this is the last chance to write.
             await _bounded("storing read times", self.system.reporting.flush(), STEP_DOWN_SECONDS_MAX)
+        await mark_last_time(self.vault)
         if self.vault.is_active:
             if self._pod_labels is not None:
                 self._pod_labels.freeze()

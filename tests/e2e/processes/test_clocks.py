@@ -208,3 +208,16 @@ def test_a_start_with_all_clocks_behind_revives_nothing_and_ends_with_their_corr
     site.check_times(token)
     site.restart({node: 0})  # New connections need certificates of the right time.
     site.wait_whole()
+
+
+def test_a_stop_that_begins_with_the_standbys_stores_the_time(site: Site) -> None:
+    site.start()
+    node = site.leader()
+    began = time.time()
+    batch = site.post(node, "auth/token/create", {"ttl": 9, "type": "batch", "policies": ["a"]})["auth"]["client_token"]
+    wait_until(lambda: node.request("GET", "auth/token/lookup-self", token=batch)[0] == 403, "it has expired")
+
+    assert [each.end(signal.SIGTERM) for each in sorted(site.nodes, key=lambda each: each is node)] == [0, 0, 0]
+    site.restart(dict.fromkeys(site.nodes, round(began - time.time())))
+
+    assert site.leader().request("GET", "auth/token/lookup-self", token=batch)[0] == 403

@@ -17,8 +17,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from cryptography.x509 import ocsp
 
+from conclave.core.leases.jobs import JobKind, Jobs
 from conclave.core.state.clock import ClusterClock
 from conclave.core.state.state_machine import result_of
+from conclave.engines.pki.tidy import AUTOMATIC_TASK
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
 from conclave.system.timekeeper import Timekeeper, mark_last_time
@@ -26,7 +28,7 @@ from tests.engines.identity.company import code_at, request_id
 from tests.support import certificates
 from tests.support.clocks import DECADE, HOUR, Machine, World, exchange
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault
-from tests.system.snapshot_files import restore, saved
+from tests.system.snapshot_files import come_true, restore, saved
 
 WRONG = pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR, -DECADE])
 
@@ -473,3 +475,20 @@ async def test_a_client_certificate_expires_by_the_wall_clock(wrong: int) -> Non
         assert isinstance(await node.fake.write("auth/cert/login", client_certificates=chain), Response)
         await node.wait(HOUR)
         assert isinstance(await node.fake.write("auth/cert/login", client_certificates=chain), InvalidRequest)
+
+
+@on_loop
+async def test_a_start_with_a_clock_that_is_far_ahead_postpones_an_automatic_tidy() -> None:
+    async with single() as node:
+        await node.fake.mount("pki/", "pki")
+        await node.fake.write("pki/config/auto-tidy", {"enabled": True, "tidy_revoked_certs": True})
+        uuid = data_of(await node.fake.read("sys/mounts/pki"))["uuid"]
+
+        await restart(node, 0, DECADE)
+
+        def is_planned() -> bool:
+            job = Jobs(node.fake.view()).find(JobKind.TASK, AUTOMATIC_TASK, uuid)
+            return job is not None and job.due_ns > node.fake.store.now_ns() + HOUR * 10**9
+
+        await come_true(is_planned)
+        assert data_of(await node.fake.read("pki/tidy-status"))["state"] == "Inactive"

@@ -42,6 +42,9 @@ _IGNORED_SECONDS: Final = {
 _Backoff: TypeAlias = Annotated[
     Seconds | None, ignored("the schedule is stored, so a start of the server causes no run")
 ]
+OVERDUE_NS_MAX: Final = 3 * 86_400 * NANOSECONDS
+"""The default safety buffer. A later run may follow a start with a clock that is ahead, and remove valid revocations."""
+_DUE: Final = "tidy/due"  # in decimal digits; a running task no longer knows its time
 _SETTINGS: Final = "config/auto-tidy"
 _NULL_BY_DEFAULT: Final = (
     "error",
@@ -133,10 +136,11 @@ class TidyOperations(Engine):
 
 
 def start_automatically(ctx: MountContext) -> None:
-    """Start a run unless one is in progress, and plan the next."""
+    """Start a run unless one is in progress or this one is long overdue, and plan the next."""
     settings = _settings(ctx)
     if settings.enabled:
-        start(ctx, settings, is_automatic=True)
+        if ctx.now_ns - int(ctx.storage.get(_DUE) or ctx.now_ns) <= OVERDUE_NS_MAX:
+            start(ctx, settings, is_automatic=True)
         _schedule(ctx, settings)
 
 
@@ -159,7 +163,9 @@ def _check_ignored_durations(ctx: Context, settings: AutoTidy) -> None:
 
 
 def _schedule(ctx: MountContext, settings: AutoTidy) -> None:
-    ctx.schedule(AUTOMATIC_TASK, ctx.now_ns + settings.interval_duration * NANOSECONDS)
+    due_ns = ctx.now_ns + settings.interval_duration * NANOSECONDS
+    ctx.storage.put(_DUE, b"%d" % due_ns)
+    ctx.schedule(AUTOMATIC_TASK, due_ns)
 
 
 def _settings(ctx: Context) -> AutoTidy:

@@ -30,7 +30,7 @@ class Broker:
             return 401, {"error": "not_authorised", "reason": "Login failed"}
         what, *names = asked.raw_path.removeprefix("/api/").split("/")
         if asked.method == "GET":
-            return 200, [{"name": name} for name in self.users]
+            return self._user(names[0]) if names else (200, [{"name": name} for name in self.users])
         if asked.method == "DELETE":
             return (204, None) if self.users.pop(names[0], None) else (404, {"error": "Object Not Found"})
         if what == "users":
@@ -40,6 +40,9 @@ class Broker:
             return 400, {"error": "bad_request", "reason": "vhost_or_user_not_found"}
         self.rights.setdefault(names[1], {})[what] = asked.body
         return 201, None
+
+    def _user(self, name: str) -> HttpResponse:
+        return (200, {"name": name}) if name in self.users else (404, {"error": "Object Not Found"})
 
 
 class World:
@@ -213,3 +216,34 @@ def test_a_lease_stays_while_the_address_does_not_lead_to_the_api(world):
 
     assert is_done(world.vault.write(revoke))
     assert not world.broker.users
+
+
+@pytest.mark.parametrize(("suffix", "cause"), [("", "already has the user"), ("/wrong", "looking up the user")])
+def test_an_existing_user_is_neither_replaced_nor_deleted(world, suffix, cause):
+    world.broker.users["fixed"] = {"password": "own"}
+    world.configure(username_template="fixed", connection_uri=world.server.address + suffix, verify_connection=False)
+
+    assert cause in rejection(world.vault.read("rabbitmq/creds/app"))
+
+    assert {asked.method for asked in world.server.asked} == {"GET"}
+
+
+def test_only_one_of_several_requests_gets_a_fixed_name(world):
+    world.configure(username_template="fixed")
+
+    async def at_once():
+        return await asyncio.gather(*(world.vault.fake.read("rabbitmq/creds/app") for _ in range(3)))
+
+    (served,) = [each for each in world.vault.run(at_once()) if isinstance(each, Response)]
+    assert world.broker.users["fixed"]["password"] == data_of(served)["password"]
+
+
+def test_an_earlier_lease_leaves_the_account_of_a_later_one(world):
+    world.configure(username_template="fixed")
+    earlier = world.credentials()[2]
+    world.broker.users.clear()
+    later = world.credentials()[2]
+
+    for lease, left in ((earlier, ["fixed"]), (later, [])):
+        assert is_done(world.vault.write("sys/leases/revoke", {"lease_id": lease, "sync": True}))
+        assert list(world.broker.users) == left

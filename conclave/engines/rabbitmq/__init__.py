@@ -3,6 +3,9 @@
 The engine works with the broker's management API (HTTP). An account gets the role's tags, and rights in virtual hosts and on
 topics. All leases of a mount have one lifetime, `config/lease`.
 
+A custom template may repeat names, and the broker replaces an existing user silently. So such a name must be free before its
+lease begins, and an earlier lease with that name does not delete the account of a later one (`Owner`).
+
 Source: Vault's page "RabbitMQ secrets engine (API)"; the broker's own API reference.
 """
 
@@ -23,13 +26,16 @@ from conclave.sdk import (
     NotFound,
     RequestError,
     Response,
+    Step,
     common,
     confidential,
     hints,
     operation,
 )
-from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address, rejected
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address, rejected
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
 from conclave.sdk.formats import Seconds
@@ -84,6 +90,17 @@ class Account(Struct, frozen=True, array_like=True):
     """The data of a lease."""
 
     name: str
+
+    @property
+    def owner_path(self) -> str:
+        return f"owner/{hash_text(self.name, 'rabbitmq-user')}"
+
+
+class Owner(Struct, frozen=True, array_like=True):
+    """The last lease that has created an account with some name."""
+
+    lease_id: str
+    created_ns: int
 
 
 @common("connection_uri", "username", "password", "verify_connection")
@@ -201,7 +218,7 @@ class RabbitMq(Engine):
 
     @operation("creds/{name}", read=True, writes=True)
     @hints(title="Generate credentials")
-    async def credentials(self, ctx: MountContext, name: str) -> Response:
+    async def credentials(self, ctx: MountContext, name: str) -> Step:
         """Create an account for a role; it is deleted when its lease expires or is revoked."""
         role = ctx.storage.get(f"role/{name}", Role)
         if role is None:
@@ -211,30 +228,37 @@ class RabbitMq(Engine):
         times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
         account = Account(_account_name(ctx, connection.username_template or NAME_TEMPLATE, name))
         password = ctx.password(connection.password_policy)
-        lease = await ctx.begin_lease(
-            account, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target="broker"
-        )
-        client = _client(ctx, connection)
-        user = quote(account.name, safe="")
-        await _put(client, f"/api/users/{user}", {"password": password, "tags": role.tags}, "creating the user failed")
-        for vhost, rights in role.vhosts.items():
-            path = f"/api/permissions/{quote(vhost, safe='')}/{user}"
-            await _put(client, path, rights, f"setting the rights in {vhost!r} failed")
-        for vhost, topics in role.vhost_topics.items():
-            for exchange, topic_rights in topics.items():
-                path = f"/api/topic-permissions/{quote(vhost, safe='')}/{user}"
-                value = {"exchange": exchange, "write": topic_rights.write, "read": topic_rights.read}
-                await _put(client, path, value, f"setting the topic rights in {vhost!r} failed")
-        return Response({"username": account.name, "password": password}, lease=lease)
+        async with locked(ctx, [account.name], "the user"):
+            if connection.username_template:
+                await _check_absent(_client(ctx, connection), account)
+            lease = await ctx.begin_lease(
+                account, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target="broker"
+            )
+            await _create(_client(ctx, connection), account, password, role)
+
+        def respond(step: MountContext) -> Response:
+            """This runs before the next holder of the lock, because nothing is awaited in between."""
+            if connection.username_template:
+                step.storage.put(account.owner_path, Owner(lease.lease_id, step.now_ns))
+            return Response({"username": account.name, "password": password}, lease=lease)
+
+        return respond
 
     @override
-    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
-        account, client = lease.read(Account), _client(ctx, _connection(ctx))
-        reply = await client.call("DELETE", f"/api/users/{quote(account.name, safe='')}")
-        if reply.status == 404:  # A wrong address or a proxy without its route responds so, too.
-            reply = await client.call("GET", "/api/users?page=1&page_size=1")
-        if not reply.is_success:
-            raise rejected(reply, "deleting the user failed")
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step:
+        account = lease.read(Account)
+        async with locked(ctx, [account.name], "the user"):
+            owner = ctx.storage.get(account.owner_path, Owner)
+            is_replaced = owner is not None and owner.lease_id != lease.id and owner.created_ns >= lease.issued_ns
+            if not is_replaced:
+                await _call_for_user(_client(ctx, _connection(ctx)), "DELETE", account, "deleting the user failed")
+
+        def release(step: MountContext) -> Response:
+            if (found := step.storage.get(account.owner_path, Owner)) and found.lease_id == lease.id:
+                step.storage.delete(account.owner_path)
+            return Response()
+
+        return release
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -273,6 +297,35 @@ async def _verify(connection: Connection) -> None:
         await client.aclose()
     if not reply.is_success:
         raise InvalidRequest(f"failed to validate the connection: {reply.status} {reply.reason}")
+
+
+async def _check_absent(client: HttpClient, account: Account) -> None:
+    reply = await _call_for_user(client, "GET", account, "looking up the user failed")
+    if reply.is_success and isinstance(reply.json(), dict):
+        raise InvalidRequest(f"the broker already has the user {account.name!r}; username_template must give new names")
+
+
+async def _call_for_user(client: HttpClient, method: str, account: Account, what: str) -> Reply:
+    """Return a success, or a 404 that means that there is no such user."""
+    reply = checked = await client.call(method, f"/api/users/{quote(account.name, safe='')}")
+    if reply.status == 404:  # A wrong address or a proxy without its route responds so, too.
+        checked = await client.call("GET", "/api/users?page=1&page_size=1")
+    if not checked.is_success:
+        raise rejected(checked, what)
+    return reply
+
+
+async def _create(client: HttpClient, account: Account, password: str, role: Role) -> None:
+    user = quote(account.name, safe="")
+    await _put(client, f"/api/users/{user}", {"password": password, "tags": role.tags}, "creating the user failed")
+    for vhost, rights in role.vhosts.items():
+        path = f"/api/permissions/{quote(vhost, safe='')}/{user}"
+        await _put(client, path, rights, f"setting the rights in {vhost!r} failed")
+    for vhost, topics in role.vhost_topics.items():
+        for exchange, topic_rights in topics.items():
+            path = f"/api/topic-permissions/{quote(vhost, safe='')}/{user}"
+            value = {"exchange": exchange, "write": topic_rights.write, "read": topic_rights.read}
+            await _put(client, path, value, f"setting the topic rights in {vhost!r} failed")
 
 
 async def _put(client: HttpClient, path: str, value: Any, what: str) -> None:

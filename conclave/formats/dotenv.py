@@ -26,6 +26,11 @@ _NOT_IN_SINGLE_QUOTES: Final = re.compile(r"'|\\(?:\\|\Z)")
 _NOT_IN_DOUBLE_QUOTES: Final = re.compile(r"[$`]")
 """Shells expand these there, and python-dotenv would keep a backslash in front of them."""
 _NOT_IN_FILES: Final = re.compile("[\0\r]|\n\ufeff")
+_SHELL_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_EVALUATED_KEY: Final = re.compile(
+    r"BASH_ENV|BASHPID|HISTCMD|MAILCHECK|MAILPATH|OPTIND|PROMPT_COMMAND|PS[0-4]|S?RANDOM|SECONDS"
+)
+"""Bash evaluates these variables, as arithmetic or later, and runs the commands in them despite any quotes."""
 
 
 def parse_dotenv(text: str, source: str) -> dict[str, str]:
@@ -80,10 +85,15 @@ def format_dotenv(variables: Mapping[str, str]) -> str:
     Raises:
         ValueError: a key cannot be the name of a variable, or no quoting of a value means the same to both.
     """
-    for key in variables:
-        if not _KEY.fullmatch(key):
+    for key, value in variables.items():
+        if not _KEY.fullmatch(key) or (_EVALUATED_KEY.fullmatch(key) and not value.isdecimal()):
             raise ValueError(f'a .env file cannot have the key "{key}"')
-    return "".join(f"{key}={_quoted(key, value)}\n" for key, value in variables.items())
+    return "".join(_line(key, value) for key, value in variables.items())
+
+
+def _line(key: str, value: str) -> str:
+    """A shell would run a line such as `bin/a='b'` as a command. After `export`, it only rejects the name."""
+    return f"{'' if _SHELL_NAME.fullmatch(key) else 'export '}{key}={_quoted(key, value)}\n"
 
 
 def _quoted(key: str, value: str) -> str:

@@ -105,3 +105,17 @@ def test_a_value_that_readers_would_disagree_on_is_refused_by_its_key(value):
         format_dotenv({"A": value})
 
     assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize("key", ["OPTIND", "RANDOM", "SRANDOM", "HISTCMD", "PS4", "bin/a", "a.b", "1a", "é"])
+def test_no_key_makes_a_shell_run_a_command(key, tmp_path):
+    value = "a[$(echo >ran)]"
+    program = tmp_path / f"{key}={value}"
+    program.parent.mkdir(exist_ok=True)
+    program.write_text("echo >ran")
+    program.chmod(0o700)
+
+    script = format_dotenv(writable({key: value})) + "true"
+    subprocess.run(["/bin/bash", "-xc", script], cwd=tmp_path, env={"PATH": "."}, capture_output=True, check=True)
+
+    assert not (tmp_path / "ran").exists()

@@ -180,7 +180,7 @@ class AppRole(Engine):
     def login_alias(self, ctx: Context, path: str) -> str:
         if path != "login" or len(ctx.request.body) > FIELDS_BYTES_MAX:  # such a login is rejected
             return ""
-        return clean_value(str(ctx.request.parameters().get("role_id", "")))[:ID_CHARACTERS_MAX]
+        return clean_value(decode_fields(Credentials, ctx.request)[0].role_id)[:ID_CHARACTERS_MAX]
 
     @override
     def login_role(self, ctx: Context, path: str) -> str:

@@ -261,3 +261,14 @@ def test_failures_at_one_mount_do_not_unlock_the_users_of_another(monkeypatch: p
             flooded.fail(str(number))
 
         assert quiet.is_locked("ann")
+
+
+@pytest.mark.parametrize("spelling", [1, True, " 1\n"])
+def test_a_role_id_is_locked_in_every_spelling_that_a_login_accepts(spelling):
+    with client() as vault:
+        method = Method(vault, "approle")
+        method.add("1")
+
+        method.fail("1")
+
+        assert vault.run(method.login(spelling, "1-0")) is PermissionDenied

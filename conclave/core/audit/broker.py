@@ -410,10 +410,11 @@ def open_device(
         if not path:
             raise InvalidRequest("file_path is required")
         open_file = partial(FileDevice, path, mode=file_mode(options), prefix=prefix, forbidden=forbidden)
-        is_strict = bool(options.get("write_timeout"))
-        return (
-            open_file() if path == DISCARD else ThreadedFile(open_file, write_seconds_max(options), is_strict=is_strict)
-        )
+        try:
+            seconds_max, is_strict = write_seconds_max(options), bool(options.get("write_timeout"))
+        except InvalidRequest:  # Early releases stored any value, and files ignored it.
+            seconds_max, is_strict = write_seconds_max({}), False
+        return open_file() if path == DISCARD else ThreadedFile(open_file, seconds_max, is_strict=is_strict)
     if kind == "socket":
         address = options.get("address", "")
         if not address:

@@ -223,6 +223,14 @@ def check_file(name: str, prefix: bytes, forbidden: Sequence[Path]) -> None:
         os.close(descriptor)
 
 
+def is_special_file(name: str) -> bool:
+    """Tell whether a device with this path needs `Feature.AUDIT_SPECIAL_FILES`."""
+    try:
+        return name in {"/dev/stdout", "/dev/stderr"} or Path(name).is_fifo()
+    except OSError:  # Opening it reports the reason.
+        return False
+
+
 def _file_system(descriptor: int) -> bytes:
     """Return the type of a file's file system; empty if it is unknown. Source: proc(5)."""
     with contextlib.suppress(OSError, IndexError):

@@ -11,8 +11,9 @@ from msgspec import Meta, Struct, structs
 
 from conclave.core.audit import broker
 from conclave.core.audit.broker import AuditDevice, AuditTable
+from conclave.core.audit.file_device import is_special_file
 from conclave.core.audit.hashing import hasher
-from conclave.core.audit.options import check_options, is_jsonx
+from conclave.core.audit.options import check_options, destination, is_jsonx
 from conclave.core.audit.records import Subject
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.state.view import AREA_AUDIT
@@ -105,6 +106,8 @@ class AuditOperations(Engine):
         ignored = check_options(device.type, device.options)
         if is_jsonx(device.options):  # an older node would write JSON
             ctx.require(Feature.VAULT_FIELDS)
+        if device.type == "file" and await asyncio.to_thread(is_special_file, destination("file", device.options)):
+            ctx.require(Feature.AUDIT_SPECIAL_FILES)  # An older node would reject every request.
         run = None
         if device.is_chained:
             ctx.require(Feature.AUDIT_CHAIN)

@@ -18,6 +18,7 @@ from conclave.core.audit.records import Subject
 from conclave.core.audit.syslog_device import SyslogDevice
 from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import InternalError
+from tests.clients import client, rejection
 from tests.support.fakes import Clock, on_loop
 
 
@@ -179,3 +180,23 @@ async def test_a_syslog_daemon_fails_if_it_pauses_or_ends_but_not_for_a_burst(tm
             await node.reaches(meanwhile=lambda: drain(daemon.fileno(), bytearray()))
             daemon.close()
             await node.reaches("audit")
+
+
+@pytest.mark.parametrize("text", ["0", "soon"])
+@on_loop
+async def test_a_stored_file_device_with_an_invalid_time_limit_still_records(tmp_path, text):
+    with Node("file", {"file_path": f"{tmp_path}/log", "write_timeout": text}) as node:
+        node.broker.request(subject())
+
+    assert "secret/a" in (tmp_path / "log").read_text()
+
+
+@pytest.mark.parametrize("name", ["/dev/stdout", "/dev/stderr", "fifo"])
+def test_a_file_that_an_older_member_cannot_open_is_not_enabled(tmp_path, name):
+    os.mkfifo(tmp_path / "fifo")
+    with client() as vault:
+        vault.add_member(5)
+
+        outcome = vault.write("sys/audit/a", {"type": "file", "options": {"file_path": str(tmp_path / name)}})
+
+    assert "or a FIFO" in rejection(outcome)

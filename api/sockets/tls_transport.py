@@ -8,6 +8,7 @@ Source: RFC 8446, section 6.1 (closure).
 """
 
 import asyncio
+import math
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,7 +20,7 @@ from typing_extensions import override
 PIECE_BYTES: Final = 8 * 1024
 """The size that each of a connection's two buffers reaches."""
 CLOSING_SECONDS_MAX: Final = 30.0
-"""How long a client has to close its side. Closing first could cause a reset that cuts the last response off."""
+"""How long a client has to read more, or to close. Closing first could cause a reset that cuts the last response off."""
 _RECORD_BYTES_MAX: Final = 16 * 1024
 
 
@@ -85,6 +86,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._protocol.eof_received()
             self.close()
             self._plain.close()
+
+    @override
+    def eof_received(self) -> None:
+        if self._is_established:
+            self._protocol.eof_received()
 
     @override
     def pause_writing(self) -> None:
@@ -165,11 +171,17 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def close(self) -> None:
         if self.is_closing():
             return
-        self._closing = asyncio.get_running_loop().call_later(CLOSING_SECONDS_MAX, self._plain.abort)
+        self._abort_if_stalled(math.inf)
         self._plain.resume_reading()
         with suppress(ssl.SSLError):  # It reports that the client's `close_notify` is missing.
             self._session.unwrap()
         self._flush()
+
+    def _abort_if_stalled(self, unsent_before: float) -> None:
+        if (unsent := self._plain.get_write_buffer_size()) < unsent_before:
+            self._closing = asyncio.get_running_loop().call_later(CLOSING_SECONDS_MAX, self._abort_if_stalled, unsent)
+        else:
+            self.abort()
 
     @override
     def abort(self) -> None:

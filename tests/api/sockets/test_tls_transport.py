@@ -1,0 +1,48 @@
+"""The end of a TLS connection, in memory."""
+
+import asyncio
+import ssl
+from contextlib import suppress
+from unittest.mock import Mock
+
+from conclave.api.sockets import tls_transport
+from tests.api.conftest import Served
+from tests.api.sockets.test_client_certificates import caller, listener
+from tests.support.fakes import on_loop
+
+
+def connected(directory, protocol):
+    to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = caller(directory).wrap_bio(to_client, to_server, server_hostname="127.0.0.1")
+    plain = Mock(asyncio.Transport, write=to_client.write, is_closing=lambda: False)
+    server = tls_transport.TlsTransport(listener(), protocol, lambda step: step())
+    server.connection_made(plain)
+    while not server.handshake.done():
+        with suppress(ssl.SSLWantReadError):
+            client.do_handshake()
+        server.data_received(to_server.read())
+    return client, server, plain
+
+
+@on_loop
+async def test_a_batched_response_reaches_a_client_that_has_closed_its_half(tmp_path):
+    protocol = Mock(asyncio.Protocol)
+    client, server, _ = connected(tmp_path, protocol)
+    protocol.eof_received = lambda: server.write(b"response")
+
+    server.eof_received()
+
+    assert client.read() == b"response"
+
+
+@on_loop
+async def test_closing_waits_as_long_as_the_client_reads(tmp_path, monkeypatch):
+    monkeypatch.setattr(tls_transport, "CLOSING_SECONDS_MAX", 0)
+    _, server, plain = connected(tmp_path, asyncio.Protocol())
+    unsent = [100, 100, 200, 300]
+    plain.get_write_buffer_size = unsent.pop
+
+    server.close()
+    await Served.until(lambda: plain.abort.called)
+
+    assert not unsent

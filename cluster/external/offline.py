@@ -15,6 +15,8 @@ from conclave.cluster.replica import StateMachine
 from conclave.storage.state.store import StateStore
 
 RUNNING: Final = "its nodes are still running; stop all of them first"
+RENEWED_SECONDS_MAX: Final = 13.0
+"""An idle leader changes even a renewable head within this time, whatever its timers: it writes the cluster's time."""
 
 
 class Unusable(ClusterError):
@@ -43,7 +45,8 @@ class OfflineStore:
         registrations = await self._stored.registrations()
         if not registrations and not head.leader:
             return
-        end = clock() + timing.registration_seconds + timing.round_seconds + timing.silence_seconds
+        seconds = timing.registration_seconds + timing.round_seconds + timing.silence_seconds
+        end = clock() + max(seconds, RENEWED_SECONDS_MAX if head.is_renewable else 0.0)
         while clock() < end:
             await asyncio.sleep(timing.poll_seconds)
             await self.require_unchanged(head)

@@ -39,7 +39,7 @@ class Election:
             self._head, self._seen_at = head, now
 
     def leader_heard(self, now: float) -> None:
-        """Note that the leader has reported a write, which may be a renewal."""
+        """Note a sign of life of the leader, such as its report of a renewal."""
         self._alive_at = now
 
     def forget(self) -> None:

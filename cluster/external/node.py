@@ -212,8 +212,11 @@ class ExternalNode(ClusterNode):
     def _has_fitter_peer(self) -> bool:
         if self.clocks.rejects_majority:  # They listen, so they were unsealed, but this node cannot hear them.
             return True
-        own = rank_of(self._announcer.current)
-        return own.severity is not Severity.WARNING and any(rank < own for rank in self._roster.successor_ranks())
+        # A fault of the store does not count: a claim succeeds only if it is over.
+        conditions = tuple(each for each in self.health.conditions if each.name != Check.STORE.label)
+        own = rank_of(structs.replace(self._announcer.current, conditions=conditions))
+        others = self._roster.successor_ranks(self._links.reaches)
+        return own.severity is not Severity.WARNING and any(rank < own for rank in others)
 
     async def _keep_roster(self) -> None:
         head = self._replica.head
@@ -399,7 +402,7 @@ class ExternalNode(ClusterNode):
 
     @override
     async def step_down(self) -> None:
-        has_successor = any(not rank.has_failed for rank in self._roster.successor_ranks())
+        has_successor = any(not rank.has_failed for rank in self._roster.successor_ranks(self._links.reaches))
         await self._replica.step_down(self._timing.round_seconds if has_successor else 0.0)
 
     @override

@@ -248,8 +248,8 @@ class StoreReplica:
             self._leadership.show_presence()  # This write fails, and ends the term.
             return
         self._heard_at = self._clock()
+        self._election.leader_heard(self._heard_at)  # also of a renewal that a challenge has overtaken
         if head.serial >= known.serial:
-            self._election.leader_heard(self._heard_at)
             self._follow(head)
         self._cache.offer(head, batch)
         self._rounds.retry(at_once=False)  # A new leader ignores requests until it has caught up.
@@ -261,6 +261,8 @@ class StoreReplica:
         if self._leadership is not None:
             self._leadership.show_presence()
         elif peer == self.leader:
+            if not self._heard_at:  # It could not hear of any renewal so far.
+                self._election.leader_heard(self._clock())
             self._rounds.retry(at_once=True)
 
     def peer_lost(self, peer: int) -> None:

@@ -111,12 +111,12 @@ class Roster:
         known = self._known.get(raft_id)
         return known is not None and self._clock() - known.heard_at < self._timing.silence_seconds
 
-    def successor_ranks(self) -> list[Rank]:
-        """Return the ranks of the other nodes that could lead: they are unsealed, and were just heard."""
+    def successor_ranks(self, reaches: Callable[[int], bool]) -> list[Rank]:
+        """Return the ranks of the other nodes that could lead: they are unsealed, and connected."""
         return [
             rank_of(known.announce)
             for raft_id, known in self._known.items()
-            if raft_id != self._raft_id and self.hears(raft_id) and known.announce.is_sealed is False
+            if raft_id != self._raft_id and reaches(raft_id) and known.announce.is_sealed is False
         ]
 
     def awaits_clocks(self) -> bool:

@@ -211,6 +211,23 @@ def test_an_unhealthy_leader_hands_over_to_the_healthy_member_and_can_lead_again
     with_trio(story)
 
 
+def test_an_unhealthy_member_leaves_elections_to_healthy_ones(with_trio):
+    async def story(setup, members):
+        first = await commit(members, [b"one"])
+        unhealthy, healthy = (member for member in members if member is not first)
+        unhealthy.node.health.report(Check.AUDIT, "full")
+        await all_know(members, 1)
+        await until(lambda: all(member.machine.datas == [b"one"] for member in members))
+        unhealthy.machine.standings.clear()
+
+        setup.isolate(first)
+        await commit([healthy], [b"two"])
+
+        assert NodeState.LEADER not in [node_state for node_state, _ in unhealthy.machine.standings]
+
+    with_trio(story)
+
+
 def test_members_with_the_same_condition_keep_serving_and_replace_a_lost_leader(with_trio):
     async def story(setup, members):
         for member in members:

@@ -21,7 +21,8 @@ def announce(node_id: str, *, is_sealed: bool | None = False, address: str = "",
     return Announce(node_id, address, f"http://{node_id}", "0.1.0", node_id, is_sealed, 0, 90, 3, is_corrupt=is_corrupt)
 
 
-SEALED, CORRUPT = rank_of(announce("n", is_sealed=True)), rank_of(announce("n", is_corrupt=True))
+SEALED = rank_of(structs.replace(announce("n", is_sealed=True), protocol=PROTOCOL))
+CORRUPT = rank_of(announce("n", is_corrupt=True))
 
 
 def roster() -> Roster:

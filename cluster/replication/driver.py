@@ -39,7 +39,6 @@ from conclave.cluster.raft import (
     BecameLeader,
     ConfChangeV2,
     CorruptLog,
-    Event,
     Message,
     MessageKind,
     ProposalDropped,
@@ -169,24 +168,24 @@ class Driver:
         self._jobs = AppendJobs(writer, snapshot_offered=self._snapshot_offered, durable=self._durable)
         for index, size in newest_sizes(log, entries_max=TRAILING_ENTRIES, bytes_max=TRAILING_BYTES):
             self._jobs.retained.appended(index, (size,))
-        self.applied = self._applied = AppliedLog(raft_id, machine, self._change_applied, health.message(Check.STATE))
+        self.applied = AppliedLog(raft_id, machine, self._change_applied, health.message(Check.STATE))
         self._begin()
 
     def _begin(self) -> None:
         """Build the core from the durable state."""
-        self._applied.begin(self._log)
+        self.applied.begin(self._log)
         self._jobs.begin()
         self._outbox.forget_notices()
         self._inbox: list[Message] = []
         self._snapshot_source = NO_NODE
-        storage = DurableLog(self._log, self.record.conf_state, self._applied.log_index, self._snapshot)
-        self._raft = Raft(core_settings(self._raft_id, self._applied.index), storage, self._random)
-        self._applied.attach(self._raft)
+        storage = DurableLog(self._log, self.record.conf_state, self.applied.log_index, self._snapshot)
+        self._raft = Raft(core_settings(self._raft_id, self.applied.index), storage, self._random)
+        self.applied.attach(self._raft)
         self._proposals = Proposals(self._raft, self._clock)
 
     def _snapshot(self) -> Snapshot:
         # A state without the newest member is of no use: while it was on offer, no newer one would be opened.
-        snapshot = self._take_snapshot(max(self._log.first_index - 1, self._applied.last_addition))
+        snapshot = self._take_snapshot(max(self._log.first_index - 1, self.applied.last_addition))
         state = snapshot.meta.conf_state
         known = {*state.voters, *state.learners, *state.voters_outgoing}
         if not known.issuperset(self._raft.tracker.members):
@@ -233,17 +232,17 @@ class Driver:
     @property
     def applied_index(self) -> int:
         """The last entry that the state machine has accepted."""
-        return self._applied.index
+        return self.applied.index
 
     @property
     def last_applied(self) -> LogPosition:
         """The position of that entry."""
-        return LogPosition(self._applied.term, self._applied.index)
+        return LogPosition(self.applied.term, self.applied.index)
 
     @property
     def record(self) -> MembershipRecord:
         """The members of the cluster, as of the last applied entry."""
-        return self._applied.record
+        return self.applied.record
 
     @property
     def last_entry(self) -> LogPosition:
@@ -285,7 +284,7 @@ class Driver:
 
     def has_read_lease(self) -> bool:
         """Tell whether this node's applied state is the newest that anyone has seen; see `Replica.has_read_lease`."""
-        return self._applied.index >= self._revealed_index and self._is_sole_leader()
+        return self.applied.index >= self._revealed_index and self._is_sole_leader()
 
     def _is_sole_leader(self) -> bool:
         """Tell whether no other node can lead at this moment, so that this node knows every committed entry."""
@@ -319,7 +318,7 @@ class Driver:
         """Queue an entry for the open batch; see `Replica.propose`."""
         if self.node_state is not NodeState.LEADER:
             raise NotLeader("this node does not lead")
-        position = self._proposals.add(data, self._applied.index)
+        position = self._proposals.add(data, self.applied.index)
         if not self._is_batch_open:
             self._is_batch_open = True
             self._loop.call_soon(self._watch_batch)
@@ -352,18 +351,18 @@ class Driver:
     @property
     def may_change(self) -> bool:
         """Whether a membership change may be proposed: none is in progress."""
-        return self._raft.pending_conf_index <= self._applied.index
+        return self._raft.pending_conf_index <= self.applied.index
 
     def has_changed(self, position: LogPosition) -> bool:
         """Tell whether the membership change proposed at a log position has been applied."""
-        return position == self._applied.last_change
+        return position == self.applied.last_change
 
     # -- reading --
 
     async def read_barrier(self) -> int:
         """Wait until the state includes every acknowledged write; see `Replica.read_barrier`."""
         if self.has_read_lease():
-            return self._applied.index
+            return self.applied.index
         if self.is_halted:
             raise NoQuorum("this node takes no part in the cluster")
         index, deadline = self._raft.log.committed, self._clock() + READ_SECONDS_MAX
@@ -371,9 +370,9 @@ class Driver:
             response = self._rounds.join(deadline)
             self._rounds.advance()
             index = await response
-        if not await self.watch.until(lambda: self._applied.index >= index, timeout_seconds=deadline - self._clock()):
+        if not await self.watch.until(lambda: self.applied.index >= index, timeout_seconds=deadline - self._clock()):
             raise NoQuorum("this node has not applied the committed entries in time")
-        return self._applied.index
+        return self.applied.index
 
     def _request_read_index(self, context: int) -> None:
         raft = self._raft
@@ -537,7 +536,10 @@ class Driver:
 
     def _perform(self, ready: Ready) -> None:
         for event in ready.events:
-            self._log_event(event)
+            if isinstance(event, BecameLeader):
+                log.info("leads", extra={"raft_term": event.term})
+            elif isinstance(event, BecameFollower) and event.leader != NO_NODE:
+                log.debug("follows", extra={"raft_term": event.term, "leader": event.leader})
         if ready.soft is not None:
             self._soft_changed(ready.soft)
         raft = self._raft
@@ -564,13 +566,6 @@ class Driver:
         if soft.leader != NO_NODE:
             self._rounds.retry(at_once=True)
 
-    @staticmethod
-    def _log_event(event: Event) -> None:
-        if isinstance(event, BecameLeader):
-            log.info("leads", extra={"raft_term": event.term})
-        elif isinstance(event, BecameFollower) and event.leader != NO_NODE:
-            log.debug("follows", extra={"raft_term": event.term, "leader": event.leader})
-
     # -- durable writes --
 
     def _durable(self, responses: Sequence[Message]) -> None:
@@ -589,7 +584,7 @@ class Driver:
     def snapshot_installed(self) -> None:
         """Continue after a snapshot has replaced log and state."""
         assert self._jobs.is_installing, "no snapshot was being installed"
-        self._applied.reload()
+        self.applied.reload()
         self._observer.membership_changed(self.record)
         self._jobs.resume()
 
@@ -607,7 +602,7 @@ class Driver:
 
     def _apply(self, job: ApplyJob) -> None:
         self._reveal_commit()  # applying an entry sends its response
-        self._applied.apply(self._raft, job.entries)
+        self.applied.apply(self._raft, job.entries)
         if not self._is_stable():  # the indexes of proposals are fixed, so they come before the core's own entries
             self._proposals.flush()
         for response in job.responses:
@@ -632,8 +627,8 @@ class Driver:
         if (
             self.node_state is NodeState.FOLLOWER
             and may_lead
-            and self._applied.term == raft.term
-            and self._applied.index == raft.last_index
+            and self.applied.term == raft.term
+            and self.applied.index == raft.last_index
         ):
             self._change_node_state(NodeState.LEADER)
 
@@ -658,16 +653,18 @@ class Driver:
             self.fault = ""
 
     def disk_failed(self, text: str, is_final: bool) -> None:
-        """Handle a report of the writer: disk full, space available again (no text), or failed for good."""
+        """Handle a report of the writer: no space or file descriptor, the end of that (no text), or a failed disk."""
         if is_final:
             log.critical("the disk failed", extra={"reason": text})
             self.halt(text)
         elif text:
-            log.error("the disk is full", extra={"reason": text})
+            log.error(
+                "cannot open a file of the log" if "open files" in text else "the disk is full", extra={"reason": text}
+            )
             self.fault = text
             self.resign()
         else:
-            log.info("the disk has space again")
+            log.info("the log can be written again")
             self.fault = ""
             self.schedule()
 

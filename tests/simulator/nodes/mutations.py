@@ -63,7 +63,7 @@ def read_barrier_without_a_round() -> AbstractContextManager[None]:
     """A node that is asked to read takes what it has for the newest."""
 
     async def at_once(self: Any) -> int:
-        return int(self._applied.index)
+        return int(self.applied.index)
 
     return replaced(Driver, "read_barrier", at_once)
 
@@ -75,7 +75,7 @@ def read_before_it_is_applied() -> AbstractContextManager[None]:
         response = self._rounds.join()
         self._rounds.advance()
         await response
-        return int(self._applied.index)
+        return int(self.applied.index)
 
     return replaced(Driver, "read_barrier", impatient)
 

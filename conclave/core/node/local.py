@@ -17,7 +17,7 @@ from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Match, Request, Response
 from conclave.sdk.errors import PermissionDenied, RequestError, Unavailable
 
-CUT_OFF: Final = "this node cannot reach a majority of the cluster, and can only be sealed until it does"
+CUT_OFF: Final = "this node cannot reach a majority of the cluster, which this operation needs"
 SUBSCRIPTIONS: Final = "sys/events/subscribe/"
 NOT_WITH_A_USE_LIMIT: Final = (
     "an operation on one node needs a token without a use limit, because only the leader counts uses"
@@ -49,7 +49,7 @@ class LocalOperations:
     async def _serve_latest(self, plan: Plan, request: Request, audit: RequestAudit) -> Response:
         """Serve an operation on the latest state.
 
-        A node without a quorum uses its last known state, only for sealing: the client's token may have been revoked since.
+        A node without a quorum uses its last known state, only for sealing and metrics: the token may have been revoked.
         """
         node = self._node
         try:

@@ -13,7 +13,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from conclave.config.reader import load
 from conclave.server.dev_certificates import _usage
+from conclave.server.diagnose.results import Status
+from conclave.server.diagnose.running_node import conditions
 from tests.e2e.processes.nodes import WAIT_SECONDS_MAX, Node, ask, wait_until
 
 
@@ -191,3 +194,20 @@ def test_a_node_joins_by_a_name_that_the_certificate_does_not_have(tmp_path: Pat
     assert rejected[0] == 500
     assert "is not valid for this name" in rejected[1]["errors"][0]
     assert joined == (200, {"joined": True})
+
+
+def test_diagnose_shows_the_conditions_of_a_running_node(tmp_path: Path) -> None:
+    node = TlsNode(tmp_path, "a", Authority(tmp_path))
+    node.state.mkdir(parents=True)
+    (node.state / "DAMAGED").write_text("a bit has changed")
+    config = load([node.config], {}).config
+    assert [each.status for each in conditions(config, "check")] == [Status.SKIPPED]
+    try:
+        node.start()
+
+        (result,) = conditions(config, "check")
+    finally:
+        node.end()
+
+    assert result.status is Status.FAIL
+    assert result.message.startswith("state: the state is corrupt: a bit has changed")

@@ -117,7 +117,7 @@ class Components(Observer):
         self._seed = decode_record(identity.seed)
         self.roster = Roster(identity.raft_id, rules)
         self.sender = SnapshotSender(
-            state, run_in_thread, self._clock, runtime.random_bytes, lambda: is_in_doubt(health.conditions), machine
+            state, machine, run_in_thread, self._clock, runtime.random_bytes, lambda: is_in_doubt(health.conditions)
         )
         self.receiver = SnapshotReceiver(state, self._request_chunk, run_in_thread)
         source = random.Random(runtime.random_bytes(16))

@@ -119,21 +119,21 @@ class SnapshotSender:
 
     Args:
         state: where snapshots are read.
+        machine: checks the records, so that damage is not passed on.
         run_in_thread: runs one read.
         clock: seconds, monotone.
         random_bytes: for the ids of snapshots.
         is_in_doubt: whether the state may be corrupt; nothing of it is sent then.
-        machine: checks the records. Two copies of the same damage could outvote an intact member.
     """
 
     def __init__(
         self,
         state: StateStore,
+        machine: StateMachine,
         run_in_thread: RunInThread,
         clock: Callable[[], float],
         random_bytes: Callable[[int], bytes] = os.urandom,
         is_in_doubt: Callable[[], bool] = lambda: False,
-        machine: StateMachine | None = None,
     ) -> None:
         self._machine = machine
         self._is_in_doubt = is_in_doubt
@@ -262,11 +262,10 @@ class SnapshotSender:
         began = self._clock()
         try:
             chunk = await to_the_end(self._run_in_thread(lambda: offer.stream.chunk(progress)))
-            if self._machine is not None:
-                self._machine.check_records(offer.reader.applied.index, offer.records)
+            self._machine.check_records(offer.reader.applied.index, offer.records)
         except StorageError as error:
             log.warning("cannot send a chunk of a snapshot", extra={"reason": str(error)})
-            if self._machine is not None and is_corruption(error):
+            if is_corruption(error):
                 self._machine.note_corruption(error)
             return b"", 0.0
         finally:

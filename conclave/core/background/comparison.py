@@ -6,6 +6,7 @@
 
 Each node judges only itself (`digests.py`). One that is outvoted reports corruption, which starts its repair. In a tie it
 stops serving, and asks again until a majority exists. The records stay encrypted, so a sealed member takes part.
+But a sealed member may have passed its damage on in a snapshot, so one member of that majority must have decrypted the range.
 
 A member that lags, is corrupt, or whose state is being replaced gives no digest.
 See docs/internals/adr/0036-state-digests.md.
@@ -54,8 +55,8 @@ UNSEAL_SECONDS_MAX: Final = 1.0
 
 OUTVOTED: Final = "its records differ from those of the majority of the members"
 TIED: Final = (
-    "the members' states differ, and no majority says which one is right; start the members that are down; "
-    "if there are none, restore a snapshot, or remove the members whose disks you distrust"
+    "the members' states differ, and no majority says which one is right; start and unseal all members; "
+    "if that does not help, restore a snapshot, or remove the members whose disks you distrust"
 )
 
 
@@ -73,6 +74,7 @@ class Reply(Struct, array_like=True, frozen=True):
     keys: KeyRange  # shorter than requested if that has too many records
     index: int = 0
     digest: bytes = b""
+    is_authentic: bool = False  # the member has decrypted the records; only for a suspect range
 
 
 Differences = dict[str, int | None]
@@ -141,7 +143,7 @@ class Comparison:
         differences: Differences = {}
         while True:
             # A member that has not responded is left out, so that it does not delay each step.
-            keys, differences = await self._ask(left, differences.keys() or self._others())
+            keys, differences, _ = await self._ask(left, differences.keys() or self._others())
             verdict = self._verdict(differences)
             if verdict is Verdict.UNKNOWN:
                 differences = {}
@@ -171,13 +173,13 @@ class Comparison:
         tie_count = 0
         while not left.is_empty:
             others = self._others()
-            keys, differences = await self._ask(left, others, is_suspect=is_suspect or tie_count > 0)
+            keys, differences, is_confirmed = await self._ask(left, others, is_suspect=is_suspect or tie_count > 0)
             known = {node_id: each for node_id, each in (known | differences).items() if node_id in others}
             verdict = self._verdict(known)
-            if verdict is Verdict.OUTVOTED:
+            if verdict is Verdict.OUTVOTED and is_confirmed:
                 self._node.store.note_corruption(Corrupt(OUTVOTED))
                 break
-            if verdict is Verdict.TIED and not self._node.store.is_corrupt:
+            if verdict in (Verdict.TIED, Verdict.OUTVOTED) and not self._node.store.is_corrupt:
                 tie_count += 1
                 if tie_count == TIES_MAX:
                     self._report_tie(known)
@@ -206,8 +208,12 @@ class Comparison:
 
     async def _ask(
         self, keys: KeyRange, members: Collection[str], *, is_suspect: bool = False
-    ) -> tuple[KeyRange, Differences]:
-        """Compare the start of a range; return that part, and the differences to the members that have responded."""
+    ) -> tuple[KeyRange, Differences, bool]:
+        """Compare the start of a range.
+
+        Returns:
+            that part; the differences to the members that have responded; whether one that differs has decrypted its records.
+        """
         node, overlay = self._node, self._node.store.overlay
         while members and self._is_comparable and node.membership.cluster_version() >= Feature.STATE_DIGESTS.version:
             own = self._digest(keys, scale=1)
@@ -220,8 +226,9 @@ class Comparison:
             replies = {node_id: reply for node_id, reply in zip(members, found, strict=True) if reply is not None}
             keys = min((reply.keys for reply in replies.values()), default=own.keys)
             if keys == own.keys and self._is_comparable:
-                return keys, _differences(own, replies)
-        return keys, {}
+                differences = _differences(own, replies)
+                return keys, differences, any(differences[name] for name, each in replies.items() if each.is_authentic)
+        return keys, {}, False
 
     async def _call(self, node_id: str, query: Query) -> Reply | None:
         """Return a member's reply once this node has applied its index; None if either takes too long."""
@@ -246,15 +253,16 @@ class Comparison:
             return msgpack.encode(Reply(query.keys))
         if not (await self._has_applied(query.index) and self._is_comparable):
             raise NotLeader("this node's state is not up to date")
+        index, decrypts = self._node.store.overlay.applied_index, query.is_suspect and self._node.keys is not None
         try:
-            own, index = self._digest(query.keys, scale=2), self._node.store.overlay.applied_index
+            own = self._digest(query.keys, scale=2, decrypts=decrypts)
         except StorageError as error:
             self._node.failure(error)
             raise NotLeader("this node cannot read its state") from error
         if query.is_suspect:
             self._suspect = query.keys
             self._wake.set()
-        return msgpack.encode(Reply(own.keys, index, own.at(index).to_bytes(DIGEST_BYTES)))
+        return msgpack.encode(Reply(own.keys, index, own.at(index).to_bytes(DIGEST_BYTES), is_authentic=decrypts))
 
     # -- both --
 
@@ -263,9 +271,11 @@ class Comparison:
         node = self._node
         return not (node.store.is_corrupt or node.store.overlay.is_swapping or node.membership.store_fault)
 
-    def _digest(self, keys: KeyRange, *, scale: int) -> RangeDigest:
+    def _digest(self, keys: KeyRange, *, scale: int, decrypts: bool = False) -> RangeDigest:
         overlay = self._node.store.overlay
         covered, records = overlay.read_range(keys, scale * STEP_RECORDS, scale * STEP_BYTES)
+        if decrypts:
+            self._node.store.check_records(overlay.applied_index, records)
         return RangeDigest(covered, overlay.applied_index, records)
 
     async def _has_applied(self, index: int) -> bool:

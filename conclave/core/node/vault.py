@@ -335,7 +335,7 @@ class Vault(LocalNode):
             self._use_mounts(self.keys)
             self.namespace_keys.state_replaced()
             self.publish(Event.RULES_CHANGED)
-            self.scrubber.start()
+            self.scrubber.start(is_urgent=True)  # A sealed member cannot check the records that it sends.
         if self.active_since_ns is not None:
             self.background.start()  # restart, because the next expiry belongs to the old state
             self.jobs.start()

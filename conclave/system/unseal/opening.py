@@ -20,7 +20,7 @@ from conclave.sdk.errors import InvalidRequest
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
-from conclave.storage.errors import WrongKey
+from conclave.storage.errors import Corrupt, WrongKey
 from conclave.system.join.joiner import WRONG_KEY
 
 log = logging.getLogger(__name__)
@@ -128,7 +128,11 @@ class Opening:
             root_key = unwrap_root_key(unseal_key, wrapped_root)
         except WrongKey as error:
             raise InvalidRequest(WRONG_KEY) from error
-        keyring = unwrap_keyring(root_key, wrapped_keyring)
+        try:
+            keyring = unwrap_keyring(root_key, wrapped_keyring)
+        except WrongKey as error:
+            self._vault.store.note_corruption(Corrupt("the keyring was changed"))
+            raise InvalidRequest(WRONG_KEY) from error
         self._opens()
         self._vault.unseal_with(Keys(root_key, Barrier(keyring), public_key_for(unseal_key)))
 

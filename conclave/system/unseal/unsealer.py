@@ -231,8 +231,18 @@ class Unsealer:
             await self._joiner.prove(unseal_key)
             await self._opening.open_when_there(unseal_key)
         elif self._vault.is_sealed and self._vault.replica.node_state is not NodeState.REMOVED:
-            try:
-                await self._opening.open(unseal_key)
-            except InvalidRequest:
-                self._vault.store.gate.require_intact()  # Otherwise, the shares may be right.
-                raise
+            await self._open_own_state(unseal_key)
+
+    async def _open_own_state(self, unseal_key: bytes) -> None:
+        """Open the state. If that reveals damage, try again after the repair."""
+        store = self._vault.store
+        was_corrupt = store.is_corrupt
+        try:
+            await self._opening.open(unseal_key)
+        except InvalidRequest:
+            if store.is_corrupt and not was_corrupt:
+                await self._wait_for_repair()
+                await self._open(unseal_key)
+                return
+            store.gate.require_intact()  # Otherwise, the shares may be right.
+            raise

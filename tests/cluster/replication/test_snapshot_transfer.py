@@ -27,10 +27,12 @@ from conclave.storage.errors import Full
 from conclave.storage.snapshot.stream import Progress, advance
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.store import Applied, LmdbState, Staging, StateInstaller, StateStore
+from tests.cluster.cluster_of_nodes import FakeMachine
 
 MAP_BYTES = 1 << 28
 CONF_STATE = ConfState(voters=(1, 2))
 MEMBERSHIP = encode_record(MembershipRecord(conf_state=CONF_STATE, members=(Member(1, "a", "x:1", "", bytes(16)),)))
+MACHINE = FakeMachine(MemoryState())
 SENDER = 1
 TAKER, OTHER = 2, 3
 
@@ -75,7 +77,7 @@ class Wire:
 
     def __init__(self, source: StateStore, target: StateStore, *, reply_seconds_max: float = 5.0) -> None:
         self.clock = Clock()
-        self.sender = SnapshotSender(source, inline, self.clock)
+        self.sender = SnapshotSender(source, MACHINE, inline, self.clock)
         self.receiver = SnapshotReceiver(target, self.ask, in_thread, reply_seconds_max=reply_seconds_max)
         self.requests: list[ChunkRequest] = []
         self.lost: Container[int] = ()  # numbers of questions
@@ -128,7 +130,7 @@ def test_a_state_on_disk_travels_to_a_state_on_disk(tmp_path: Path) -> None:
 
     async def scenario() -> None:
         wire = Wire(source, target)
-        wire.sender = SnapshotSender(source, in_thread, wire.clock)
+        wire.sender = SnapshotSender(source, MACHINE, in_thread, wire.clock)
         await wire.receiver.fetch(SENDER, wire.sender.take())
         await wire.sender.close()
 
@@ -141,7 +143,7 @@ def test_a_state_on_disk_travels_to_a_state_on_disk(tmp_path: Path) -> None:
 
 
 def test_the_descriptor_names_the_place_in_the_log_and_the_configuration() -> None:
-    sender = SnapshotSender(filled(), inline, Clock())
+    sender = SnapshotSender(filled(), MACHINE, inline, Clock())
 
     snapshot = sender.take()
 
@@ -239,7 +241,7 @@ def test_a_transfer_goes_on_after_it_was_cut_off(tmp_path: Path) -> None:
 
 def test_a_snapshot_is_shared_while_it_is_on_its_way() -> None:
     source = filled()
-    sender = SnapshotSender(source, inline, Clock())
+    sender = SnapshotSender(source, MACHINE, inline, Clock())
     first = sender.take()
 
     write(source, index=9)
@@ -249,7 +251,7 @@ def test_a_snapshot_is_shared_while_it_is_on_its_way() -> None:
 
 def test_a_snapshot_that_the_log_does_not_reach_any_more_is_replaced() -> None:
     source = filled()
-    sender = SnapshotSender(source, inline, Clock())
+    sender = SnapshotSender(source, MACHINE, inline, Clock())
     sender.take()
 
     write(source, index=9)
@@ -258,14 +260,14 @@ def test_a_snapshot_that_the_log_does_not_reach_any_more_is_replaced() -> None:
 
 
 def test_a_state_older_than_the_log_is_no_snapshot() -> None:
-    sender = SnapshotSender(filled(), inline, Clock())
+    sender = SnapshotSender(filled(), MACHINE, inline, Clock())
 
     with pytest.raises(SnapshotTemporarilyUnavailable):
         sender.take(index_min=8)
 
 
 def test_an_empty_state_is_no_snapshot() -> None:
-    sender = SnapshotSender(MemoryState(), inline, Clock())
+    sender = SnapshotSender(MemoryState(), MACHINE, inline, Clock())
 
     with pytest.raises(SnapshotTemporarilyUnavailable):
         sender.take()
@@ -340,7 +342,7 @@ def test_an_end_that_is_asked_for_again_and_again_does_not_keep_a_snapshot() -> 
 
 def test_a_snapshot_that_nobody_asks_for_is_dropped() -> None:
     clock = Clock()
-    sender = SnapshotSender(filled(), inline, clock)
+    sender = SnapshotSender(filled(), MACHINE, inline, clock)
     sender.take()
 
     clock.now += IDLE_SECONDS_MAX
@@ -356,7 +358,7 @@ def test_a_snapshot_that_nobody_gets_further_in_is_dropped() -> None:
     async def scenario() -> tuple[list[int | None], int | None]:
         source = filled()
         clock = Clock()
-        sender = SnapshotSender(source, inline, clock)
+        sender = SnapshotSender(source, MACHINE, inline, clock)
 
         async def ask(peer: int, progress: bytes) -> bytes:
             replies: list[ChunkReply] = []
@@ -472,7 +474,7 @@ def test_a_question_that_waits_keeps_its_snapshot() -> None:
 
 def test_an_unknown_snapshot_is_not_to_be_had() -> None:
     replies: list[ChunkReply] = []
-    sender = SnapshotSender(filled(), inline, Clock())
+    sender = SnapshotSender(filled(), MACHINE, inline, Clock())
     sender.take()
 
     sender.requested(TAKER, ChunkRequest(b"another", b""), replies.append)
@@ -483,7 +485,7 @@ def test_an_unknown_snapshot_is_not_to_be_had() -> None:
 def test_a_progress_from_elsewhere_is_not_to_be_had() -> None:
     async def scenario() -> list[ChunkReply]:
         replies: list[ChunkReply] = []
-        sender = SnapshotSender(filled(), inline, Clock())
+        sender = SnapshotSender(filled(), MACHINE, inline, Clock())
         snapshot_id = snapshot_transfer._decode_descriptor(sender.take().data).snapshot_id
         sender.requested(TAKER, ChunkRequest(snapshot_id, b"\xc1"), replies.append)
         await sender.close()
@@ -495,7 +497,7 @@ def test_a_progress_from_elsewhere_is_not_to_be_had() -> None:
 def test_too_many_questions_at_once_are_dropped() -> None:
     async def scenario() -> int:
         replies: list[ChunkReply] = []
-        sender = SnapshotSender(filled(), inline, Clock())
+        sender = SnapshotSender(filled(), MACHINE, inline, Clock())
         snapshot_id = snapshot_transfer._decode_descriptor(sender.take().data).snapshot_id
         for _ in range(REQUESTS_MAX + 5):
             sender.requested(TAKER, ChunkRequest(snapshot_id, b""), replies.append)
@@ -519,7 +521,7 @@ def test_a_closed_sender_has_closed_its_reader_only_after_the_thread_was_done(tm
             return function()
 
         replies: list[ChunkReply] = []
-        sender = SnapshotSender(source, slow, Clock())
+        sender = SnapshotSender(source, MACHINE, slow, Clock())
         snapshot_id = snapshot_transfer._decode_descriptor(sender.take().data).snapshot_id
         sender.requested(TAKER, ChunkRequest(snapshot_id, b""), replies.append)
         await started.wait()
@@ -561,7 +563,7 @@ def test_a_chunk_that_keeps_being_corrupt_fails() -> None:
 
 
 def test_chunks_of_another_snapshot_fail() -> None:
-    other = SnapshotSender(filled(), inline, Clock())
+    other = SnapshotSender(filled(), MACHINE, inline, Clock())
 
     async def scenario() -> None:
         wire = Wire(filled(), MemoryState())
@@ -654,7 +656,7 @@ def test_a_fetch_that_is_cancelled_while_it_opens_the_installer_closes_it(tmp_pa
             await go_on.wait()
             return function()
 
-        sender = SnapshotSender(filled(), inline, Clock())
+        sender = SnapshotSender(filled(), MACHINE, inline, Clock())
         receiver = SnapshotReceiver(target, lambda *_: True, slow)
         fetching = asyncio.create_task(receiver.fetch(SENDER, sender.take()))
         await started.wait()
@@ -692,7 +694,7 @@ def test_nothing_is_offered_while_a_state_is_staged_that_it_would_lack() -> None
         state = filled()
         staging = Staging({bytes(32): b"staged"}, clears_live=False, clears_staged=True)
         state.flush({}, Applied(8, 3, 5, MEMBERSHIP, staging_since=8, staged_count=1), staging)
-        sender = SnapshotSender(state, inline, Clock())
+        sender = SnapshotSender(state, MACHINE, inline, Clock())
 
         with pytest.raises(SnapshotTemporarilyUnavailable):
             sender.take()

@@ -12,7 +12,7 @@ from conclave.core.background import comparison
 from conclave.sdk.engine import Response
 from conclave.storage.errors import Corrupt
 from tests.clients import rejection
-from tests.core.node.test_corruption import LARGE, flipped, records, vault_with_a_secret
+from tests.core.node.test_corruption import LARGE, change_file, flipped, records, vault_with_a_secret
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby
 from tests.system.snapshot_files import restore, saved
 
@@ -40,7 +40,7 @@ async def comparing() -> AsyncIterator[Trio]:
 def plant(fake: FakeVault, kind: str) -> None:
     """Change the durable state so that each record stays authentic."""
     key, encrypted = max(records(fake), key=lambda pair: len(pair[1]))
-    barrier, state = fake.vault.serving_keys().barrier, fake.overlay._state
+    barrier = fake.vault.serving_keys().barrier
     many = [key + bytes([number]) for number in range(30)]
     changes: dict[str, dict[bytes, bytes | None]] = {
         "missing": {key: None},
@@ -48,8 +48,7 @@ def plant(fake: FakeVault, kind: str) -> None:
         "many": {each: barrier.encrypt_record(each, b"") for each in many},
         "stale": {key: barrier.encrypt_record(key, barrier.decrypt_record(key, encrypted))},
     }
-    state.flush(changes[kind], state.applied_record)
-    state.refresh()
+    change_file(fake, changes[kind])
 
 
 def conditions(trio: Trio) -> list[str]:
@@ -191,3 +190,31 @@ async def test_nothing_is_compared_while_a_member_has_an_older_version() -> None
         await trio[1].vault.comparison.await_first_round()
 
         assert conditions(trio) == [""] * 3
+
+
+@on_loop
+async def test_a_damaged_sealed_member_and_its_copy_do_not_outvote_the_intact_one() -> None:
+    async with comparing() as trio:
+        key, encrypted = max(records(trio[0]), key=lambda pair: len(pair[1]))
+        for fake in trio[1:]:
+            fake.vault.seal()
+            change_file(fake, {key: flipped(encrypted)})
+        await eventually(lambda: any(conditions(trio)))
+        assert conditions(trio) == [TIED, "", ""]
+
+        for fake in trio[1:]:
+            await fake.unseal()
+
+        await eventually(lambda: conditions(trio) == ["", "state", "state"])
+
+
+@on_loop
+async def test_a_majority_with_the_same_damage_finds_it_when_it_is_asked() -> None:
+    async with comparing() as trio:
+        key, encrypted = max(records(trio[0]), key=lambda pair: len(pair[1]))
+        for fake in trio[1:]:
+            change_file(fake, {key: flipped(encrypted)})
+
+        await eventually(lambda: trio[0].store.is_corrupt or all(fake.store.is_corrupt for fake in trio[1:]))
+
+        assert not trio[0].store.is_corrupt

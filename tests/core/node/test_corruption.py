@@ -19,7 +19,7 @@ from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION, resul
 from conclave.sdk.engine import Context, Engine, Operation, Response, operation
 from conclave.sdk.errors import InternalError, Unavailable
 from conclave.sdk.messages import Stream
-from conclave.storage.barrier.seal import CLEAR_KEYS
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY
 from conclave.storage.errors import Corrupt, is_corruption
 from conclave.storage.state.memory import MemoryState
 from conclave.storage.state.writeset import Stage, WriteSet
@@ -77,6 +77,13 @@ def change(fake: FakeVault, puts: list[tuple[bytes, bytes]], deletes: list[bytes
     fake.replica.index += 1
     data = WriteSet(fake.store.now_ns(), puts, deletes or []).encode()
     fake.store.apply(fake.replica.index, fake.replica.term, data)
+
+
+def change_file(fake: FakeVault, changes: dict[bytes, bytes | None]) -> None:
+    """Change durable records without an entry."""
+    state = fake.overlay._state
+    state.flush(changes, state.applied_record)
+    state.refresh()
 
 
 async def turns() -> None:
@@ -245,7 +252,7 @@ async def test_a_corrupt_record_is_not_sent_to_a_peer() -> None:
         fake.overlay.membership = MEMBERSHIP
         await fake.store.flush()
         wire = Wire(fake.overlay._state, MemoryState())
-        wire.sender = SnapshotSender(fake.overlay._state, inline, wire.clock, machine=fake.store)
+        wire.sender = SnapshotSender(fake.overlay._state, fake.store, inline, wire.clock)
 
         with pytest.raises(TransferFailed):
             await wire.receiver.fetch(SENDER, wire.sender.take())
@@ -447,3 +454,27 @@ async def test_nothing_is_answered_unrecorded_when_the_audit_devices_cannot_be_r
         assert isinstance(outcome, Unavailable)
         assert outcome.messages[0] == CORRUPT
         assert UNKNOWN_DEVICES in rejection(await fake.read("sys/storage/raft/configuration"))
+
+
+@on_loop
+async def test_a_state_from_another_member_is_checked_before_it_is_served() -> None:
+    async with vault_with_a_secret() as fake:
+        key, encrypted = max(records(fake), key=lambda pair: len(pair[1]))
+        await fake.store.prepare_replacement()
+        change_file(fake, {key: None, flipped(key): encrypted})
+
+        fake.store.state_replaced()
+
+        assert not fake.store.gate.is_open
+
+
+@on_loop
+async def test_a_keyring_that_the_root_key_does_not_open_is_corruption() -> None:
+    async with vault_with_a_secret() as fake:
+        fake.vault.seal()
+        change_file(fake, {KEYRING_KEY: flipped(dict(records(fake))[KEYRING_KEY])})
+
+        with pytest.raises(Unavailable):
+            await fake.unseal()
+
+        assert "the keyring was changed" in fake.lifecycle.fault

@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, SEAL_CONFIG_KEY
+from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, ROOT_KEY_KEY, SEAL_CONFIG_KEY
 from tests.e2e.processes.nodes import Cluster, Node, conclave, started, wait_until
 from tests.support.state_damage import Damage, PageKind, damage_page, plant_record, records_of
 
@@ -119,6 +119,38 @@ def test_one_unseal_request_is_enough_for_a_node_whose_records_for_unsealing_are
 
             assert cluster.read(node, "large") == {"value": LARGE}
             assert "Traceback" not in node.log.read_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("damaged", ["keyring", "all encrypted records"])
+def test_damage_that_a_repair_has_copied_from_a_sealed_member_is_repaired(tmp_path: Path, damaged: str) -> None:
+    with started(tmp_path) as cluster:
+        device = {"type": "file", "options": {"file_path": "discard"}}
+        cluster.insist(cluster.leader(), "PUT", "sys/audit/file", device)
+        fill(cluster)
+        cluster.stop()
+        lost, source, intact = cluster.nodes
+        zero_a_leaf(lost)
+        found = records_of(source.state)
+        for key in {KEYRING_KEY} if damaged == "keyring" else found.keys() - CLEAR_KEYS:
+            plant_record(source.state, key, found[key][:-1] + bytes([found[key][-1] ^ 1]))
+        source.start()
+        lost.start()
+        wait_until(lambda: "state" not in lost.conditions(), "the damage is copied")
+        intact.start()
+        wait_until(lambda: "state_agreement" in intact.conditions(), "the intact node is in the minority")
+
+        def all_serve() -> bool:
+            for node in cluster.nodes:
+                node.request("PUT", "sys/unseal", {"key": cluster.key})
+            return all(node.health() in (200, 429) for node in cluster.nodes)
+
+        wait_until(all_serve, "all nodes serve", seconds_max=90, poll_seconds=0.5)
+
+        for node in cluster.nodes:
+            assert cluster.insist(node, "GET", "secret/data/large")["data"]["data"] == {"value": LARGE}
+            assert "Traceback" not in node.log.read_text()
+        assert "the state is corrupt" not in intact.log.read_text()
 
 
 @pytest.mark.long

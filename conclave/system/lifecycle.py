@@ -183,7 +183,7 @@ class Lifecycle:
         self._joiner = Joiner(node.node_id, vault.membership, self._may_join, vault.spawn, self.seals.type)
         self._discovery = PeerDiscovery(vault.membership, vault.spawn)
         self.root_key_rotation = RootKeyRotation(vault, node.node_id)
-        self._opening = Opening(vault, self.root_key_rotation.stop_following)
+        self._opening = Opening(vault, self.root_key_rotation.stop_following, compares=node.takes_joins)
         self.seal_manager = SealManager(
             vault, self.seals, self.root_key_rotation, self._cancel_ceremonies, self._is_own_cluster
         )

@@ -51,7 +51,7 @@ APPLY_SECONDS_MAX: Final = 2.0
 APPLY_POLL_SECONDS: Final = 0.005
 RESPONSE_SECONDS_MAX: Final = 3.0
 UNSEAL_SECONDS_MAX: Final = 1.0
-"""How long unsealing waits for the first round."""
+"""How long unsealing waits for the first round. After a difference, it also waits for the verdict."""
 
 OUTVOTED: Final = "its records differ from those of the majority of the members"
 TIED: Final = (
@@ -94,8 +94,8 @@ class Comparison:
         self._task: asyncio.Task[None] | None = None
         self._suspect: KeyRange | None = None  # by another member
         self._wake = asyncio.Event()
-        self._has_tried = asyncio.Event()  # a round is over, or cannot go on
-        self._is_awaited = False
+        self._has_differed = False
+        self._deadline = 0.0  # of all waits for the first round
 
     def start(self) -> None:
         """Compare regularly, until the node stops."""
@@ -110,12 +110,18 @@ class Comparison:
 
     async def await_first_round(self) -> None:
         """Wait briefly, and only once, so that a small state is compared before the node serves from it."""
-        if self._task is None or self.completed_seconds or self._is_awaited:
+        if self._task is None or self.completed_seconds:
             return
-        self._is_awaited = True
-        self._has_tried.clear()
-        self._wake.set()
-        await _wait(self._has_tried, UNSEAL_SECONDS_MAX)
+        node, clock = self._node, asyncio.get_running_loop().time
+        protocols = [peer.protocol for peer in node.membership.peers()]
+        if len(protocols) <= 1 or any(each is not None and each < Feature.STATE_DIGESTS.version for each in protocols):
+            return
+        self._deadline = self._deadline or clock() + UNSEAL_SECONDS_MAX
+        while not (self.completed_seconds or node.store.gate.fault):
+            if clock() > self._deadline + (TIES_MAX * RETRY_SECONDS if self._has_differed else 0):
+                return
+            self._wake.set()  # Right after a start, the members may not be connected yet.
+            await asyncio.sleep(FIRST_STEP_SECONDS)
 
     # -- comparing --
 
@@ -125,12 +131,10 @@ class Comparison:
             try:
                 range_count = await self.compare(step_seconds)
                 self.completed_seconds = time.time()
-                self._has_tried.set()
                 await self._pause(max(REST_SECONDS, range_count * step_seconds * len(self._node.membership.peers())))
                 step_seconds = STEP_SECONDS
             except Exception as error:  # noqa: BLE001  # the loop's edge: the next round starts again
                 self._node.failure(error)
-                self._has_tried.set()
                 await asyncio.sleep(REST_SECONDS)
 
     async def compare(self, step_seconds: float) -> int:
@@ -147,10 +151,10 @@ class Comparison:
             verdict = self._verdict(differences)
             if verdict is Verdict.UNKNOWN:
                 differences = {}
-                self._has_tried.set()
                 await self._pause(RETRY_SECONDS)
                 continue
             if verdict is not Verdict.AGREES:
+                self._has_differed = True
                 await self._settle(keys, is_suspect=True)
             if self._node.store.is_corrupt:
                 continue  # The next round starts with the repaired state.

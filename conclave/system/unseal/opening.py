@@ -43,15 +43,18 @@ class Opening:
     Args:
         vault: the core to unseal.
         opens: called before each unsealing.
+        compares: whether this node can compare its state while it is sealed; not on an external store.
 
     Attributes:
         is_behind: whether this node may miss committed entries, according to the last `catch_up`.
     """
 
-    def __init__(self, vault: Vault, opens: Callable[[], None]) -> None:
+    def __init__(self, vault: Vault, opens: Callable[[], None], *, compares: bool) -> None:
         self.is_behind = False
+        self._has_waited_in_vain = False  # unlike `is_behind`, not while the first caller still waits
         self._vault = vault
         self._opens = opens
+        self._compares = compares
         self._keeping: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
 
@@ -63,14 +66,16 @@ class Opening:
     async def catch_up(self) -> None:
         """Apply all committed entries, if possible within a short time: only then are the current shares known."""
         replica = self._vault.replica
-        if self.is_behind and replica.leader is None:
+        if self._has_waited_in_vain and replica.leader is None:
             return
         self.is_behind = True
         with contextlib.suppress(ClusterError, TimeoutError):
             async with asyncio.timeout(CAUGHT_UP_SECONDS_MAX):
                 await replica.read_barrier()
             self.is_behind = False
-            await self._vault.comparison.await_first_round()
+            if self._compares:
+                await self._vault.comparison.await_first_round()
+        self._has_waited_in_vain = self.is_behind
 
     async def open(self, unseal_key: bytes) -> None:
         """Unseal this node, at once or when its state arrives; wait for that only briefly.

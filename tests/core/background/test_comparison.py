@@ -11,8 +11,9 @@ from conclave.cluster.features import Feature
 from conclave.core.background import comparison
 from conclave.sdk.engine import Response
 from conclave.storage.errors import Corrupt
+from conclave.system.unseal import unsealer
 from tests.clients import rejection
-from tests.core.node.test_corruption import LARGE, change_file, flipped, records, vault_with_a_secret
+from tests.core.node.test_corruption import LARGE, change_file, flipped, records, turns, vault_with_a_secret
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby
 from tests.system.snapshot_files import restore, saved
 
@@ -92,9 +93,12 @@ async def test_only_the_member_that_differs_reports_corruption(kind: str, damage
 @on_loop
 async def test_a_member_is_compared_before_it_is_unsealed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(comparison, "UNSEAL_SECONDS_MAX", 30)
+    monkeypatch.setattr(unsealer, "REPAIR_SECONDS_MAX", 0)
     async with comparing() as (_, standby, _):
         plant(standby, "missing")
         standby.vault.seal()
+        standby.replica.is_reachable = False  # as right after a start
+        asyncio.get_running_loop().call_later(0.05, setattr, standby.replica, "is_reachable", True)
 
         await standby.unseal()
 
@@ -188,6 +192,7 @@ async def test_nothing_is_compared_while_a_member_has_an_older_version() -> None
         plant(trio[1], "missing")
 
         await trio[1].vault.comparison.await_first_round()
+        await turns()
 
         assert conditions(trio) == [""] * 3
 

@@ -109,10 +109,12 @@ def test_a_leader_with_workers_stays_unsealed_through_its_repair(
 def test_one_unseal_request_is_enough_for_a_node_whose_records_for_unsealing_are_damaged(tmp_path: Path) -> None:
     with started(tmp_path) as cluster:
         fill(cluster)
-        for key in (ROOT_KEY_KEY, KEYRING_KEY, SEAL_CONFIG_KEY):
+        found = records_of(cluster.nodes[0].state)
+        changes = [(key, found[key][:-1]) for key in (ROOT_KEY_KEY, KEYRING_KEY, SEAL_CONFIG_KEY)]
+        for key, value in [*changes, (SEAL_CONFIG_KEY, found[SEAL_CONFIG_KEY].replace(b"shamir", b"sjamir"))]:
             node = cluster.standbys()[0]
             node.end(signal.SIGTERM)
-            plant_record(node.state, key, records_of(node.state)[key][:-1])
+            plant_record(node.state, key, value)
 
             node.start()
             cluster.unseal(node)

@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from bench.harness import load
-from bench.harness.checking_node import SWITCH
+from bench.harness.checking_node import COMPARES, SCRUBS, SWITCH
 from bench.harness.load import LoadOptions, Target
 from bench.harness.nodes import Cluster, Program, temporary_cluster
 from bench.observing.rounds import Plan, Side, compare, table_of
@@ -54,12 +54,14 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         ratios = compare(f"kv writes to {arguments.secrets:,} secrets", off, on, plan, cost_max=COST_MAX)
         time.sleep(SETTLE_SECONDS)
         idle = ("CPU of a node without requests, % of a core", _idle_percent(off), _idle_percent(on))
-        if any(re.search("state is corrupt|states differ", node.log_file.read_text()) for node in cluster.nodes):
-            raise SystemExit("a check has raised an alarm")
+        logs = "".join(node.log_file.read_text() for node in cluster.nodes)
+    if re.search("state is corrupt|states differ", logs) or SCRUBS not in logs or COMPARES not in logs:
+        raise SystemExit("a check has raised an alarm, or has not run")
+    steps = [(f"{each}, all nodes", None, logs.count(each)) for each in (SCRUBS, COMPARES)]
     return {
         "tables": [
             table_of(ratios, baseline="checks off", judged="checks on"),
-            Table(("figure", "checks off", "checks on"), [idle]),
+            Table(("figure", "checks off", "checks on"), [idle, *steps]),
         ],
         "is_within_limit": all(each.is_within_limit for each in ratios),
     }

@@ -4,6 +4,7 @@ They run while the file `checks-on` exists in its home directory. Their timers g
 """
 
 import asyncio
+import logging
 import sys
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,11 @@ from conclave.core.background import comparison, scrubber
 
 SWITCH: Final = "checks-on"
 _SWITCH_FILE: Final = Path.home() / SWITCH
+SCRUBS: Final = "steps of the scrubber"
+COMPARES: Final = "steps of the comparison"
+"""Log lines, by which the benchmark knows that the checks have run."""
+
+log = logging.getLogger("conclave.bench")
 
 
 async def _next_turn(seconds: float) -> None:
@@ -30,12 +36,14 @@ class _Scrubber(scrubber.Scrubber):
         await self._hurry()
         while True:
             await _next_turn(self.step() or scrubber.STEP_SECONDS)
+            log.warning(SCRUBS)
 
 
 class _Comparison(comparison.Comparison):
     @override
     async def _pause(self, seconds: float) -> None:
         await _next_turn(comparison.STEP_SECONDS * max(1, len(self._node.membership.peers())))
+        log.warning(COMPARES)
 
 
 if __name__ == "__main__":

@@ -238,15 +238,17 @@ async def test_dates_and_codes_are_right_as_soon_as_the_clock_is(wrong: int) -> 
 
 @WRONG
 @on_loop
-async def test_the_date_in_a_rule_follows_the_wall_clock(wrong: int) -> None:
+async def test_the_date_in_a_rule_follows_the_wall_clock_back_only_after_a_reset(wrong: int) -> None:
     async with single(wrong) as node:
         end = dt.datetime.fromtimestamp(node.world.now_ns / 1e9 + 60, dt.UTC).isoformat()
         rule = f'path "auth/token/lookup-self" {{\n capabilities = ["read"]\n expiration = "{end}"\n}}'
         assert isinstance(await node.fake.write("sys/policies/acl/default", {"policy": rule}), Response)
         token = await node.token()
-        await node.ttl(token)
+        had_expired = await node.ttl(token) is None
 
         await correct(node)
+        assert (await node.ttl(token) is None) == had_expired == (wrong > 0)
+        await node.fake.write("sys/clock/reset")
 
         assert await node.ttl(token)
         await node.wait(60)

@@ -10,6 +10,7 @@ from conclave.core.identity.templates import ForbiddenValue, fill_all, template_
 from conclave.core.policy.acl import Acl, AclBelow
 from conclave.core.policy.policies import Policy, PolicyStore, Rule
 from conclave.core.routing.namespaces import Namespace
+from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.state.view import AREA_IDENTITY, AREA_POLICIES, AREA_TOKENS, StateView
 from conclave.core.tokens.store import TokenRecord, Tokens
 from conclave.formats.text import clean_value
@@ -69,7 +70,7 @@ class AclInputs(Struct, frozen=True):
             self.policies,
             dict(zip(_templates(self.policies), self.filled, strict=True)).get,
             view.now_ns,
-            view.ahead_ns,
+            rules_ahead_ns(view),
         )
 
 

@@ -59,6 +59,11 @@ def cautious_wall_ns(view: StateView) -> int:
     return view.wall_ns + min(0, shift_ns(view))
 
 
+def rules_ahead_ns(view: StateView) -> int:
+    """Return `ahead_ns` without a jump back that no operator has accepted, so that a policy's rule stays expired."""
+    return view.ahead_ns and view.ahead_ns - max(0, shift_ns(view))
+
+
 class ClusterClock:
     """The cluster's time on one node.
 

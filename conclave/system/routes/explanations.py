@@ -16,6 +16,7 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.explain import Explanation, Query, explain
 from conclave.core.policy.policies import parse_policy
 from conclave.core.routing.namespaces import Namespace
+from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Declaration, Engine, Later, Operation, Request, Response, operation
@@ -74,7 +75,7 @@ class ExplainOperations(Engine):
             requested,
             filled.get,
             ctx.now_ns,
-            ctx.ahead_ns,
+            rules_ahead_ns(ctx.view),
             declared is not None and declared.sudo,
             body.parameters or {},
             declared is not None and declared.is_granted,
@@ -93,7 +94,7 @@ class ExplainOperations(Engine):
         if len(path) > SURVEYED_PATH_CHARACTERS_MAX:
             raise InvalidRequest(f"the path has more than {SURVEYED_PATH_CHARACTERS_MAX} characters")
         declared = self._declaration(ctx, path, requested)
-        query = Query((), path, requested, now_ns=ctx.now_ns, ahead_ns=ctx.ahead_ns)
+        query = Query((), path, requested, now_ns=ctx.now_ns, ahead_ns=rules_ahead_ns(ctx.view))
         if declared is not None:
             query = msgspec.structs.replace(query, sudo_needed=declared.sudo, is_granted=declared.is_granted)
         if declared is not None and (declared.is_granted or not declared.authenticated):

@@ -174,7 +174,7 @@ def puts_of(vault, create):
 def test_the_cost_of_a_login(vault):
     puts, read_count = puts_of(vault, lambda: log_in(vault))
 
-    assert (len(puts), read_count) == (3, 7)
+    assert (len(puts), read_count) == (3, 8)  # One read looks for the mount's lockouts.
     assert sum(len(key + value) for key, value in puts) < 700
 
 

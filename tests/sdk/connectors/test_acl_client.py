@@ -1,5 +1,6 @@
 """What the engines consul and nomad share: their settings, the bootstrap, and their conduct when the server fails."""
 
+import re
 import ssl
 
 import pytest
@@ -45,7 +46,7 @@ def test_a_token_whose_response_is_lost_is_deleted_and_no_other(world, spoiled):
 def test_a_lease_stays_while_the_engines_own_token_is_rejected(world):
     response = world.credentials()
     world.mock.management = "next"
-    assert "403 (ACL not found)" in rejection(world.revoke(response))
+    assert re.search(r"403 \(ACL (token )?not found\)", rejection(world.revoke(response)))
 
     world.configure(token="next")
 

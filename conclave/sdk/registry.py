@@ -123,6 +123,8 @@ class Registry(MutableMapping[str, type[T]]):
         if name not in self.plugins:
             try:
                 built_in: type[T] = _resolved(entry)
+            except ModuleNotFoundError:
+                raise  # The caller names the missing extra.
             except (OSError, ImportError) as error:  # Without a free descriptor, an extension raises the latter.
                 raise NotLoaded(f'this node cannot load "{name}" now; its log has the reason') from error
             self._entries[name] = built_in

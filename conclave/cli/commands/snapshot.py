@@ -53,14 +53,15 @@ def save(call: Call) -> int:
         $ conclave operator raft snapshot save backup.snap
     """
     target = Path(call.argument(0)).expanduser()
+    query = {"salvage": "true"} if call.flags.boolean("salvage") else {}
     if target.is_dir():
         raise CommandError(f"Error writing the snapshot: {target} is a directory")
     try:
         if target.is_symlink() or (target.exists() and not target.is_file()):
-            with _downloaded(call, None) as whole, whole.open("rb") as source, target.open("wb") as opened:
+            with _downloaded(call, None, query) as whole, whole.open("rb") as source, target.open("wb") as opened:
                 shutil.copyfileobj(source, opened, COPY_BYTES)
         else:
-            with _downloaded(call, target) as whole:
+            with _downloaded(call, target, query) as whole:
                 whole.replace(target)
     except OSError as error:
         raise CommandError(f"Error writing the snapshot: {target}: {error.strerror}") from error
@@ -68,7 +69,7 @@ def save(call: Call) -> int:
 
 
 @contextmanager
-def _downloaded(call: Call, target: Path | None) -> Iterator[Path]:
+def _downloaded(call: Call, target: Path | None, query: dict[str, str]) -> Iterator[Path]:
     """Yield a completely downloaded snapshot in a private temporary file.
 
     Args:
@@ -79,9 +80,7 @@ def _downloaded(call: Call, target: Path | None) -> Iterator[Path]:
     descriptor, partial = tempfile.mkstemp(".incomplete", f"{name}.", directory)
     try:
         with os.fdopen(descriptor, "wb") as file, doing("Error taking the snapshot"):
-            call.client.download(
-                "sys/storage/raft/snapshot", file, {"salvage": "true"} if call.flags.boolean("salvage") else None
-            )
+            call.client.download("sys/storage/raft/snapshot", file, query)
             file.flush()
             os.fsync(file.fileno())
         _check(Path(partial))

@@ -1,5 +1,7 @@
 """The denied page explains the rules only to tokens that may ask for them."""
 
+import re
+
 from tests.support.ui import links_of, text_of
 
 MAY_EXPLAIN = 'path "sys/policies/explain" { capabilities = ["update"] }\n'
@@ -56,7 +58,10 @@ def test_a_hidden_mount_looks_like_a_missing_one(site, person):
     site.write(f"sys/mounts/{mount}", type="kv-v2")
     after = [each.get(f"{mount}/data/db") for each in visitors]
 
-    assert [(each.status_code, each.text) for each in before] == [(404, each.text) for each in after]
+    def page(response):
+        return re.sub(r'data-state="[^"]*"', "", response.text)  # It has the session's remaining seconds.
+
+    assert [(each.status_code, page(each)) for each in before] == [(404, page(each)) for each in after]
     assert f"may not read {mount}/data/db , or nothing is mounted there" in text_of(after[0])
     assert f'path "{mount}/data/db"' in text_of(after[1])
 

@@ -44,7 +44,7 @@ GOLDEN: list[tuple[Frame, str]] = [
     (ForwardReply(1, Outcome.NOT_LEADER, b"b", 7, 3), "0000000a0105" + "950101c401620703"),
     (
         Announce("n", "c:1", "http://a", "v", "h", None, 1, 2, 3),
-        "0000002c0106" + "9fa16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c2",
+        "000000300106" + "dc0011a16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c290c0",
     ),
     (ChunkRequest(b"s", b"p"), "000000090107" + "92c40173c40170"),
     (ChunkReply(b"s", b"p", b"c"), "0000000c0108" + "93c40173c40170c40163"),
@@ -62,6 +62,7 @@ OLDER = [
     "0000001d0106" + "9ca16ea3633a31a8687474703a2f2f61a176a168c00102030000c2",
     "0000001e0106" + "9da16ea3633a31a8687474703a2f2f61a176a168c00102030000c200",
     "0000001f0106" + "9ea16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000",
+    "0000002c0106" + "9fa16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c2",
 ]
 """Announcements without the fields that came later."""
 
@@ -79,9 +80,7 @@ def test_a_response_of_an_older_version_names_no_applied_entry() -> None:
 
 
 def test_a_frame_of_a_newer_version_may_have_fields_that_are_not_known_here() -> None:
-    newer = (
-        "0000002f0106" + "dc0010a16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c207"
-    )
+    newer = "000000310106dc0012a16ea3633a31a8687474703a2f2f61a176a168c00102030000c20000940000cb0000000000000000c290c007"
 
     assert decoded(bytes.fromhex(newer)) == Announce("n", "c:1", "http://a", "v", "h", None, 1, 2, 3)
 

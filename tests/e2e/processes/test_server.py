@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 import conclave as conclave_package
-from conclave.core.state.state_machine import WHAT_TO_DO_ABOUT_CORRUPTION
 from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, free_ports, wait_until
 
 
@@ -194,7 +193,7 @@ def test_a_corrupt_log_is_rejected_with_what_to_do(node: Node) -> None:
     shown = rejected(f"-config={node.config}")
 
     assert "cannot be opened" in shown
-    assert WHAT_TO_DO_ABOUT_CORRUPTION in shown
+    assert "(operator raft remove-peer), wipe its data directory" in shown
 
 
 def test_the_pid_file_lives_as_long_as_the_process(node: Node, tmp_path: Path) -> None:

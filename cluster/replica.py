@@ -173,6 +173,15 @@ class StateMachine(Protocol):
     def check_records(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
         """Raise `Corrupt` if records of the state at an index are damaged. Without that state's keys, do nothing."""
 
+    async def confirm_state(self, receiver: int | None = None) -> bool:
+        """Tell whether a copy of the state that has just been begun may be used.
+
+        It may not if a member has other records, and none has the same. If no member responds, it may.
+
+        Args:
+            receiver: the Raft id of the member that gets the copy; it is not asked.
+        """
+
     def note_corruption(self, error: StorageError) -> None:
         """Report a corrupt state to the node's health, until the state is replaced."""
 

@@ -4,7 +4,8 @@ Rules enforced here:
 
 * A checkpoint is due when the log has half the size of the last one. So the work for each write stays constant, and the
   store holds at most about 2.5 times the state.
-* The state comes from this node's cache, and replaces the only other copy. So each record is authenticated first.
+* The state comes from this node's cache, and replaces the only other copy. So each record is authenticated first,
+  and the state is compared with that of another member.
 * The head names a checkpoint only when it is complete. The next attempt overwrites the chunks of an interrupted one.
 * Every step is a small write of the term, so it is fenced, and delays entries only briefly.
 """
@@ -114,6 +115,8 @@ class Compaction:
             if reader.is_staging:
                 return
             checkpoint = await self._write_chunks(reader, before.checkpoint.end_chunk)
+        if not await self._machine.confirm_state():
+            raise Corrupt("the other members do not confirm this node's state")
 
         def published(head: Head) -> Head:
             return structs.replace(head, checkpoint=checkpoint, log_bytes=head.log_bytes - before.log_bytes)

@@ -10,6 +10,7 @@ Rules enforced here:
   received its end, or when none makes progress (one with a full disk requests the same chunk repeatedly). Until then, the log
   must be kept (`pinned_index`), and no freed page of the state is reused, so its file grows with each write.
 * Reading uses at most half of one core, in a thread, one chunk at a time; so does writing on the other side.
+* The last chunk waits until the state has been compared with a third member's.
 * A receiver gives up (`TransferFailed`) when the sender is silent or has closed the snapshot. It keeps what it has received,
   and the next `fetch` of the same snapshot continues there.
 
@@ -20,8 +21,8 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Awaitable, Callable
-from typing import Final, Protocol, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -51,6 +52,8 @@ REPEAT_SECONDS_MAX: Final = REPLY_SECONDS_MAX + 1.0
 """A request that was not repeated by then was most likely served."""
 ATTEMPTS_MAX: Final = 6
 """How often a chunk is requested, or received corrupt, before the transfer is given up."""
+CONFIRMATION_SECONDS_MAX: Final = (ATTEMPTS_MAX - 2) * REPLY_SECONDS_MAX
+"""Then the last chunk is sent although the comparison is not over, because the receiver would give up."""
 RESTARTS_MAX: Final = 2
 """How often one fetch starts again because the received data does not match the sender's snapshot."""
 
@@ -92,6 +95,7 @@ class _Offer:
         self.at_end: set[int] = set()  # the peers whose last response was the end
         self.lock = asyncio.Lock()  # the reader is used by one thread at a time
         self.waiting_count = 0
+        self.confirmation: asyncio.Task[bool] | None = None  # from the first request on
 
     def given(self, peer: int, sequence: int, chunk: bytes, now: float) -> None:
         """Record a chunk sent to a peer."""
@@ -106,7 +110,19 @@ class _Offer:
     @property
     def is_finished(self) -> bool:
         """Whether every requester has received the end."""
-        return bool(self.at_end) and len(self.at_end) == len(self.sequences)
+        return bool(self.at_end) and len(self.at_end) == len(self.sequences) and not self.is_held
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the end has to wait for the comparison."""
+        return self.confirmation is not None and not self.confirmation.done()
+
+    async def is_confirmed(self) -> bool:
+        """Wait for the comparison, and tell whether the end may be sent."""
+        task = self.confirmation
+        if task is not None and not task.done():
+            await asyncio.wait([task], timeout=CONFIRMATION_SECONDS_MAX)
+        return task is None or not task.done() or (not task.cancelled() and task.result())
 
     def descriptor(self) -> Snapshot:
         applied = self.stream.manifest.applied
@@ -143,7 +159,7 @@ class SnapshotSender:
         self._random_bytes = random_bytes
         self._offer: _Offer | None = None
         self._requested_at: dict[int, float] = {}  # by peer, for any snapshot
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
 
     @property
     def pinned_index(self) -> int | None:
@@ -169,7 +185,11 @@ class SnapshotSender:
     def take_for_repair(self, index_min: int) -> Snapshot:
         """Do the same, but end no transfer: two repairs would replace each other's snapshot again and again."""
         offer, now = self._offer, self._clock()
-        if offer is not None and (offer.is_finished or now - offer.advanced_at > SILENCE_SECONDS_MAX):
+        if (
+            offer is not None
+            and not offer.is_held
+            and (offer.is_finished or now - offer.advanced_at > SILENCE_SECONDS_MAX)
+        ):
             self._drop()
         elif offer is not None and offer.stream.manifest.applied.index < index_min:
             raise SnapshotTemporarilyUnavailable("another member is receiving an older snapshot")
@@ -197,9 +217,15 @@ class SnapshotSender:
         if offer.waiting_count >= REQUESTS_MAX:
             return
         offer.waiting_count += 1
-        task = asyncio.get_running_loop().create_task(self._respond(offer, peer, frame, reply), name="snapshot chunk")
+        if offer.confirmation is None:
+            offer.confirmation = self._spawn(self._machine.confirm_state(peer), "snapshot confirmation")
+        self._spawn(self._respond(offer, peer, frame, reply), "snapshot chunk")
+
+    def _spawn(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+        task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     def expire(self, *, has_receiver: bool) -> None:
         """Close a snapshot that is no longer needed, or whose receivers make no progress. Called regularly.
@@ -238,6 +264,8 @@ class SnapshotSender:
     def _drop(self) -> None:
         """Stop offering the snapshot; its reader is closed once no thread uses it."""
         offer, self._offer = self._offer, None
+        if offer is not None and offer.confirmation is not None:
+            offer.confirmation.cancel()
         if offer is not None and offer.waiting_count == 0:
             offer.reader.close()
 
@@ -255,6 +283,11 @@ class SnapshotSender:
             if offer is not self._offer and offer.waiting_count == 0:
                 offer.reader.close()
         await asyncio.sleep(seconds)  # as long as the read took: at most half of one core
+        if chunk and chunk[0] == ChunkKind.END and not await offer.is_confirmed():
+            chunk = b""
+            if offer is self._offer:
+                log.warning("cannot send a snapshot: the other members do not confirm this node's state")
+                self._drop()
         reply(ChunkReply(frame.snapshot_id, frame.progress, chunk))
 
     async def _read(self, offer: _Offer, peer: int, progress: bytes) -> tuple[bytes, float]:

@@ -52,6 +52,8 @@ APPLY_POLL_SECONDS: Final = 0.005
 RESPONSE_SECONDS_MAX: Final = 3.0
 UNSEAL_SECONDS_MAX: Final = 1.0
 """How long unsealing waits for the first round. After a difference, it also waits for the verdict."""
+CONFIRM_SECONDS_MAX: Final = 60.0
+"""Enough for millions of records. Slow members must not keep a store from being compacted."""
 
 OUTVOTED: Final = "its records differ from those of the majority of the members"
 TIED: Final = (
@@ -100,6 +102,7 @@ class Comparison:
     def start(self) -> None:
         """Compare regularly, until the node stops."""
         self._task = self._node.spawn(self._run())
+        self._node.store.confirm = self.confirm
 
     def state_replaced(self) -> None:
         """Forget all digests and verdicts of the old state."""
@@ -122,6 +125,26 @@ class Comparison:
                 return
             self._wake.set()  # Right after a start, the members may not be connected yet.
             await asyncio.sleep(FIRST_STEP_SECONDS)
+
+    async def confirm(self, receiver: int | None) -> bool:
+        """Implement `StateMachine.confirm_state`: one round without pauses, with one member at a time."""
+        node = self._node
+        peers = sorted(node.membership.peers(), key=lambda peer: peer.lag)
+        members = [peer.node_id for peer in peers if peer.node_id != node.node_id and peer.raft_id != receiver]
+        left, is_disputed = ALL_KEYS, False
+        deadline = node.store.monotonic_seconds() + CONFIRM_SECONDS_MAX
+        while members and not left.is_empty and node.store.monotonic_seconds() < deadline:
+            try:
+                keys, differences, _ = await self._ask(left, members[:1])
+            except StorageError as error:
+                node.failure(error)
+                return False
+            if differences.get(members[0]) == 0:
+                left = KeyRange(keys.last, left.last)
+            elif differences.get(members.pop(0)):
+                is_disputed, self._suspect = True, keys
+                self._wake.set()
+        return (left.is_empty or not is_disputed) and not (node.store.gate.fault or node.membership.store_fault)
 
     # -- comparing --
 

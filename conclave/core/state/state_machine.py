@@ -18,7 +18,7 @@ leadership (docs/internals/adr/0009-restoring-through-the-log.md).
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from enum import Enum
 from typing import Final, TypeVar
@@ -125,6 +125,7 @@ class ReplicatedState(StateMachine):
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
+        self.confirm: Callable[[int | None], Awaitable[bool]] | None = None  # once the comparison has started
         self.barrier: Barrier | None = None  # while this node is unsealed
         self._last_row = b""  # the key of the event log's last row, once this leader has needed it
         self._shared: tuple[SharedEntry, int, _Pending] | None = None  # the open entry, with its index
@@ -176,6 +177,10 @@ class ReplicatedState(StateMachine):
     def check_records(self, index: int, records: Iterable[tuple[bytes, bytes]]) -> None:
         if self.barrier is not None and self.overlay.swapped_at <= index:
             authenticate(self.barrier, records)
+
+    @override
+    async def confirm_state(self, receiver: int | None = None) -> bool:
+        return self.confirm is None or await self.confirm(receiver)
 
     @override
     def note_corruption(self, error: StorageError) -> None:

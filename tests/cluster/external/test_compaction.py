@@ -56,6 +56,16 @@ async def test_a_state_with_a_wrong_count_gives_no_checkpoint_and_is_reported(mo
 
 
 @on_virtual_time
+async def test_a_state_that_the_members_do_not_confirm_replaces_no_log(monkeypatch):
+    cluster, leader = await due(monkeypatch)
+    monkeypatch.setattr(leader.machine, "confirm_state", lambda: asyncio.sleep(0, result=False))
+
+    await asyncio.sleep(60)
+
+    assert (cluster.head.checkpoint.index, cluster.head.trimmed_index) == (0, 0)
+
+
+@on_virtual_time
 async def test_an_interrupted_checkpoint_closes_its_reader_and_is_not_used(monkeypatch, tmp_path):
     cluster, leader = await due(monkeypatch)
     state = LmdbState(tmp_path / "state")

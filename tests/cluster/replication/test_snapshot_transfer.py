@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Callable, Container, Coroutine
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import msgspec
 import pytest
@@ -704,3 +706,30 @@ def test_nothing_is_offered_while_a_state_is_staged_that_it_would_lack() -> None
         await sender.close()
 
     run(scenario())
+
+
+# -- the comparison with a third member --
+
+
+async def fetch_compared(*, seconds: float, is_confirmed: bool) -> None:
+    source = filled()
+    wire = Wire(source, MemoryState())
+    machine: Any = SimpleNamespace(
+        check_records=lambda *_: None, confirm_state=lambda _: asyncio.sleep(seconds, is_confirmed)
+    )
+    wire.sender = SnapshotSender(source, machine, inline, wire.clock)
+    try:
+        await wire.receiver.fetch(SENDER, wire.sender.take())
+    finally:
+        await wire.sender.close()
+
+
+def test_a_snapshot_that_is_not_confirmed_has_no_end() -> None:
+    with pytest.raises(TransferFailed, match="no longer has"):
+        run(fetch_compared(seconds=0.05, is_confirmed=False))
+
+
+def test_a_slow_comparison_only_delays_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshot_transfer, "CONFIRMATION_SECONDS_MAX", 0.01)
+
+    run(fetch_compared(seconds=3600, is_confirmed=True))

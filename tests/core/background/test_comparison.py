@@ -90,6 +90,33 @@ async def test_only_the_member_that_differs_reports_corruption(kind: str, damage
         assert trio[0].replica.index == index, "comparing needs no entries"
 
 
+@pytest.mark.parametrize(
+    ("damaged", "silent", "is_confirmed"),
+    [
+        ((), (), True),
+        ((0,), (), False),
+        ((1,), (), True),
+        ((), (1,), True),
+        ((0,), (1,), False),
+        ((1,), (2,), False),
+        ((), (1, 2), True),
+    ],
+)
+@on_loop
+async def test_a_state_may_be_copied_unless_all_responding_members_differ(
+    monkeypatch: pytest.MonkeyPatch, damaged: tuple[int, ...], silent: tuple[int, ...], *, is_confirmed: bool
+) -> None:
+    monkeypatch.setattr(comparison, "REST_SECONDS", 3600)
+    async with comparing() as trio:
+        await eventually(lambda: all(fake.vault.comparison.completed_seconds for fake in trio))
+        for number in damaged:
+            plant(trio[number], "stale")
+        for number in silent:
+            trio[number].replica.is_reachable = False
+
+        assert await trio[0].store.confirm_state() is is_confirmed
+
+
 @on_loop
 async def test_a_member_is_compared_before_it_is_unsealed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(comparison, "UNSEAL_SECONDS_MAX", 30)

@@ -1,5 +1,6 @@
 """Real nodes find a record that is missing in a valid file, with the default settings."""
 
+import random
 import signal
 import subprocess
 from pathlib import Path
@@ -7,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from conclave.core.background.comparison import OUTVOTED
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
-from tests.support.state_damage import plant_record, records_of
+from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, started, wait_until
+from tests.support.state_damage import Damage, PageKind, damage_page, plant_record, records_of
 
 LARGE = "x" * 20_000
 
@@ -75,3 +76,19 @@ def test_a_damaged_single_node_saves_no_snapshot_but_can_be_salvaged(
         assert each.request("GET", "secret/data/large", token=cluster.token)[0] == 500
         assert each.request("DELETE", "secret/metadata/large", token=cluster.token)[0] == 204
         assert cluster.write(each, "large", value="again")[0] == 200
+
+
+@pytest.mark.long
+def test_a_leader_that_lacks_a_record_gives_no_copy_that_outvotes_the_intact_member(tmp_path: Path) -> None:
+    with started(tmp_path) as cluster:
+        leader, (emptied, intact) = cluster.leader(), cluster.standbys()
+        key = large_record(cluster, leader)
+        emptied.end(signal.SIGTERM)
+        damage_page(emptied.state, PageKind.CATALOG, Damage.ZEROED, random.Random(1))
+        plant_record(leader.state, key, None)
+
+        emptied.start()
+
+        wait_until(lambda: {"state", "state_agreement"} & set(intact.conditions()), "the difference is found", 90)
+        assert OUTVOTED not in intact.log.read_text()
+        assert key in records_of(intact.state)

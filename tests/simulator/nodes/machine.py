@@ -164,6 +164,10 @@ class Register:
     def check_records(self, index: int, records: object) -> None:
         """Accept all records: they are not encrypted."""
 
+    async def confirm_state(self, receiver: int | None = None) -> bool:
+        del receiver
+        return True
+
     def note_corruption(self, error: Exception) -> None:
         raise AssertionError("a snapshot of an intact state has failed") from error
 

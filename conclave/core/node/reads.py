@@ -8,7 +8,7 @@ those of the workers. The next round begins before the reads of the last one are
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from conclave.cluster.errors import NoQuorum, NotLeader
 from conclave.core.context.plans import Plan
@@ -23,6 +23,9 @@ from conclave.core.state.view import StateView
 from conclave.sdk.engine import Later, Request
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.storage.errors import is_corruption
+
+SLICE_READS: Final = 64
+"""Reads that are served in one iteration of the event loop after their barrier, so that heartbeats stay on time."""
 
 Passed: TypeAlias = Callable[[RequestError | None], None]
 """Called once after a read barrier, with the client's error if it has failed."""
@@ -127,7 +130,9 @@ class Reads:
             self._barrier_task = None
 
     def _serve_all(self, reads: list[_Read]) -> None:
-        for read in reads:
+        if len(reads) > SLICE_READS:
+            asyncio.get_running_loop().call_soon(self._serve_all, reads[SLICE_READS:])
+        for read in reads[:SLICE_READS]:
             self._runner.run(partial(self._serve_confirmed, read), read.request, read.done)
 
     def _serve_confirmed(self, read: _Read, request: Request, done: Done) -> None:

@@ -19,8 +19,8 @@ from conclave.sdk.engine import Operation, Request
 from conclave.sdk.errors import Unavailable
 from conclave.telemetry.metrics import Counter
 
-SLICE_SECONDS: Final = 0.02
-"""Less than half the interval of heartbeats."""
+SLICE_SECONDS: Final = 0.01
+"""The slices of all kinds together take about one interval of heartbeats."""
 LONG_QUEUE: Final = 1024
 LONG_QUEUE_SECONDS_MAX: Final = 1.0
 SHORT_QUEUE: Final = 256
@@ -126,7 +126,7 @@ class Admission:
     """
 
     def __init__(self, handler: Handler, connections: Sized, shed: Counter) -> None:
-        self.requests, self._essential = Slices(), Slices()
+        self.requests, self._essential, self._rejections = Slices(), Slices(), Slices()
         self.handshakes = Handshakes()
         self._handler = handler
         self._connections = connections
@@ -155,9 +155,7 @@ class Admission:
 
     def _start(self, request: Request, done: _Done, now: float) -> None:
         if self._started and self._is_behind(request, now):
-            delay_seconds = min(self._pending_rejections * REJECTION_SECONDS, REJECTION_SECONDS_MAX)
-            self._pending_rejections += 1
-            asyncio.get_running_loop().call_later(delay_seconds, self._reject_pending, done)
+            self._reject(done)
             return
         kind: Hashable = None
         ticket, is_done = object(), False
@@ -185,11 +183,14 @@ class Admission:
             return False
         return is_overloaded(len(queue), now - next(iter(queue.values())))
 
-    def _reject_pending(self, done: _Done) -> None:
-        self._pending_rejections -= 1
-        self._reject(done)
-
     def _reject(self, done: _Done) -> None:
+        """Reject in a slice of its own, so that rejections cannot take the time of the admitted requests."""
+        delay_seconds = min(self._pending_rejections * REJECTION_SECONDS, REJECTION_SECONDS_MAX)
+        self._pending_rejections += 1
+        asyncio.get_running_loop().call_later(delay_seconds, self._rejections.run, partial(self._send_rejection, done))
+
+    def _send_rejection(self, done: _Done) -> None:
+        self._pending_rejections -= 1
         self._shed.add()
         done(Unavailable(OVERLOADED))
 

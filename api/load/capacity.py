@@ -29,7 +29,7 @@ RETRY_SECONDS: Final = 0.05
 """The pause between two searches for idle connections, and before the next attempt to accept."""
 FULL_SWEEPS: Final = 5
 """A process counts as full until it has been a quarter below the limit for this many seconds."""
-ACCEPTS_MAX: Final = 64
+ACCEPTS_MAX: Final = 128
 """From one socket in one iteration of the event loop."""
 FULL: Final = (
     "this node is at its limit of connections, and closes idle ones; check the clients and the limit of open files"

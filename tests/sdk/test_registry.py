@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.sdk.registry import Registry
+from conclave.sdk.registry import NotLoaded, Registry
 
 
 def test_names_are_known_without_an_import():
@@ -18,3 +18,16 @@ def test_a_class_is_imported_by_its_reference():
 def test_an_unknown_name_is_missing():
     with pytest.raises(KeyError):
         Registry({})["a"]
+
+
+def test_a_built_in_class_is_imported_again_after_a_lack_of_descriptors(monkeypatch):
+    def fail(_reference):
+        raise OSError("too many open files")
+
+    classes = Registry({"a": "builtins:dict"})
+    with monkeypatch.context() as patch:
+        patch.setattr("conclave.sdk.registry._resolved", fail)
+        with pytest.raises(NotLoaded):
+            classes["a"]
+
+    assert classes["a"] is dict

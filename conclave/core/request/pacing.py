@@ -20,6 +20,8 @@ SLICE_COSTLY_WRITES: Final = 1
 """With more, commits and the writes of workers wait longer, and cores become idle."""
 BACKLOG_PER_WRITE: Final = 64
 """A slice has one more write for this number of waiting ones, so that a queue cannot grow without limit."""
+SLICE_WRITES_MAX: Final = 64
+"""With any number of reads and waiting writes, so that heartbeats stay on time."""
 REST_SECONDS: Final = 0.003
 REST_SECONDS_MAX: Final = 0.03
 """The rest after a burst of costly writes: for each of its slices, and in total."""
@@ -129,7 +131,7 @@ class _Queue:
     def _begin_slice(self) -> int:
         asyncio.get_running_loop().call_soon(self._next_slice)
         reads, self._counted = self._pacer.read_count - self._counted, self._pacer.read_count
-        return self._pace.begin_slice(reads) + len(self._waiting) // BACKLOG_PER_WRITE
+        return min(SLICE_WRITES_MAX, self._pace.begin_slice(reads) + len(self._waiting) // BACKLOG_PER_WRITE)
 
     def _next_slice(self) -> None:
         if not self._waiting:

@@ -172,3 +172,7 @@ def test_a_rejection_can_have_data() -> None:
     error.data = {"common_name": "a"}
 
     assert rejection(error).body == b'{"errors":["no"],"data":{"common_name":"a"}}\n'
+
+
+def test_a_limit_of_simultaneous_work_names_a_pause() -> None:
+    assert rejection(errors.TooManyRequests("busy")).headers == ((b"retry-after", b"1"),)

@@ -16,6 +16,7 @@ from conclave.core.request.pacing import (
     REST_SECONDS_MAX,
     SLICE_COSTLY_WRITES,
     SLICE_WRITES,
+    SLICE_WRITES_MAX,
     Pacer,
     Throttle,
 )
@@ -136,3 +137,8 @@ def test_work_that_stays_behind_runs_at_full_speed_until_it_has_caught_up() -> N
     assert [throttle.share(16, late_ns) for _ in range(2)] == [16, 16]
     throttle.caught_up()
     assert throttle.share(16, late_ns) == 1
+
+
+@on_loop
+async def test_a_slice_is_limited_beside_any_number_of_reads() -> None:
+    assert max(await sizes_of_slices(500, is_costly=False, reads_per_turn=1000)) == SLICE_WRITES_MAX

@@ -75,7 +75,9 @@ async def idle_clients_mb(node: TlsNode, token: str, count: int, path: str = LAR
 
     try:
         await asyncio.gather(*(use(clients[first::8]) for first in range(8)))
-        return usage_of(node).memory_mb - before.memory_mb
+        after = usage_of(node)
+        assert after.descriptors > count, "the clients are no longer connected"
+        return after.memory_mb - before.memory_mb
     finally:
         for client in clients:
             client.close()

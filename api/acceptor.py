@@ -96,7 +96,7 @@ class Acceptor:
         self._tls_context = tls_context
         self._proxy = proxy
         self._intakes: list[Intake] = []
-        self._handshakes: set[asyncio.Task[None]] = set()
+        self._handshakes: dict[asyncio.Task[None], _Arrival] = {}
 
     def start(self, backlog: int) -> None:
         for each in self._sockets:
@@ -108,8 +108,9 @@ class Acceptor:
         for intake in self._intakes:
             intake.stop()
         await asyncio.sleep(0)  # A task that has not started would not close its socket.
-        for task in self._handshakes:
-            task.cancel()
+        for task, arrival in self._handshakes.items():
+            if not arrival.is_opening:  # uvloop would close that transport without telling its connection.
+                task.cancel()
         await asyncio.gather(*self._handshakes, return_exceptions=True)
 
     def _accept(self, listening: socket.socket) -> None:
@@ -147,8 +148,8 @@ class Acceptor:
         address = (str(peer[0]), int(peer[1])) if isinstance(peer, tuple) else ("", 0)
         arrival = self._context.capacity.occupants[connection] = _Arrival(accepted, self._context.admission.handshakes)
         task = asyncio.create_task(self._begin(arrival, address, connection), name="begin")
-        self._handshakes.add(task)
-        task.add_done_callback(self._handshakes.discard)
+        self._handshakes[task] = arrival
+        task.add_done_callback(self._handshakes.pop)
 
     async def _begin(self, arrival: "_Arrival", address: Address, connection: Connection) -> None:
         """Prepare one connection for HTTP, or close it."""
@@ -184,6 +185,7 @@ class Acceptor:
         """Give the socket to the event loop, which closes it in any case."""
         loop, tls_context = asyncio.get_running_loop(), self._tls_context()
         if tls_context is None:
+            arrival.is_opening = True
             await loop.connect_accepted_socket(lambda: connection, arrival.socket)
         else:
             await arrival.shake_hands(tls_context, connection)
@@ -194,6 +196,7 @@ class _Arrival(Occupant):
 
     def __init__(self, accepted: socket.socket, handshakes: Handshakes) -> None:
         self.socket = accepted
+        self.is_opening = False  # as plain HTTP, which waits for nothing
         self._handshakes = handshakes
         self._idle_since = time.perf_counter()
         self._has_begun = self._is_delayed = False

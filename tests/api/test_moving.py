@@ -227,3 +227,19 @@ async def test_a_request_that_crosses_the_last_response_does_not_cut_it_off():
 
     assert body.count(b"x" * (1 << 20)) == 16
     assert node.worker.requests[-1].path == "read/large"
+
+
+@pytest.mark.parametrize("iterations", range(4))
+def test_a_connection_that_arrives_as_the_listener_stops_is_closed_properly(iterations):
+    async def stop_early():
+        async with running() as node:
+            (listener,) = node.main.listeners._listeners
+            client, accepted = socket.socketpair()
+            with client:
+                node.main.listeners.adopt(0, accepted)
+                for _ in range(iterations):
+                    await asyncio.sleep(0)
+                await listener.stop()
+            return len(listener._context.connections)
+
+    assert uvloop.run(stop_early()) == 0

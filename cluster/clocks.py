@@ -177,8 +177,13 @@ class Clocks:
 
     @property
     def rejects_majority(self) -> bool:
-        """Whether the certificates of most members are not valid by this node's clock."""
-        return len(self._rejected_ns) > 1 + len(self._arrivals)
+        """Whether members with invalid certificates by this node's clock, and those with other clocks, are a majority.
+
+        Certificates have different dates, so a wrong clock may reject only some.
+        """
+        now_ns, own_ns = self._read()
+        differing = len(self._samples) - _agreeing([_wall_at(each, now_ns) for each in self._samples.values()], own_ns)
+        return bool(self._rejected_ns) and len(self._rejected_ns) + differing > 1 + len(self._arrivals) - differing
 
     def _read(self) -> tuple[int, int]:
         """Forget silent members; return the steady clock and the wall clock."""

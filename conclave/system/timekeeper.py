@@ -33,7 +33,7 @@ LAST_MARK_SECONDS_MAX: Final = 1.0
 """How long a cluster without a quorum delays the stop or seal of a node."""
 
 OUTLIER: Final = "the clock of this node is {} those of most members; correct it"
-REJECTING: Final = "most members' certificates are not valid by this node's clock; correct it, or unseal those members"
+REJECTING: Final = "other members' certificates are not valid by this node's clock; correct it, or unseal those members"
 DISPUTED: Final = "the members' clocks differ, and no majority agrees; correct the wrong ones"
 SHIFTED: Final = "the cluster's time is {} the wall clock; if the clocks are right, write to sys/clock/reset"
 

@@ -87,3 +87,12 @@ def test_hints_from_a_store_neither_set_the_wall_clock_nor_advance_the_time(seco
 
     assert own.compare().wall_ns == world.now_ns
     assert own.cautious_ns(own.compare()) == world.now_ns + min(0, seconds) * 10**9
+
+
+@pytest.mark.parametrize(("seconds", "is_wrong"), [(-HOUR, True), (0, False)])
+def test_a_rejected_certificate_and_a_differing_clock_are_a_majority(seconds: int, *, is_wrong: bool) -> None:
+    own, _ = compared(World(), seconds, 0)
+
+    own.clocks.certificate_rejected(3)
+
+    assert own.clocks.rejects_majority is is_wrong

@@ -1,5 +1,6 @@
 """Tokens, their roles, cubbyholes and wrapped responses. `tests/methods/test_token_import.py` has the odd records."""
 
+from datetime import datetime
 from types import SimpleNamespace
 
 import pytest
@@ -37,7 +38,12 @@ def status(server, token, path="sys/mounts"):
 def described(server, token):
     found = server.write("auth/token/lookup", token=token)["data"]
     # The source shows the id within a long token to an operator, and only the second of some times.
-    times = {name: (found.get(name) or "")[:19] for name in ("issue_time", "last_renewal")}
+    # It issues the lease after the token, sometimes in the next second. Conclave has one time for both.
+    issued = found.get("issue_time") and datetime.fromisoformat(found["issue_time"]).timestamp()
+    times = {
+        "issue_time": issued and 0 <= issued - found["creation_time"] < 2,
+        "last_renewal": (found.get("last_renewal") or "")[:19],
+    }
     return found | times | {"id": "", "ttl": bool(found["ttl"]), "external_namespace_policies": None}
 
 

@@ -83,10 +83,11 @@ def start_the_release(node: Node, directory: Path) -> subprocess.CompletedProces
     [
         *((packed, 0) for packed in packs()[:-1]),
         (packs()[-1], 5),
-        pytest.param(packs()[-1], 70, marks=[pytest.mark.long, pytest.mark.timeout(600)]),
+        pytest.param(packs()[-1], 70, marks=pytest.mark.long),
     ],
     ids=lambda value: Path(str(value)).name.partition(".")[0],
 )
+@pytest.mark.timeout(600)
 def test_a_released_cluster_is_upgraded_node_by_node_under_load(
     packed: Path, watched_seconds: int, tmp_path: Path
 ) -> None:

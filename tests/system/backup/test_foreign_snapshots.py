@@ -320,7 +320,7 @@ async def test_shares_that_wait_for_a_state_are_forgotten_when_others_open_it(mo
 
         for entry in rest:
             joined.store.apply(*entry)
-        joined.lifecycle._opening.is_behind = True  # so that the share is judged before the waiting task has its turn
+        joined.lifecycle._opening._has_waited_in_vain = True  # so the share is judged before the waiting task runs
         await joined.lifecycle.unseal(old.made.shares_hex[0])
         await opening
 

@@ -8,7 +8,7 @@ import pytest
 from conclave.agent import subscription
 from conclave.agent.proxy import cache, listeners
 from conclave.api import connection, listener_context, streaming, websocket
-from conclave.api.load import capacity
+from conclave.api.load import admission, capacity
 from conclave.api.protocol import head, translate
 from conclave.api.sockets import client_certificates
 from conclave.api.ui import cookies, session, submission
@@ -29,11 +29,13 @@ from conclave.core.audit.chain.table import RUNS_MAX
 from conclave.core.events import demand
 from conclave.core.identity import attributes, mfa, templates
 from conclave.core.identity.groups import GROUPS_ABOVE_MAX
+from conclave.core.login import lockout
 from conclave.core.policy import parameter_rules, policies
 from conclave.core.quotas.scopes import QUOTAS_MAX
 from conclave.core.routing import mounts, namespaces
 from conclave.core.search.indexes import INDEX_BYTES_MAX
 from conclave.core.search.searching import PAGE_BYTES_MAX
+from conclave.core.state import gate
 from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens import roles as token_roles
 from conclave.core.uses.notes import NOTES_BYTES_MAX
@@ -143,6 +145,13 @@ FIGURES: dict[str, list[float]] = {
     "duration of a request": [REQUEST_SECONDS_MAX],
     "partly received requests": [listener_context.UNFINISHED_BYTES_MAX],
     "connections": [capacity.CONNECTIONS_MAX],
+    "[queued requests](../guides/operate/workers.md#overload)": [
+        admission.LONG_QUEUE,
+        admission.LONG_QUEUE_SECONDS_MAX,
+        admission.SHORT_QUEUE,
+        admission.SHORT_QUEUE_SECONDS_MAX,
+    ],
+    "requests that wait while a leader [checks its state](../guides/operate/integrity.md)": [gate.HELD_MAX],
     "[workers](../guides/operate/workers.md)": [WORKERS_MAX, DEFAULT_WORKERS_MAX, PROCESS_BYTES],
     "`sys/capabilities`": [PATHS_MAX],
     "random bytes": [RANDOM_BYTES_MAX],
@@ -246,6 +255,7 @@ FIGURES: dict[str, list[float]] = {
     "the same, for one account": [limits.ACCOUNT_OPEN_NAMES_MAX, limits.ACCOUNT_OPEN_NAMES_MAX],
     "waiting challenges": [validation.QUEUES, validation.WAITING_MAX, validation.QUEUES, validation.WAITING_MAX],
     "userpass: password": [primitives.PASSWORD_BYTES_MAX],
+    "stored lockouts of a mount": [*lockout.STORED_MAX.values()],
     "approle: metadata of a secret id": [approle.METADATA_MAX],
     "jwt: token": [jwt.TOKEN_CHARACTERS_MAX],
     "jwt: `bound_claims`": [jwt_roles.ENTRIES_MAX, jwt_roles.BOUND_VALUES_MAX, jwt_roles.PATTERN_CHARACTERS_MAX],

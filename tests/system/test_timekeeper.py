@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from cryptography import x509
@@ -18,6 +19,7 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from cryptography.x509 import ocsp
 
 from conclave.core.leases.jobs import JobKind, Jobs
+from conclave.core.policy.acl import Acl
 from conclave.core.state.clock import ClusterClock
 from conclave.core.state.state_machine import result_of
 from conclave.engines.pki.tidy import AUTOMATIC_TASK
@@ -248,6 +250,9 @@ async def test_the_date_in_a_rule_follows_the_wall_clock_back_only_after_a_reset
 
         await correct(node)
         assert (await node.ttl(token) is None) == had_expired == (wrong > 0)
+        with mock.patch.object(Acl, "compile", wraps=Acl.compile) as compiled:
+            await node.ttl(token)
+        assert not compiled.called
         await node.fake.write("sys/clock/reset")
 
         assert await node.ttl(token)

@@ -22,6 +22,7 @@ from conclave.core.context.permissions import AclInputs, acl_inputs_of, acl_with
 from conclave.core.identity.entities import NOBODY, EntityRights
 from conclave.core.policy.acl import Acl
 from conclave.core.routing.router import Router
+from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.state.doorkeeper import RepeatCache
 from conclave.core.state.router_cache import NamespaceRouterCache, RouterCache, new_router
 from conclave.core.state.view import AREA_IDENTITY, AREA_MOUNTS, AREA_POLICIES, AREA_TOKENS, StateView, area_id
@@ -178,7 +179,7 @@ class Caches:
         acls = self._personal_acls if entity_id else self._acls
         key = (policies, entity_id)
         found = acls.get(key)
-        if found is None or found.is_outdated(view.now_ns, view.ahead_ns):
+        if found is None or _is_outdated(found, view):
             found = self._compile(acl_inputs_of(view, policies, entity_id), view)
             bounded_put(acls, key, found, CACHED_ACLS_MAX)
         return found
@@ -186,7 +187,7 @@ class Caches:
     def _compile(self, acl_inputs: AclInputs, view: StateView) -> Acl:
         """Return the permissions for this input, compiled only once."""
         found = self._compiled.get(acl_inputs)
-        if found is not None and found.is_outdated(view.now_ns, view.ahead_ns):
+        if found is not None and _is_outdated(found, view):
             self._compiled_rules -= self._compiled.pop(acl_inputs).size
             found = None
         if found is None:
@@ -265,3 +266,8 @@ def bounded_put(cache: dict[T, P], key: T, value: P, size_max: int) -> None:
     if len(cache) >= size_max:
         cache.clear()
     cache[key] = value
+
+
+def _is_outdated(acl: Acl, view: StateView) -> bool:
+    """Tell whether permissions must be compiled again. Only those with an expiry need the stored offset."""
+    return acl.is_outdated(view.now_ns, 0 if acl.ahead_ns is None else rules_ahead_ns(view))

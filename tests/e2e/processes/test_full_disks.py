@@ -1,4 +1,4 @@
-"""Data and scheduled snapshots on one small disk. Needs the right to mount a file system, and fails without it."""
+"""Data and scheduled snapshots on small disks. Needs the right to mount a file system, and fails without it."""
 
 import contextlib
 from collections.abc import Iterator
@@ -42,3 +42,27 @@ def test_snapshots_stop_before_they_take_the_room_that_the_node_needs(small: Clu
     assert not (small.directory / "backup" / ".unfinished.snap").exists()
     for number in range(20):
         assert small.write(node, f"later/{number}", value=VALUE)[0] == 200
+
+
+@pytest.mark.long
+def test_metrics_and_unsealing_work_while_all_data_disks_are_full(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    with contextlib.ExitStack() as stack:
+        disks = [stack.enter_context(contextlib.closing(SmallDisk(node.data, DISK_BYTES))) for node in cluster.nodes]
+        stack.callback(cluster.stop)
+        cluster.start()
+        node = cluster.leader()
+        for disk in disks:
+            disk.fill()
+        wait_until(lambda: cluster.write(node, "filler", value=VALUE)[0] != 200, "the logs are full")
+        wait_until(lambda: all(each.health() == 474 for each in cluster.nodes), "all report it")
+
+        node.end()
+        node.start()
+
+        assert node.request("PUT", "sys/unseal", {"key": cluster.key})[1]["sealed"] is False
+        assert {each.request("GET", "sys/metrics", token=cluster.token)[0] for each in cluster.nodes} == {200}
+        for disk in disks:
+            disk.free()
+        cluster.wait_whole()
+        cluster.insist(node, "POST", "secret/data/later", {"data": {"a": "1"}})

@@ -71,7 +71,7 @@ async def swap_state(state: StateStore, machine: StateMachine, close_readers: Ca
         await asyncio.sleep(READER_POLL_SECONDS)  # the old state is being saved to a file
         await close_readers()  # A member may have asked for a snapshot meanwhile.
     # On the loop, although it blocks on the disk: no read may find the state missing or half replaced.
-    state.install()
+    state.install(is_copy=True)
     machine.state_replaced()
 
 

@@ -18,6 +18,7 @@ class MemoryState(StateStore):
         self._tables = (_NOTHING, _NOTHING)
         self._applied = Applied()
         self._seen = (self._tables, self._applied)  # as of the last refresh
+        self._is_copy = False
         self._installer = _MemoryInstaller()
 
     @property
@@ -88,9 +89,18 @@ class MemoryState(StateStore):
     def discard_installation(self) -> None:
         self._installer = _MemoryInstaller()
 
+    @property
     @override
-    def install(self) -> None:
-        completed = self.open_installed()
+    def is_copy(self) -> bool:
+        return self._is_copy
+
+    @override
+    def clear_copy_mark(self) -> None:
+        self._is_copy = False
+
+    @override
+    def install(self, *, is_copy: bool = False) -> None:
+        completed, self._is_copy = self.open_installed(), is_copy
         self._tables, self._applied = completed._tables, completed._applied  # noqa: SLF001  (of this class)
         self._installer = _MemoryInstaller()
         self.refresh()

@@ -186,6 +186,11 @@ class Overlay:
         self._reset_followers()
         self._outcomes = _Outcomes(applied.index + 1)
 
+    @property
+    def state(self) -> StateStore:
+        """The durable state below the layers."""
+        return self._state
+
     def reload(self, state: StateStore | None = None) -> None:
         """Drop all layers, because a snapshot or another store has replaced the state. Subscriptions stay."""
         self._state = state or self._state

@@ -38,7 +38,7 @@ def shrink(state: LmdbState) -> None:
         state.discard_installation()
         log.warning("cannot shrink the state file", extra={"reason": problem})
         return
-    state.install()
+    state.install(is_copy=state.is_copy)
     log.info("shrank the state file", extra={"before_bytes": size_bytes, "after_bytes": file.stat().st_size})
 
 

@@ -56,6 +56,8 @@ DATA_TABLES: Final = ("data", "staged")
 """The two tables of records, by number: `int(applied.is_swapped)` is the live one's."""
 DAMAGE_MARKER: Final = "DAMAGED"
 """A file with the finding. It is in the state's directory, so one rename replaces both."""
+COPY_MARKER: Final = "COPIED"
+"""An empty file in the same place; see `StateStore.is_copy`."""
 RECENT_RECORDS_MAX: Final = 256
 RECENT_BYTES_MAX: Final = 4096
 """Limits of the record cache. Most requests read the same few: a role, a configuration, a directory's marker."""
@@ -216,7 +218,14 @@ class StateStore(Protocol):
     def discard_installation(self) -> None:
         """Remove a closed installation, if there is one."""
 
-    def install(self) -> None:
+    @property
+    def is_copy(self) -> bool:
+        """Whether the state came from another member, and has not yet matched those of all members. Durable."""
+
+    def clear_copy_mark(self) -> None:
+        """Record that it has matched them."""
+
+    def install(self, *, is_copy: bool = False) -> None:
         """Replace this state with the completed and closed installation. All readers must be closed.
 
         Raises:
@@ -362,11 +371,23 @@ class LmdbState(StateStore):
     def open_installed(self) -> StateStore:
         return LmdbState(_new(self.directory), map_bytes=self._map_bytes)
 
+    @property
     @override
-    def install(self) -> None:
+    def is_copy(self) -> bool:
+        return (self.directory / COPY_MARKER).exists()
+
+    @override
+    def clear_copy_mark(self) -> None:
+        (self.directory / COPY_MARKER).unlink(missing_ok=True)  # If a crash undoes this, the node compares again.
+
+    @override
+    def install(self, *, is_copy: bool = False) -> None:
         assert self._reader_count == 0, "a reader of the old state is still open"
         if not _is_complete(_new(self.directory), self._map_bytes):
             raise Corrupt("state: there is no completed snapshot to install")
+        if is_copy:
+            (_new(self.directory) / COPY_MARKER).touch(0o600)
+            sync_directory(_new(self.directory))
         self._view.abort()
         self._env.close()
         try:

@@ -7,6 +7,7 @@
 Each node judges only itself (`digests.py`). One that is outvoted reports corruption, which starts its repair. In a tie it
 stops serving, and asks again until a majority exists. The records stay encrypted, so a sealed member takes part.
 But a sealed member may have passed its damage on in a snapshot, so one member of that majority must have decrypted the range.
+A copy also repeats a missing or outdated record of its source, so it outvotes only members that it has matched once.
 
 A member that lags, is corrupt, or whose state is being replaced gives no digest.
 See docs/internals/adr/0036-state-digests.md.
@@ -68,6 +69,7 @@ class Query(Struct, array_like=True, frozen=True):
     keys: KeyRange
     index: int
     is_suspect: bool  # the sender has found a difference, so the member should compare this range, too
+    sender: str = ""  # its node id
 
 
 class Reply(Struct, array_like=True, frozen=True):
@@ -77,6 +79,7 @@ class Reply(Struct, array_like=True, frozen=True):
     index: int = 0
     digest: bytes = b""
     is_authentic: bool = False  # the member has decrypted the records; only for a suspect range
+    abstains: bool = False  # its state is a copy that has never matched that of the sender
 
 
 Differences = dict[str, int | None]
@@ -94,6 +97,8 @@ class Comparison:
         self.completed_seconds = 0.0
         self._node = node
         self._task: asyncio.Task[None] | None = None
+        self._matching: asyncio.Task[None] | None = None
+        self._unmatched: dict[str, KeyRange] = {}  # by node id: what a copy has yet to match; all keys if absent
         self._suspect: KeyRange | None = None  # by another member
         self._wake = asyncio.Event()
         self._has_differed = False
@@ -102,12 +107,15 @@ class Comparison:
     def start(self) -> None:
         """Compare regularly, until the node stops."""
         self._task = self._node.spawn(self._run())
+        self._matching = self._node.spawn(self._match_copy())
         self._node.store.confirm = self.confirm
 
     def state_replaced(self) -> None:
         """Forget all digests and verdicts of the old state."""
         self._node.health.report(Check.STATE_AGREEMENT, "")
-        if self._task is not None and not self._node.is_stopping:
+        self._unmatched = {}
+        if self._task is not None and self._matching is not None and not self._node.is_stopping:
+            self._matching.cancel()
             self._task.cancel()
             self.start()
 
@@ -145,6 +153,33 @@ class Comparison:
                 is_disputed, self._suspect = True, keys
                 self._wake.set()
         return (left.is_empty or not is_disputed) and not (node.store.gate.fault or node.membership.store_fault)
+
+    # -- after a copy --
+
+    async def _match_copy(self) -> None:
+        """Compare a copied state with each member until it has matched all of them."""
+        state = self._node.store.overlay.state
+        while state.is_copy:
+            await asyncio.gather(*map(self._match, self._others()))
+            await asyncio.sleep(RETRY_SECONDS)  # first, because the list of members follows the state
+            if self._node.membership.peers() and all(map(self._has_matched, self._others())):
+                with contextlib.suppress(OSError):
+                    state.clear_copy_mark()
+
+    async def _match(self, node_id: str) -> None:
+        """Continue up to the first difference. There are no pauses, because new damage causes a tie until then."""
+        while not self._has_matched(node_id):
+            try:
+                keys, differences, _ = await self._ask(self._unmatched.get(node_id, ALL_KEYS), [node_id])
+            except StorageError as error:
+                self._node.failure(error)
+                return
+            if differences.get(node_id) != 0:
+                return
+            self._unmatched[node_id] = KeyRange(keys.last, ALL_KEYS.last)
+
+    def _has_matched(self, node_id: str) -> bool:
+        return self._unmatched.get(node_id, ALL_KEYS).is_empty
 
     # -- comparing --
 
@@ -239,12 +274,12 @@ class Comparison:
         """Compare the start of a range.
 
         Returns:
-            that part; the differences to the members that have responded; whether one that differs has decrypted its records.
+            that part; the differences to the members that have responded; whether they justify this node's repair.
         """
         node, overlay = self._node, self._node.store.overlay
         while members and self._is_comparable and node.membership.cluster_version() >= Feature.STATE_DIGESTS.version:
             own = self._digest(keys, scale=1)
-            query = Query(own.keys, overlay.applied_index, is_suspect)
+            query = Query(own.keys, overlay.applied_index, is_suspect, node.node_id)
             unsubscribe = overlay.subscribe(None, own.follow)
             try:
                 found = await asyncio.gather(*(self._call(node_id, query) for node_id in members))
@@ -254,7 +289,9 @@ class Comparison:
             keys = min((reply.keys for reply in replies.values()), default=own.keys)
             if keys == own.keys and self._is_comparable:
                 differences = _differences(own, replies)
-                return keys, differences, any(differences[name] for name, each in replies.items() if each.is_authentic)
+                votes = {name: each for name, each in differences.items() if not replies[name].abstains}
+                is_authentic = any(differences[name] for name, each in replies.items() if each.is_authentic)
+                return keys, differences, is_authentic and self._verdict(votes) is Verdict.OUTVOTED
         return keys, {}, False
 
     async def _call(self, node_id: str, query: Query) -> Reply | None:
@@ -289,7 +326,8 @@ class Comparison:
         if query.is_suspect:
             self._suspect = query.keys
             self._wake.set()
-        return msgpack.encode(Reply(own.keys, index, own.at(index).to_bytes(DIGEST_BYTES), is_authentic=decrypts))
+        abstains = self._node.store.overlay.state.is_copy and not self._has_matched(query.sender)
+        return msgpack.encode(Reply(own.keys, index, own.at(index).to_bytes(DIGEST_BYTES), decrypts, abstains))
 
     # -- both --
 

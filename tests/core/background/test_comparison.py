@@ -11,6 +11,7 @@ from conclave.cluster.features import Feature
 from conclave.core.background import comparison
 from conclave.sdk.engine import Response
 from conclave.storage.errors import Corrupt
+from conclave.storage.state.memory import MemoryState
 from conclave.system.unseal import unsealer
 from tests.clients import rejection
 from tests.core.node.test_corruption import LARGE, change_file, flipped, records, turns, vault_with_a_secret
@@ -250,3 +251,47 @@ async def test_a_majority_with_the_same_damage_finds_it_when_it_is_asked() -> No
         await eventually(lambda: trio[0].store.is_corrupt or all(fake.store.is_corrupt for fake in trio[1:]))
 
         assert not trio[0].store.is_corrupt
+
+
+def mark_as_copy(fake: FakeVault) -> None:
+    assert isinstance(fake.overlay.state, MemoryState)
+    fake.overlay.state._is_copy = True
+    fake.vault.comparison.state_replaced()
+
+
+@on_loop
+async def test_a_copy_does_not_outvote_a_member_that_it_has_never_matched() -> None:
+    async with comparing() as trio:
+        for fake in trio[:2]:
+            plant(fake, "missing")
+        mark_as_copy(trio[1])
+
+        await eventually(lambda: any(conditions(trio)))
+
+        assert conditions(trio) == ["", "", TIED]
+        assert trio[1].overlay.state.is_copy
+
+
+@pytest.mark.parametrize("damaged", [0, 1, 2])
+@on_loop
+async def test_a_copy_votes_on_the_members_that_it_has_matched_while_one_of_five_is_down(damaged: int) -> None:
+    async with comparing() as trio, started_standby(trio[0], "n4") as fourth, started_standby(trio[0], "n5") as down:
+        for fake in fourth, down:
+            fake.overlay._state = copy.copy(fake.overlay._state)
+        down.replica.is_reachable = False
+        mark_as_copy(trio[1])
+        await whole_rounds(*trio)
+        assert trio[1].overlay.state.is_copy
+
+        plant(trio[damaged], "missing")
+
+        await eventually(lambda: trio[damaged].store.is_corrupt)
+
+
+@on_loop
+async def test_copies_lose_their_mark_once_they_have_matched_all_members() -> None:
+    async with comparing() as trio:
+        for fake in trio[1:]:
+            mark_as_copy(fake)
+
+        await eventually(lambda: not any(fake.overlay.state.is_copy for fake in trio))

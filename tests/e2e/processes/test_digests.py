@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from conclave.core.background.comparison import OUTVOTED
+from conclave.core.background.comparison import OUTVOTED, TIED
 from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, started, wait_until
 from tests.support.state_damage import Damage, PageKind, damage_page, plant_record, records_of
 
@@ -92,3 +92,30 @@ def test_a_leader_that_lacks_a_record_gives_no_copy_that_outvotes_the_intact_mem
         wait_until(lambda: {"state", "state_agreement"} & set(intact.conditions()), "the difference is found", 90)
         assert OUTVOTED not in intact.log.read_text()
         assert key in records_of(intact.state)
+
+
+@pytest.mark.long
+def test_a_copy_made_while_the_intact_member_is_down_does_not_outvote_it(tmp_path: Path) -> None:
+    with started(tmp_path) as cluster:
+        source, (copy, intact) = cluster.leader(), cluster.standbys()
+        key = large_record(cluster, source)
+        wait_until(lambda: key in records_of(intact.state), "the intact member has the secret")
+        for node in intact, copy:
+            node.end(signal.SIGTERM)
+        plant_record(source.state, key, None)
+        (copy.state / "DAMAGED").touch()
+        copy.start()
+        wait_until(lambda: "repaired the state" in copy.log.read_text(), "the state is copied")
+        copy.end(signal.SIGKILL)
+        copy.start()
+        cluster.unseal(copy)
+
+        intact.start()
+
+        wait_until(lambda: any(each in intact.log.read_text() for each in (OUTVOTED, TIED)), "there is a verdict")
+        assert OUTVOTED not in intact.log.read_text()
+        intact.request("PUT", "sys/unseal", {"key": cluster.key})
+        for node in copy, source:
+            cluster.insist(intact, "POST", "sys/storage/raft/remove-peer", {"server_id": node.name})
+        wait_until(lambda: intact.health() == 200, "the tie is over")
+        assert cluster.read(intact, "large") == {"value": LARGE}

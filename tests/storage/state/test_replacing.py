@@ -104,3 +104,13 @@ def test_no_crash_of_a_repair_loses_the_finding_or_the_damaged_file(state):
             repair(restarted)
         assert records_of(directory.with_name("state.damaged")) == RECORDS
     assert not marked_damage(state.directory)
+
+
+def test_a_copy_is_marked_after_any_crash_while_it_is_shrunk(state):
+    (state.directory / "COPIED").touch()
+
+    for directory in crashes_during(shrink, state):
+        with closing(LmdbState(directory)) as restarted:
+            assert restarted.is_copy
+            restarted.clear_copy_mark()
+            assert not restarted.is_copy

@@ -28,7 +28,7 @@ from conclave.system.backup.schedule import Schedule, ScheduledSnapshots
 from conclave.system.backup.snapshots import Snapshots
 from conclave.workers.ipc.config_sync import rules_of
 from tests.clients import auth_of, rejection
-from tests.cluster.replication.test_snapshot_transfer import MEMBERSHIP, SENDER, Wire, inline
+from tests.cluster.replication.snapshot_wire import MEMBERSHIP, SENDER, Wire, inline
 from tests.support.fakes import FakeVault, data_of, on_loop, started_standby, started_vault, until
 from tests.system import snapshot_files
 

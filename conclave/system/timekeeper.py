@@ -15,9 +15,18 @@ from conclave.cluster.health import Check
 from conclave.core.local_node import Event
 from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
-from conclave.core.state.clock import ACCEPTED, MARK_NS, SLEWED_NS_MAX, ClusterClock, stored_offset_ns
+from conclave.core.state.clock import (
+    ACCEPTED,
+    GAP_NS_MIN,
+    MARK_NS,
+    SLEWED_NS_MAX,
+    ClusterClock,
+    note_gap,
+    stored_offset_ns,
+)
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
+from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import StorageError
 
 log = logging.getLogger(__name__)
@@ -88,8 +97,20 @@ class Timekeeper:
         error_ns = clocks.steady_ns() - began_ns  # The process may have been stopped between the readings.
         if abs(ahead_ns - node.store.ahead_ns) > AHEAD_STEP_NS + error_ns:
             node.store.ahead_ns = node.pipeline.ahead_ns = ahead_ns
+        self._note_gap()
         node.background.clock_steered()
         node.publish(Event.CLOCK_STEERED)
+
+    def _note_gap(self) -> None:
+        """Propose the record of a gap at once, so that it precedes every deletion by the new time."""
+        node, store = self._node, self._node.store
+        if node.keys is None or not node.active_since_ns or not 0 < store.overlay.now_ns <= store.now_ns() - GAP_NS_MIN:
+            return
+        with contextlib.suppress(ClusterError, StorageError, Unavailable):  # The next check or leader repeats it.
+            if node.membership.cluster_version() >= Feature.TIME_RESET.version:
+                transaction = store.writing()
+                note_gap(node.view(node.keys, transaction), store.overlay.now_ns)
+                store.commit(transaction, lambda _: None)
 
     def _accept(self, accepted_ns: int) -> None:
         # A reset stores the present offset. Another cluster's snapshot brings one that is larger by its age.

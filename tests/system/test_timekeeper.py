@@ -420,12 +420,43 @@ async def test_a_jump_forward_loses_no_revocation_of_a_valid_certificate(accepte
         assert len(x509.load_pem_x509_crl(data_of(await node.fake.read("pki/cert/crl"))["certificate"].encode())) == 2
 
 
+@pytest.mark.parametrize("wrong", [2 * HOUR, DECADE])
+@on_loop
+async def test_starts_with_a_clock_that_is_ahead_lose_no_revocation_of_a_valid_certificate(wrong: int) -> None:
+    async with single() as node:
+        for each in await issued(node, 10, HOUR):
+            await revoke(node, each)
+        content = await saved(node.fake)
+        again = await restart(node, 60)
+        assert await tidied(again) == 1
+
+        for seconds in (wrong, wrong, 2 * wrong):
+            again = await restart(again, 0, seconds)
+            assert await tidied(again) == 0
+
+        assert isinstance(await restore(again.fake, content), Response)
+        assert await tidied(again) == 1
+
+
+@on_loop
+async def test_a_long_stop_counts_for_a_tidy_after_the_cluster_has_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.core.state.clock.GAP_WAIT_NS", 600 * 10**9)
+    async with single() as node:
+        await revoke(node, *await issued(node, HOUR))
+
+        for removed in (0, 1):
+            again = await restart(node, 2 * HOUR)
+            await again.wait(400)
+            assert await tidied(again) == removed
+
+
 @on_loop
 async def test_a_tidy_from_the_future_blocks_no_later_one() -> None:
     async with single() as node:
         first, second = await issued(node, 60, 60)
         await revoke(node, first)
         again = await restart(node, 0, DECADE)
+        await again.fake.write("sys/clock/reset")
         assert await tidied(again) == 1
 
         await correct(again)

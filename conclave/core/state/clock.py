@@ -31,12 +31,44 @@ ACCEPTED: Final = "clock-accepted"
 """The offset when an operator last declared the wall clocks right. A restore keeps it, like the cluster's time."""
 NOTIFIED: Final = "clock-notified"
 """The offset when the engines' clock tasks were last scheduled."""
+GAPS: Final = "clock-gaps"
+"""Recent periods without entries. Each was a stop of the cluster, or a start with clocks that were ahead."""
+GAP_NS_MIN: Final = 300 * 10**9
+"""A shorter period counts at once."""
+GAP_WAIT_NS: Final = 7 * 86_400 * 10**9
+"""How long the cluster runs before a gap counts for deletions."""
 
 
 class _Offset(Struct, array_like=True, frozen=True):
     """The cluster's time minus the wall clock. New fields go last, with defaults."""
 
     ahead_ns: int = 0
+
+
+class _Gaps(Struct, array_like=True, frozen=True):
+    """The record `GAPS`. New fields go last, with defaults."""
+
+    ended_ns: int = 0  # of the last gap
+    waiting: tuple[tuple[int, int], ...] = ()  # each length, with the time from which it counts
+
+
+def _gaps(view: StateView) -> _Gaps:
+    return view.root.area(AREA_CLUSTER).get(GAPS, _Gaps) or _Gaps()
+
+
+def note_gap(view: StateView, reached_ns: int) -> None:
+    """Store the period since the log's time if it is a new gap. It does not shorten the wait of earlier ones."""
+    gaps = _gaps(view)
+    began_ns = max(reached_ns, gaps.ended_ns)
+    if (gap_ns := view.now_ns - began_ns) >= GAP_NS_MIN:
+        earlier = [(length_ns, due_ns + gap_ns) for length_ns, due_ns in gaps.waiting if due_ns > began_ns]
+        view.root.area(AREA_CLUSTER).put(GAPS, _Gaps(view.now_ns, (*earlier, (gap_ns, view.now_ns + GAP_WAIT_NS))))
+
+
+def accept_clocks(view: StateView) -> None:
+    """Declare the wall clocks right."""
+    store_offset(view, ACCEPTED, view.ahead_ns)
+    view.root.area(AREA_CLUSTER).put(GAPS, _Gaps(view.now_ns))
 
 
 def stored_offset_ns(view: StateView, name: str) -> int:
@@ -55,8 +87,9 @@ def shift_ns(view: StateView) -> int:
 
 
 def cautious_wall_ns(view: StateView) -> int:
-    """Return the wall clock without a jump forward that no operator has accepted."""
-    return view.wall_ns + min(0, shift_ns(view))
+    """Return the wall clock without the jumps forward and recent gaps that no operator has accepted."""
+    gaps_ns = sum(length_ns for length_ns, due_ns in _gaps(view).waiting if due_ns > view.now_ns)
+    return view.wall_ns + min(0, shift_ns(view) - gaps_ns)
 
 
 def rules_ahead_ns(view: StateView) -> int:

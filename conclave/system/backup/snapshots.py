@@ -49,7 +49,7 @@ from conclave.core.seal.join_proofs import JOIN_KEY
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.rekey_results import REKEY_RESULT
 from conclave.core.seal.unseal_public_key import UNSEAL_PUBLIC_KEY
-from conclave.core.state.clock import ACCEPTED
+from conclave.core.state.clock import ACCEPTED, GAPS
 from conclave.core.state.state_machine import RESTORING, ReplicatedState
 from conclave.core.state.view import AREA_CLUSTER, area_id
 from conclave.formats.durations import NANOSECONDS
@@ -116,7 +116,7 @@ INTERRUPTED: Final = (
     "warning, follow that; otherwise the restore is complete. The cause: {cause}"
 )
 
-OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT, ACCEPTED)
+OWN_RECORDS: Final = (JOIN_KEY, UNSEAL_PUBLIC_KEY, AUTHORITY_KEY, ROOT_KEYS, REKEY_RESULT, ACCEPTED, GAPS)
 """The cluster's own records, which a restore does not replace."""
 SHARE_BACKUPS: Final = (UNSEAL_KEYS_BACKUP, RECOVERY_KEYS_BACKUP)
 """They stay with the shares. One that the cluster lacks was deleted on purpose, so the snapshot's is left out."""

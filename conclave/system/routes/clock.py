@@ -1,7 +1,7 @@
 """sys/clock: the cluster's time and the wall clock. Vault has no such paths; see docs/guides/operate/clocks.md."""
 
 from conclave.core.context.request_context import RequestContext
-from conclave.core.state.clock import ACCEPTED, shift_ns, store_offset
+from conclave.core.state.clock import accept_clocks, shift_ns
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Feature, Response, operation
@@ -36,5 +36,5 @@ class ClockOperations(Engine):
         ctx.require(Feature.TIME_RESET)
         if not self.lifecycle.vault.replica.clocks.compare().has_majority:
             raise InvalidRequest("the members' clocks differ; correct them first")
-        store_offset(ctx.view, ACCEPTED, ctx.ahead_ns)
+        accept_clocks(ctx.view)
         return Response()

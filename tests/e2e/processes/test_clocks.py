@@ -221,3 +221,19 @@ def test_a_stop_that_begins_with_the_standbys_stores_the_time(site: Site) -> Non
     site.restart(dict.fromkeys(site.nodes, round(began - time.time())))
 
     assert site.leader().request("GET", "auth/token/lookup-self", token=batch)[0] == 403
+
+
+def test_a_tidy_after_a_start_with_clocks_that_are_ahead_keeps_a_revocation(site: Site) -> None:
+    site.set_up()
+    node = site.leader()
+    serial = site.post(node, "pki/issue/a", {"common_name": "a"})["data"]["serial_number"]
+    site.post(node, "pki/revoke", {"serial_number": serial})
+
+    def status() -> Any:
+        return node.request("GET", "pki/tidy-status", token=site.token)[1].get("data", {})
+
+    site.restart(dict.fromkeys(site.nodes, DECADE))
+
+    assert site.leader().request("POST", "pki/tidy", {"tidy_revoked_certs": True}, site.token)[0] == 202
+    wait_until(lambda: status().get("state") == "Finished", "the tidy has finished")
+    assert status()["revoked_cert_deleted_count"] == 0

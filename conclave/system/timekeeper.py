@@ -6,6 +6,7 @@
 import asyncio
 import contextlib
 import logging
+from pathlib import Path
 from typing import Final
 
 from conclave.cluster.clocks import TOLERANCE_NS, Comparison
@@ -28,10 +29,13 @@ from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import Unavailable
 from conclave.storage.errors import StorageError
+from conclave.system.time_file import TimeFile
 
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 1.0
+SERVED_AHEAD_NS: Final = 3 * NANOSECONDS // 2
+"""The time file covers the period until the next check has written it. A restart takes about as long."""
 REPORT_DELAY_NS: Final = 3 * NANOSECONDS
 """When all clocks are set at once, each node is an outlier until the next announcements arrive."""
 AHEAD_NS_MIN: Final = NANOSECONDS
@@ -50,9 +54,11 @@ SHIFTED: Final = "the cluster's time is {} the wall clock; if the clocks are rig
 class Timekeeper:
     """The times of one node, sealed or not."""
 
-    def __init__(self, node: Vault, clock: ClusterClock) -> None:
+    def __init__(self, node: Vault, clock: ClusterClock, directory: Path | None = None) -> None:
         self._node = node
         self._clock = clock
+        self._file = TimeFile(directory) if directory else None
+        clock.served_ns = self._file.read_ns() if self._file else 0
         self._clocks = node.replica.clocks
         self._accepted_ns = 0
         self._failing_since_ns: dict[Check, int] = {}
@@ -77,6 +83,8 @@ class Timekeeper:
         node, found = self._node, self._clocks.compare()
         self._report(Check.CLOCK, self._clock_fault(found))
         self._report(Check.CLUSTER_TIME, self._time_fault(found))
+        if self._file and self._clock.has_served and not node.is_sealed:
+            self._file.store(node.store.now_ns() + SERVED_AHEAD_NS)
         if node.active_since_ns and node.store.now_ns() - node.store.overlay.now_ns >= MARK_NS:
             with contextlib.suppress(ClusterError):  # The next check, or the next leader, repeats it.
                 node.store.mark_time()

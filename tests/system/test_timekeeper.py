@@ -25,6 +25,7 @@ from conclave.core.state.state_machine import result_of
 from conclave.engines.pki.tidy import AUTOMATIC_TASK
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
+from conclave.system.time_file import NAME, TimeFile
 from conclave.system.timekeeper import Timekeeper, mark_last_time
 from tests.engines.identity.company import code_at, request_id
 from tests.support import certificates
@@ -38,13 +39,15 @@ WRONG = pytest.mark.parametrize("wrong", [2 * HOUR, DECADE, -2 * HOUR, -DECADE])
 class Node(Machine):
     """A vault whose process has just started on a machine, and has heard some peers."""
 
-    def __init__(self, world: World, fake: FakeVault, wrong: float = 0, *peers: Machine) -> None:
+    def __init__(
+        self, world: World, fake: FakeVault, wrong: float = 0, *peers: Machine, directory: Path | None = None
+    ) -> None:
         super().__init__(world, fake.replica.node_id, wrong)
         self.world, self.fake = world, fake
         exchange(self, *peers)
         clock = ClusterClock(self.clocks.steady_ns, lambda: fake.overlay.now_ns)
         fake.replica.clocks, fake.store._wall_clock_ns = self.clocks, clock.now_ns
-        self.timekeeper = Timekeeper(fake.vault, clock)
+        self.timekeeper = Timekeeper(fake.vault, clock, directory)
 
     async def wait(self, seconds: float, *peers: Machine) -> None:
         for _ in range(4):
@@ -203,6 +206,38 @@ async def test_a_restart_with_a_clock_that_is_behind_brings_no_batch_token_back(
         assert await again.ttl(expired) is None
         await correct(again)
         assert await again.ttl(valid) == HOUR - 1000 - ttl
+
+
+@pytest.mark.parametrize("wrong", [0, -5, -13])
+@on_loop
+async def test_a_clock_that_is_a_little_behind_revives_nothing_after_a_crash(wrong: int, tmp_path: Path) -> None:
+    async with started_vault() as fake:
+        node = Node(World(), fake, directory=tmp_path)
+        expired, valid = await node.token(8, "batch"), await node.token()
+        node.world.seconds += 7.5
+        node.timekeeper.check()
+        await come_true(lambda: TimeFile(tmp_path).read_ns() > 0)
+        node.world.seconds += 1.5
+
+        again = Node(node.world, fake, wrong, directory=tmp_path)
+
+        assert (await again.ttl(expired), await again.ttl(valid)) == (None, HOUR - 9)
+
+
+@pytest.mark.parametrize(("content", "lost"), [(None, 0), (b"", 0), (b"x", 0), (b"\xff" * 99, 12)])
+@on_loop
+async def test_a_damaged_time_file_costs_seconds_at_most(content: bytes | None, lost: int, tmp_path: Path) -> None:
+    if content is None:
+        (tmp_path / NAME).mkdir()
+    else:
+        (tmp_path / NAME).write_bytes(content)
+    async with single() as node:
+        token = await node.token()
+
+        again = Node(node.world, node.fake, directory=tmp_path)
+        await again.wait(0)
+
+        assert await again.ttl(token) == HOUR - lost
 
 
 @on_loop

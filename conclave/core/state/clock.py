@@ -103,6 +103,9 @@ class ClusterClock:
     Args:
         steady_ns: nanoseconds since any moment; never jumps, and includes the time that the machine is suspended.
         reached_ns: the time reached by the log; never goes back.
+
+    Attributes:
+        served_ns: the time up to which this node may have served before its start; not authenticated.
     """
 
     def __init__(self, steady_ns: Callable[[], int], reached_ns: Callable[[], int]) -> None:
@@ -112,6 +115,12 @@ class ClusterClock:
         # These are relative to the steady clock.
         self._base_ns = self._goal_ns = self._estimate_ns = reached_ns() - self._counted_ns
         self._is_settled = self._is_active = self._has_served = False
+        self.served_ns = 0
+
+    @property
+    def has_served(self) -> bool:
+        """Whether this node has led or followed since its start."""
+        return self._has_served
 
     def now_ns(self) -> int:
         """Return nanoseconds since 1970."""
@@ -165,7 +174,8 @@ class ClusterClock:
 
     def _lead(self, *, is_agreed: bool) -> None:
         is_behind = self._estimate_ns < self._base_ns - TOLERANCE_NS
-        if is_behind and not self._has_served:  # Batch tokens and secret ids expire without an entry.
-            self._base_ns += UNMARKED_NS_MAX
+        if not self._has_served:  # Batch tokens and secret ids expire without an entry.
+            unmarked_ns = max(0, self.served_ns - self._counted_ns - self._base_ns)
+            self._base_ns += UNMARKED_NS_MAX if is_behind else min(unmarked_ns, UNMARKED_NS_MAX)
         self._base_ns = max(self._base_ns, self._estimate_ns)
         self._is_settled, self._has_served = is_agreed and self._base_ns - self._estimate_ns <= SLEWED_NS_MAX, True

@@ -237,3 +237,16 @@ def test_a_tidy_after_a_start_with_clocks_that_are_ahead_keeps_a_revocation(site
     assert site.leader().request("POST", "pki/tidy", {"tidy_revoked_certs": True}, site.token)[0] == 202
     wait_until(lambda: status().get("state") == "Finished", "the tidy has finished")
     assert status()["revoked_cert_deleted_count"] == 0
+
+
+def test_a_crash_and_a_clock_that_is_a_little_behind_revive_no_batch_token(site: Site) -> None:
+    node = site.nodes[0]
+    site.nodes = [node]
+    site.start()
+    began = time.time()
+    batch = site.post(node, "auth/token/create", {"ttl": 9, "type": "batch", "policies": ["a"]})["auth"]["client_token"]
+    wait_until(lambda: node.request("GET", "auth/token/lookup-self", token=batch)[0] == 403, "it has expired")
+
+    site.restart({node: round(began - time.time()) - 2})
+
+    assert site.leader().request("GET", "auth/token/lookup-self", token=batch)[0] == 403

@@ -124,7 +124,7 @@ class Server:
         directory = self._storage.directory
         private = () if directory is None else (directory.resolve(),)
         self.vault = Vault(self.store, self.node, self.node, self.node, ENGINES, METHODS, limits, private)
-        self._timekeeper = Timekeeper(self.vault, clock, directory)
+        self._timekeeper = Timekeeper(self.vault, clock, config.storage.data_directory)
         pipeline = self.vault.pipeline
         pipeline.lockouts = lockouts(config)
         self.lifecycle = Lifecycle(self.vault, node_info(config, where, node_id), unsafe_options(config), seals)

@@ -5,7 +5,6 @@ A contest judges only what a client sees. Requests that are sent to one standby 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from datetime import datetime
 from typing import Any, Final, TypeAlias
 
 from conclave.cluster.replica import NodeState
@@ -13,6 +12,7 @@ from conclave.core.node.validation import AGE_NS_MAX
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import Sealed, Unavailable
+from conclave.sdk.importing.record import time_ns_of
 from tests.clients import auth_of
 from tests.simulator.vaults import VaultServer, VaultWorld
 from tests.support.fakes import data_of
@@ -89,7 +89,7 @@ class Client:
         reign, began_ns = self.reign(), self._leader_ns()
         outcome = await self.world.ask(server or self._standby, Operation.UPDATE, path, fields, token)
         if isinstance(outcome, Response) and path.startswith("secret/") and reign and reign == self.reign():
-            written_ns = datetime.fromisoformat(data_of(outcome)["created_time"]).timestamp() * 1e9
+            written_ns = time_ns_of(data_of(outcome)["created_time"])
             is_timely = began_ns - AGE_NS_MAX <= written_ns <= self._leader_ns()
             self.expect(is_timely, f"a write is dated {(written_ns - began_ns) / 1e9:+.3f} s from its request")
         return outcome

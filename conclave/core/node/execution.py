@@ -73,7 +73,18 @@ class Execution(Executor, Runtime):
 
     @override
     def execute(self, request: Request, request_id: bytes, done: Settled) -> None:
-        self._runner.run(partial(self._execute, request_id), request, done, Reply.NOT_HAPPENED)
+        queue = self._node.pacer.forwarded
+        if not request_id or queue.admit():
+            self._runner.run(partial(self._execute, request_id), request, done, Reply.NOT_HAPPENED)
+        else:
+            queue.defer(partial(self._execute_in_term, self._node.leading_term, request, request_id, done))
+
+    def _execute_in_term(self, term: int, request: Request, request_id: bytes, done: Settled) -> None:
+        """Start a request that has waited, unless another leader may have executed it since."""
+        if term == self._node.leading_term and not self._node.is_stopping:
+            self._runner.run(partial(self._execute, request_id), request, done, Reply.NOT_HAPPENED)
+        else:
+            done(Reply.NOT_HAPPENED)
 
     def _execute(self, request_id: bytes, request: Request, done: Settled) -> None:
         node, pipeline = self._node, self._node.pipeline

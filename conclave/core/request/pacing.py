@@ -46,11 +46,13 @@ class Pacer:
 
     Attributes:
         read_count: the number of reads that it has served.
+        forwarded: the queue for the requests of standbys.
     """
 
     def __init__(self, send_responses: Callable[[], None]) -> None:
         self.read_count = 0
-        self._usual = _Queue(self, _UsualPace())
+        self.forwarded = _Queue(self, _UsualPace(SLICE_WRITES_MAX))
+        self._usual = _Queue(self, _UsualPace(SLICE_WRITES))
         self._costly = _Queue(self, _CostlyPace(send_responses))
 
     def admit(self, *, is_costly: bool) -> bool:
@@ -65,13 +67,17 @@ class Pacer:
         """Start all waiting writes at once, so that a node that stops can reject them."""
         self._usual.start_all()
         self._costly.start_all()
+        self.forwarded.start_all()
 
 
 class _UsualPace:
     """The slices of quick writes."""
 
+    def __init__(self, writes: int) -> None:
+        self._writes = writes
+
     def begin_slice(self, reads: int) -> int:
-        return SLICE_WRITES + reads
+        return self._writes + reads
 
     def end_burst(self) -> float:
         return 0

@@ -18,6 +18,7 @@ from conclave.core.node.forwarding import (
     RpcRequest,
 )
 from conclave.core.request.outcomes import Outcome
+from conclave.core.request.pacing import SLICE_WRITES_MAX
 from conclave.core.state.state_machine import SETTLE_SECONDS_MAX
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import NotFound, PermissionDenied, TooLarge, Unavailable
@@ -340,3 +341,26 @@ async def test_a_read_for_the_leader_goes_there() -> None:
         outcome = await nodes.standby.read("sys/mounts", token=nodes.leader.root, is_for_leader=True)
 
         assert isinstance(outcome, Response)
+
+
+@on_loop
+async def test_a_burst_is_spread_over_iterations_and_its_rest_does_not_run_in_a_later_term() -> None:
+    async with started_vault() as leader:
+        names = [number.to_bytes(16, "big") for number in range(SLICE_WRITES_MAX + 1)]
+        burst = asyncio.gather(*(ask(leader, RpcKind.EXECUTE, name) for name in names))
+        await asyncio.sleep(0)
+
+        leader.replica.follow()
+        leader.replica.lead()
+
+        assert [each.reply for each in await burst] == [Reply.RESPONSE] * SLICE_WRITES_MAX + [Reply.NOT_HAPPENED]
+
+
+@on_loop
+async def test_each_write_of_a_burst_happens_once() -> None:
+    async with started_vault() as leader:
+        names = [number.to_bytes(16, "big") for number in range(3 * SLICE_WRITES_MAX)]
+
+        await asyncio.gather(*(ask(leader, RpcKind.EXECUTE, name, token=leader.root) for name in names * 2))
+
+        assert data_of(await leader.read("secret/metadata/a"))["current_version"] == len(names)

@@ -10,7 +10,7 @@ from typing import Final
 from conclave.cli.main import main
 from conclave.crypto.primitives import new_base62
 from conclave.engines import REGISTRY
-from conclave.engines.database import Database
+from conclave.engines.database.engine import Database
 from conclave.engines.database.records import Account, Role
 from conclave.sdk.engine import MountContext, Response, operation
 

@@ -10,19 +10,19 @@ from conclave.sdk.registry import Registry
 
 REGISTRY: Final = Registry[Engine](
     {
-        "approle": "conclave.methods.approle:AppRole",
-        "aws": "conclave.methods.aws:Aws",
-        "azure": "conclave.methods.azure:Azure",
-        "cert": "conclave.methods.cert:Cert",
-        "gcp": "conclave.methods.gcp:Gcp",
-        "github": "conclave.methods.github:GitHub",
-        "jwt": "conclave.methods.jwt:Jwt",
-        "kubernetes": "conclave.methods.kubernetes:Kubernetes",
-        "ldap": "conclave.methods.ldap:Ldap",
-        "oidc": "conclave.methods.jwt:Oidc",
-        "okta": "conclave.methods.okta:Okta",
-        "radius": "conclave.methods.radius:Radius",
-        "token": "conclave.methods.tokens:TokenMethod",
-        "userpass": "conclave.methods.userpass:Userpass",
+        "approle": "conclave.methods.approle.method:AppRole",
+        "aws": "conclave.methods.aws.method:Aws",
+        "azure": "conclave.methods.azure.method:Azure",
+        "cert": "conclave.methods.cert.method:Cert",
+        "gcp": "conclave.methods.gcp.method:Gcp",
+        "github": "conclave.methods.github.method:GitHub",
+        "jwt": "conclave.methods.jwt.method:Jwt",
+        "kubernetes": "conclave.methods.kubernetes.method:Kubernetes",
+        "ldap": "conclave.methods.ldap.method:Ldap",
+        "oidc": "conclave.methods.jwt.method:Oidc",
+        "okta": "conclave.methods.okta.method:Okta",
+        "radius": "conclave.methods.radius.method:Radius",
+        "token": "conclave.methods.tokens.method:TokenMethod",
+        "userpass": "conclave.methods.userpass.method:Userpass",
     }
 )

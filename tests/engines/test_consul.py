@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.engines.consul import WriteAccess, new_config
+from conclave.engines.consul.engine import WriteAccess, new_config
 from tests.clients import is_done, rejection
 from tests.support.providers.acl_mocks import acl_world
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from conclave.core.request.outcomes import Outcome
-from conclave.engines.kubernetes import Kubernetes
 from conclave.engines.kubernetes.cluster import object_name
+from conclave.engines.kubernetes.engine import Kubernetes
 from conclave.engines.kubernetes.roles import Role
 from conclave.sdk.connectors import kubernetes_objects
 from conclave.sdk.engine import Response, Storage

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from conclave.engines.nomad import REPLICATION_SECONDS, WriteAccess, changed_config
+from conclave.engines.nomad.engine import REPLICATION_SECONDS, WriteAccess, changed_config
 from conclave.engines.nomad.tokens import token_name
 from tests.clients import is_done, rejection
 from tests.support.providers.acl_mocks import acl_world

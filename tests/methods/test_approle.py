@@ -7,7 +7,7 @@ import pytest
 
 from conclave.core.background.sweeper import PAUSE_SECONDS as SWEEP_PAUSE_SECONDS
 from conclave.core.identity.entities import Identities
-from conclave.methods.approle import AppRole, Role, _hash
+from conclave.methods.approle.method import AppRole, Role, _hash
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
@@ -392,7 +392,7 @@ async def test_secret_ids_of_a_removed_role_go_by_themselves() -> None:
 
 @on_loop
 async def test_one_call_tidies_all_secret_ids_that_are_over(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("conclave.methods.approle.TIDIED_MAX", 2)
+    monkeypatch.setattr("conclave.methods.approle.method.TIDIED_MAX", 2)
     async with started_vault() as vault:
         await _with_role(vault)
         kept = [await _secret_id(vault) for _ in range(5)]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.methods.github import LOOKUP_TOKEN_VARIABLE, Config
+from conclave.methods.github.method import LOOKUP_TOKEN_VARIABLE, Config
 from conclave.sdk.connectors import paging, retries
 from tests.clients import auth_of, client, is_done, rejection
 from tests.support.fakes import data_of

@@ -40,7 +40,6 @@ from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.core.tokens import roles as token_roles
 from conclave.core.uses.notes import NOTES_BYTES_MAX
 from conclave.crypto import primitives
-from conclave.engines import nomad, totp
 from conclave.engines.aws import roles as aws_roles
 from conclave.engines.azure.roles import GRANTS_MAX
 from conclave.engines.consul import roles as consul_roles
@@ -59,6 +58,7 @@ from conclave.engines.kv import importing as kv_importing
 from conclave.engines.kv import records as kv_records
 from conclave.engines.kv import v2
 from conclave.engines.kv.reports import OWNER_CHARACTERS_MAX
+from conclave.engines.nomad import engine as nomad
 from conclave.engines.pki.acme import accounts, jws, limits, orders, validation
 from conclave.engines.pki.acme import routes as acme_routes
 from conclave.engines.pki.encoding import fields as pki_fields
@@ -72,6 +72,7 @@ from conclave.engines.ssh import issuers as ssh_issuers
 from conclave.engines.ssh import keys as ssh_keys
 from conclave.engines.ssh import roles as ssh_roles
 from conclave.engines.ssh import rules as ssh_rules
+from conclave.engines.totp import engine as totp
 from conclave.engines.transit import batches, keyset
 from conclave.formats import dotenv, hcl, libpq
 from conclave.formats.gotemplate.budget import AGENT_BUDGET, SERVER_BUDGET
@@ -81,12 +82,13 @@ from conclave.kubernetes.injector.containers import CONFIG_BYTES_MAX
 from conclave.kubernetes.injector.pods import CONTAINERS_MAX
 from conclave.kubernetes.plugins import rpc
 from conclave.kubernetes.plugins.vault import PATIENCE_SECONDS
-from conclave.methods import approle, cert, tokens
+from conclave.methods.approle import method as approle
 from conclave.methods.aws import roles as iam_roles
 from conclave.methods.aws import signed_requests
-from conclave.methods.azure import RETRIES_MAX as AZURE_RETRIES_MAX
+from conclave.methods.azure.method import RETRIES_MAX as AZURE_RETRIES_MAX
 from conclave.methods.azure.roles import BOUND_VALUES_MAX
 from conclave.methods.cert import chains, revocation_lists
+from conclave.methods.cert import method as cert
 from conclave.methods.cert import roles as cert_roles
 from conclave.methods.gcp import bounds as gcp_bounds
 from conclave.methods.gcp import roles as gcp_roles
@@ -94,6 +96,7 @@ from conclave.methods.jwt import browser
 from conclave.methods.jwt import roles as jwt_roles
 from conclave.methods.jwt import settings as jwt_settings
 from conclave.methods.okta import factors
+from conclave.methods.tokens import method as tokens
 from conclave.migration.archive import RECORD_BYTES_MAX
 from conclave.migration.kv import inputs, manifests
 from conclave.migration.kv.reading import DATA_BYTES_MAX

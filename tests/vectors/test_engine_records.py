@@ -4,7 +4,6 @@ import msgspec
 import pytest
 from msgspec import Struct
 
-from conclave.engines import totp
 from conclave.engines.kubernetes_signer import config as signer_config
 from conclave.engines.kubernetes_signer import external_keys, keyring, rules
 from conclave.engines.kv.authors import Author
@@ -12,6 +11,7 @@ from conclave.engines.kv.records import Secret, Upkeep, Version
 from conclave.engines.ssh.issuers import Issuer, Issuers
 from conclave.engines.ssh.passwords import Password
 from conclave.engines.ssh.roles import Role
+from conclave.engines.totp import engine as totp
 from conclave.engines.transit.imports import WrappingKey
 from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.sdk.key_pairs import KeyPair

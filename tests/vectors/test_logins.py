@@ -5,8 +5,8 @@ from msgspec import Struct, structs
 
 from conclave.core.routing.mounts import LockoutSettings
 from conclave.core.tokens.store import TokenRecord
-from conclave.methods.approle import Role, SecretId
-from conclave.methods.userpass import User
+from conclave.methods.approle.method import Role, SecretId
+from conclave.methods.userpass.method import User
 from conclave.sdk.engine import TokenParameters
 
 PARAMETERS = TokenParameters(["p"], 1, 2, 3, 4, 5, ["10.0.0.0/8"], no_default_policy=True, type="batch")

@@ -6,8 +6,8 @@ import msgspec
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.engines.azure import TARGET, Config, Credential
 from conclave.engines.azure.applications import Application
+from conclave.engines.azure.engine import TARGET, Config, Credential
 from conclave.engines.azure.grants import Grant
 from conclave.engines.azure.passwords import PASSWORDS, Password
 from conclave.engines.azure.roles import AzureGroup, AzureRole, Role, role_path

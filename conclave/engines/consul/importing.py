@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from conclave.engines.consul import TARGET, Token, WriteAccess, new_config
+from conclave.engines.consul.engine import TARGET, Token, WriteAccess, new_config
 from conclave.engines.consul.roles import CLIENT, Role
 from conclave.sdk.connectors.acl_client import checked_access
 from conclave.sdk.fields.bodies import convert_fields

@@ -6,7 +6,7 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.engines import DATABASES
-from conclave.engines.database import account_name
+from conclave.engines.database.engine import account_name
 from conclave.engines.database.fields import (
     OWN_FIELDS,
     TLS_FIELDS,

@@ -2,8 +2,8 @@
 
 from typing_extensions import override
 
-from conclave.engines.kubernetes import Config, account_name, check_config, check_own_token, role_path
 from conclave.engines.kubernetes.cluster import UNMARKED, LeasedObjects
+from conclave.engines.kubernetes.engine import Config, account_name, check_config, check_own_token, role_path
 from conclave.engines.kubernetes.roles import Role, WriteRole, changed, parsed_rules, parsed_selector
 from conclave.sdk.connectors.kubernetes_client import bearer_token, server_address
 from conclave.sdk.fields.bodies import convert_fields

@@ -13,17 +13,3 @@ kube-apiserver writes the claims, and `conclave kubernetes signer` brings them h
 
 Source: Kubernetes' KEP-740, "Support external signing of service account tokens".
 """
-
-from conclave.engines.kubernetes_signer.external_keys import ExternalKeyOperations
-from conclave.engines.kubernetes_signer.keys import KeyOperations
-from conclave.engines.kubernetes_signer.rules import RuleOperations
-from conclave.engines.kubernetes_signer.signing import SignOperations
-from conclave.sdk import Feature
-
-
-class KubernetesSigner(SignOperations, ExternalKeyOperations, RuleOperations, KeyOperations):
-    """Signatures for the service account tokens of a Kubernetes cluster."""
-
-    type = "kubernetes-signer"
-    feature = Feature.KUBERNETES_SIGNER
-    unlisted = ("sign",)

@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from conclave.engines.nomad import TARGET, LeaseTimes, Role, WriteAccess, changed_config
+from conclave.engines.nomad.engine import TARGET, LeaseTimes, Role, WriteAccess, changed_config
 from conclave.engines.nomad.tokens import Token
 from conclave.sdk.connectors.acl_client import checked_access
 from conclave.sdk.fields.bodies import convert_fields

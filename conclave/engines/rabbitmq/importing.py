@@ -3,7 +3,7 @@
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.rabbitmq import Account, Connection, LeaseTimes, Rights, Role, TopicRights, check_template
+from conclave.engines.rabbitmq.engine import Account, Connection, LeaseTimes, Rights, Role, TopicRights, check_template
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease
 from conclave.sdk.importing.external import noting_rejection

@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from conclave.engines.totp import Key
+from conclave.engines.totp.engine import Key
 from conclave.sdk.importing import ImportContext, Importer
 from conclave.sdk.totp import STORED_ALGORITHMS, CodeKey, secret_of
 

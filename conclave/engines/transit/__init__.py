@@ -6,34 +6,3 @@ the stateless functions of `primitives.py` and `signatures.py`.
 Ciphertexts and signatures have the form `vault:v<version>:<base64>`, and are compatible with other servers. Source: Vault's
 page "Transit secrets engine (API)"; messages and JSON measured on a real server.
 """
-
-from conclave.engines.transit.agreement import AgreementOperations
-from conclave.engines.transit.backups import BackupOperations
-from conclave.engines.transit.certificates import CertificateOperations
-from conclave.engines.transit.crypt import CryptOperations
-from conclave.engines.transit.exports import ExportOperations
-from conclave.engines.transit.imports import ImportOperations
-from conclave.engines.transit.keys import KeyOperations
-from conclave.engines.transit.rotation import RotationOperations
-from conclave.engines.transit.sign import SignOperations
-
-
-class Transit(
-    KeyOperations,
-    RotationOperations,
-    ImportOperations,
-    AgreementOperations,
-    ExportOperations,
-    BackupOperations,
-    CertificateOperations,
-    CryptOperations,
-    SignOperations,
-):
-    """Encryption, signatures and hashes with keys that never leave the server."""
-
-    type = "transit"
-    unlisted = ("restore/",)
-    importer = "conclave.engines.transit.importing:TransitImporter"
-
-
-__all__ = ["Transit"]

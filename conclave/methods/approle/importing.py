@@ -8,7 +8,7 @@ import hashlib
 
 from typing_extensions import override
 
-from conclave.methods.approle import Role, SecretId, imported_hash, save_role, save_secret_id
+from conclave.methods.approle.method import Role, SecretId, imported_hash, save_role, save_secret_id
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters

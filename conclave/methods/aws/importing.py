@@ -8,8 +8,8 @@ from typing import Final
 
 from typing_extensions import override
 
-from conclave.methods.aws import Evidence
 from conclave.methods.aws.aliases import IDENTITY, Identity, WriteIdentity, changed_identity
+from conclave.methods.aws.method import Evidence
 from conclave.methods.aws.roles import EC2_FIELDS, IAM, Role
 from conclave.methods.aws.settings import (
     ACCOUNTS,

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from typing_extensions import override
 
-from conclave.methods.azure import Config
+from conclave.methods.azure.method import Config
 from conclave.methods.azure.roles import BOUNDS, Role
 from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.importing import ImportContext, Importer, Record, token_parameters

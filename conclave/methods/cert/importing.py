@@ -6,8 +6,9 @@ from typing import Final
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.methods.cert import BY_KEY_IDS, CACHE_MAX, OCSP_CACHE_DEFAULT, Config, chains, role_path
+from conclave.methods.cert import chains
 from conclave.methods.cert.certificates import UNREADABLE
+from conclave.methods.cert.method import BY_KEY_IDS, CACHE_MAX, OCSP_CACHE_DEFAULT, Config, role_path
 from conclave.methods.cert.revocation_lists import SERIALS_MAX, RevocationList, list_path, schedule_refresh
 from conclave.methods.cert.roles import RETRIES_MAX, Role, check_usable
 from conclave.sdk.formats import NANOSECONDS

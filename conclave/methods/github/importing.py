@@ -3,8 +3,8 @@
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.methods.github import Config, WriteConfig, changed
 from conclave.methods.github.maps import store
+from conclave.methods.github.method import Config, WriteConfig, changed
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, SourceLogin, token_parameters
 

@@ -4,7 +4,7 @@ from typing import Final
 
 from typing_extensions import override
 
-from conclave.methods.kubernetes import WriteConfig, check_pod, parsed_config
+from conclave.methods.kubernetes.method import WriteConfig, check_pod, parsed_config
 from conclave.methods.kubernetes.roles import BY_UID, Role, parsed_selector
 from conclave.sdk import InvalidRequest
 from conclave.sdk.auth.named_roles import role_path

@@ -6,8 +6,8 @@ Both store a user's name as it was written. Vault finds it by that spelling, and
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.methods.radius import User, WriteConfig, changed, user_path
 from conclave.methods.radius.exchange import Config
+from conclave.methods.radius.method import User, WriteConfig, changed, user_path
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.importing import (
     ImportContext,

@@ -25,7 +25,7 @@ from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys, token_id_in
 from conclave.core.tokens.roles import RoleFields, TokenRole, merged
 from conclave.core.tokens.store import ANCESTORS_MAX, TEXT_CHARACTERS, TokenRecord, name_of
-from conclave.methods.tokens import DROP_KEYS_TASK
+from conclave.methods.tokens.method import DROP_KEYS_TASK
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.errors import RequestError
 from conclave.sdk.fields.cidrs import check_cidrs

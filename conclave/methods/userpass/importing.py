@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from conclave.methods.userpass import User, user_path
+from conclave.methods.userpass.method import User, user_path
 from conclave.sdk.crypto import check_password_hash
 from conclave.sdk.importing import ImportContext, Importer, Record, Unsupported, token_parameters
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import structs
 
-from conclave.engines.identity import Identity
+from conclave.engines.identity.engine import Identity
 from conclave.migration.live.kinds import Fields, Kind, declared_kinds
 from conclave.migration.live.objects import BY_HAND, CONFLICT_REMEDY, Copied, Copier
 from conclave.migration.live.values import is_same

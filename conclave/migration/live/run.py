@@ -12,7 +12,7 @@ from msgspec import structs
 
 from conclave import plugins
 from conclave.engines import REGISTRY as ENGINES
-from conclave.engines.identity import Identity
+from conclave.engines.identity.engine import Identity
 from conclave.engines.kv.v1 import KvV1
 from conclave.engines.kv.v2 import Kv
 from conclave.migration.kv.model import Folder

@@ -7,7 +7,7 @@ from urllib.parse import quote
 import pytest
 
 from conclave.core.request.outcomes import Outcome
-from conclave.methods import kubernetes
+from conclave.methods.kubernetes import method as kubernetes
 from conclave.sdk.connectors import kubernetes_client
 from conclave.sdk.connectors.kubernetes_client import is_pod_cluster
 from tests.clients import Client, client, rejection

@@ -19,7 +19,7 @@ async def test_a_burst_of_guesses_is_limited_and_blocks_nobody_else(monkeypatch:
     def fits(password: str, _hashed: str) -> bool:
         return password == "pw" or not release.wait(30)
 
-    monkeypatch.setattr("conclave.methods.userpass.password_fits", fits)
+    monkeypatch.setattr("conclave.methods.userpass.method.password_fits", fits)
     monkeypatch.setattr("conclave.core.threads.pool.WAITING_EACH_MAX", 4)
     async with started_vault() as fake:
         await fake.mount("transit/", "transit")

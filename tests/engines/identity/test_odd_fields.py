@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from conclave.engines.identity import Identity
+from conclave.engines.identity.engine import Identity
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InternalError
 from tests.clients import client, is_done, rejection

@@ -8,9 +8,10 @@ from typing import Any, TypeVar
 import msgspec
 import pytest
 
-from conclave.engines.transit import Transit, batches, keyset
+from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.batches import ITEMS_MAX, PIECE_MICROSECONDS
 from conclave.engines.transit.crypt import Decrypt, Encrypt, Item
+from conclave.engines.transit.engine import Transit
 from conclave.engines.transit.keyset import Key
 from conclave.engines.transit.primitives import KEY_TYPES
 from conclave.engines.transit.sign import Hash, Hmac, Sign, Verify

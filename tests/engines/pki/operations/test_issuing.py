@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.hazmat.primitives.serialization import load_der_private_key, load_pem_private_key
 
-from conclave.engines.pki import Pki
+from conclave.engines.pki.engine import Pki
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import auth_of, rejection

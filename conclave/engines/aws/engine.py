@@ -1,0 +1,72 @@
+"""The operations of the aws engine."""
+
+from typing import Final
+
+import msgspec
+from typing_extensions import override
+
+from conclave.engines.aws import static_roles, users
+from conclave.engines.aws.config import ROOT_KEY, ConfigOperations, lease_times
+from conclave.engines.aws.roles import IAM_USER, Role, RoleOperations, credential_type
+from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
+from conclave.sdk import Context, Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, hints, operation
+from conclave.sdk.connectors.aws import ROOT_TASK
+from conclave.sdk.engine.reports import roles_in
+
+REPORTED_ROLES: Final = roles_in("role/", area="roles/")
+
+
+class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
+    """Credentials for AWS: IAM users, assumed roles, federation and session tokens, and static roles."""
+
+    type = "aws"
+    reported = (REPORTED_ROLES, static_roles.REPORTED_STATIC_ROLES)
+    importer = "conclave.engines.aws.importing:AwsImporter"
+    feature = Feature.PROVIDERS
+    calls_outside = True
+    unlisted = ("sts/",)
+
+    @operation("creds/{name}", read=Issue, update=Issue, writes=True)
+    @hints(title="Generate credentials", belongs_to="roles")
+    async def credentials(self, ctx: MountContext, name: str, body: Issue) -> Step:
+        """Create an IAM user or a session, as the role says."""
+        return await _issue(ctx, name, body, is_sts=False)
+
+    @operation("sts/{name}", read=Issue, update=Issue, writes=True)
+    async def sts(self, ctx: MountContext, name: str, body: Issue) -> Step:
+        """Create credentials like `creds/`; a role that was written with `policy` gives a federation token here."""
+        return await _issue(ctx, name, body, is_sts=True)
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        return ctx.storage.exists(path) if path == "config/root" else None
+
+    @override
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
+        """Delete an IAM user. STS cannot revoke a session."""
+        held: users.User | Session = msgspec.msgpack.decode(lease.data, type=users.User | Session)
+        return await users.revoke(ctx, held) if isinstance(held, users.User) else None
+
+    @override
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Renew the lease of an IAM user, which has no expiry of its own."""
+        times = lease_times(ctx)
+        return ctx.renewed(lease, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds)
+
+    @override
+    async def run_task(self, ctx: MountContext, task: str) -> Step | None:
+        """Rotate a key that is due, or clean up after an interrupted change. A task is named like its record."""
+        if task.startswith(users.CLAIMS):
+            return await users.clean_up(ctx, task)
+        await (ROOT_KEY.resume(ctx) if task == ROOT_TASK else static_roles.run_task(ctx, task))
+        return None
+
+
+async def _issue(ctx: MountContext, name: str, body: Issue, *, is_sts: bool) -> Step:
+    role = ctx.storage.get(f"role/{name}", Role)
+    if role is None:
+        raise InvalidRequest(f'Role "{name}" not found')
+    ctx.note_use(REPORTED_ROLES, name)
+    kind = credential_type(role, is_sts=is_sts)
+    warn_of_unused(ctx, body, kind)
+    return await (users.issue(ctx, name, role) if kind == IAM_USER else issue_session(ctx, name, role, kind, body))

@@ -1,0 +1,225 @@
+"""The operations of the azure engine."""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+from typing_extensions import override
+
+from conclave.engines.azure import applications, passwords
+from conclave.engines.azure.applications import APPLICATIONS, Application, Work
+from conclave.engines.azure.roles import Role, WriteRole, changed, described, resolved, role_path
+from conclave.sdk import (
+    Context,
+    Engine,
+    Feature,
+    HeldLease,
+    InvalidRequest,
+    Later,
+    Lease,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    common,
+    hints,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.connectors.azure.account import (
+    ACCOUNT_PATH,
+    Account,
+    AccountFields,
+    account_of,
+    described_account,
+    node_variable,
+    write_account,
+)
+from conclave.sdk.connectors.azure.resource_ids import check_guid
+from conclave.sdk.connectors.azure.rotation import finish_rotation, retried_alone, rotate_root
+from conclave.sdk.connectors.azure.session import Session
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.formats import NANOSECONDS
+
+TARGET: Final = "azure"
+PASSWORD_SECONDS: Final = 10 * 365 * 86_400
+"""The lifetime of a password in Azure without `explicit_max_ttl`, as in Vault; its lease removes it earlier."""
+REPORTED_ROLES: Final = roles_in("roles/", is_lower_case=True)
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration besides the account. New fields come last, with defaults."""
+
+    subscription_id: str = ""
+
+
+class Credential(Struct, frozen=True, array_like=True):
+    """The data of a lease: the name of its application or password, whose record has the ids."""
+
+    role: str
+    name: str
+    is_password: bool
+    expires_ns: int  # of the password in Azure; 0 if that is unknown
+
+
+@common("subscription_id", "tenant_id", "client_id", "client_secret")
+@keeps_omitted
+class WriteConfig(AccountFields):
+    """The fields of `config`. Fields that are left out keep their values."""
+
+    subscription_id: Annotated[str | None, Meta(description="The subscription in which role names are looked up.")] = (
+        None
+    )
+
+
+class Azure(Engine):
+    """Service principals of Azure."""
+
+    type = "azure"
+    reported = (REPORTED_ROLES,)
+    importer = "conclave.engines.azure.importing:AzureImporter"
+    feature = Feature.PROVIDERS
+    calls_outside = True
+
+    # -- configuration --
+
+    @operation("config", update=WriteConfig)
+    def write_config(self, ctx: Context, body: WriteConfig) -> Response:
+        """Configure the subscription, and the account that creates service principals."""
+        write_account(ctx, body)
+        if body.subscription_id is not None:
+            ctx.storage.put("config", Config(check_guid(body.subscription_id, "subscription_id")))
+        _subscription(ctx)
+        return Response()
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without the client secret."""
+        account = ctx.storage.get(ACCOUNT_PATH, Account) or Account(root_password_ttl=0)
+        config = ctx.storage.get("config", Config) or Config()
+        return Response(described_account(account) | {"subscription_id": config.subscription_id})
+
+    @operation("config", delete=True)
+    def delete_config(self, ctx: Context) -> Response:
+        """Delete the configuration. Leases cannot be revoked without one."""
+        ctx.storage.delete("config")
+        ctx.storage.delete(ACCOUNT_PATH)
+        return Response()
+
+    @operation("rotate-root", update=True)
+    @hints(title="Rotate the client secret", destroys="All other passwords of the application are removed.")
+    async def rotate(self, ctx: MountContext) -> Response:
+        """Replace the client secret with one that only Conclave knows; that takes about a minute."""
+        return await rotate_root(ctx)
+
+    # -- roles --
+
+    @operation("roles/{name}", update=WriteRole)
+    async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
+        """Create or change a role. The Azure roles, groups and application that it names must exist."""
+        azure = _session(ctx)
+        async with applications.role_lock(ctx, name):
+            before = await applications.latest(ctx, role_path(name), Role) or Role()
+            role = await resolved(azure, _subscription(ctx), changed(before, body))
+            if role.is_static and (role.azure_roles or role.azure_groups):
+                ctx.warn("azure_roles and azure_groups have no effect with application_object_id")
+            if role.persist_app:
+                role = await applications.persist(azure, name.lower(), role, before)
+
+            def store(step: MountContext) -> Response:
+                step.storage.put(role_path(name), role)
+                if before.application and not role.application:
+                    step.schedule(APPLICATIONS + before.application, step.now_ns, is_cleanup=True)
+                return Response()
+
+            return await ctx.atomically(store)
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(role_path(name), Role)
+        if role is None:
+            raise NotFound
+        return Response(described(role))
+
+    @operation("roles/{name}", delete=True)
+    @hints(destroys="With persist_app, the role's application is deleted, and its passwords stop working.")
+    async def delete_role(self, ctx: MountContext, name: str) -> Response:
+        """Delete a role, and its application if it has `persist_app`. Other credentials stay until their leases end."""
+        async with applications.role_lock(ctx, name):
+            role = await applications.latest(ctx, role_path(name), Role)
+            if role is not None and role.application:
+                await applications.release(_session(ctx), role.application)
+            await ctx.atomically(lambda step: Response(step.storage.delete(role_path(name))))
+        return Response()
+
+    @operation("roles", list=Page)
+    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "roles", body)
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        area, _, name = path.partition("/")
+        if area == "roles" and name and "/" not in name:
+            return ctx.storage.exists(role_path(name))
+        return ctx.storage.exists(ACCOUNT_PATH) if path == "config" else None
+
+    # -- credentials --
+
+    @operation("creds/{name}", read=True, writes=True)
+    @hints(title="Generate credentials")
+    async def credentials(self, ctx: MountContext, name: str) -> Response:
+        """Create a service principal or a password for a role; it is deleted when its lease ends."""
+        role = ctx.storage.get(role_path(name), Role)
+        if role is None:
+            raise InvalidRequest(f"role '{name.lower()}' does not exist")
+        ctx.note_use(REPORTED_ROLES, name)
+        azure, expires_ns = _session(ctx), ctx.wall_ns + (role.explicit_max_ttl or PASSWORD_SECONDS) * NANOSECONDS
+        held = Credential(name.lower(), f"vault-{new_uuid(ctx.random)}", bool(role.application_object_id), expires_ns)
+        lease = await ctx.begin_lease(held, ttl_seconds=role.ttl, max_ttl_seconds=role.lease_max_ttl, target=TARGET)
+        if held.is_password:
+            client_id, secret = role.application_id, await passwords.issue(azure, held.name, role, expires_ns)
+        else:
+            work = Work(azure, Application(held.name, ctx.now_ns, permanently_delete=role.permanently_delete))
+            client_id, secret = await work.issue(role, expires_ns)
+        return Response({"client_id": client_id, "client_secret": secret}, lease=lease)
+
+    @override
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
+        held = lease.read(Credential)
+        with retried_alone():
+            await (passwords.revoke if held.is_password else applications.revoke)(_session(ctx), held.name)
+
+    @override
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Renew a lease, but not beyond the expiry of its password in Azure."""
+        held = lease.read(Credential)
+        role = ctx.storage.get(role_path(held.role), Role)
+        if role is None:
+            raise InvalidRequest(f"role '{held.role}' does not exist during renewal")
+        max_ttl = role.lease_max_ttl or ctx.mount.max_lease_ttl_seconds
+        if held.expires_ns:
+            max_ttl = min(max_ttl, max(1, (held.expires_ns - ctx.to_wall(lease.issued_ns)) // NANOSECONDS))
+        return ctx.renewed(lease, ttl_seconds=role.ttl, max_ttl_seconds=max_ttl)
+
+    @override
+    async def run_task(self, ctx: MountContext, task: str) -> None:
+        if task.startswith(APPLICATIONS):
+            with retried_alone():
+                await applications.continue_work(_session(ctx), task.removeprefix(APPLICATIONS))
+        else:
+            await finish_rotation(ctx, task)
+
+
+def _session(ctx: MountContext) -> Session:
+    return Session(ctx, account_of(ctx))
+
+
+def _subscription(ctx: Context) -> str:
+    config = ctx.storage.get("config", Config) or Config()
+    subscription = config.subscription_id or node_variable(ctx, "AZURE_SUBSCRIPTION_ID")
+    if not subscription:
+        raise InvalidRequest("subscription_id is required: write it to the mount's config")
+    return check_guid(subscription, "subscription_id")

@@ -1,0 +1,269 @@
+"""Consul: ACL tokens that are deleted with their lease.
+
+The engine chooses a token's accessor, and stores it in the lease before it asks Consul. So it can delete a token whose
+response was lost. A legacy token has no accessor; its secret is chosen instead. `roles.py` has what a token gets.
+
+Source: Vault's page "Consul secrets engine (API)"; Consul's "ACL Token HTTP API".
+"""
+
+from functools import partial
+from typing import Annotated, Final
+from urllib.parse import quote, urlencode
+
+from msgspec import Meta, Struct, structs
+from typing_extensions import override
+
+from conclave.engines.consul.roles import Role, WriteRole, described_role, new_role, token_fields
+from conclave.sdk import (
+    MULTILINE,
+    Context,
+    Engine,
+    Feature,
+    HeldLease,
+    InvalidRequest,
+    Later,
+    Lease,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    Unavailable,
+    common,
+    confidential,
+    hints,
+    list_names,
+    operation,
+)
+from conclave.sdk.connectors.acl_client import BOOTSTRAP_PATH, Access, AclClient, Id, bootstrap, checked_access
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.formats import clean_value, shown_address
+
+HEADER: Final = "X-Consul-Token"
+DEFAULT_ADDRESS: Final = "127.0.0.1:8500"
+TARGET: Final = "consul"
+_NO_SUCH_TOKEN: Final = (b"Cannot find token", b"Consul Enterprise feature")
+"""In responses to a deletion. Consul also responds so if it does not know the engine's own token."""
+_REMOVED_API: Final = frozenset({404, 405, 410})
+REPORTED_ROLES: Final = roles_in("role/", area="roles/")
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored settings; `address` and `scheme` are as they were written. New fields come last, with defaults."""
+
+    address: str
+    scheme: str
+    access: Access
+
+
+class Token(Struct, frozen=True, array_like=True):
+    """The data of a lease.
+
+    Attributes:
+        role: empty in leases of early versions of Vault.
+        id: the accessor; the secret of a legacy token.
+    """
+
+    role: str
+    id: str
+    is_legacy: bool = False
+    namespace: str = ""
+    partition: str = ""
+
+    def __repr__(self) -> str:
+        return f"Token({self.role!r})"
+
+
+class _Created(Struct):
+    AccessorID: Id
+    SecretID: Id
+    Local: bool = False
+    Namespace: str = ""
+    Partition: str = ""
+
+
+class _CreatedLegacy(Struct):
+    ID: Id
+
+
+@common("address", "scheme", "token")
+class WriteAccess(Struct):
+    """The fields of `config/access`; each write replaces all of them."""
+
+    address: Annotated[str, Meta(description=f"Host and port of a Consul agent; {DEFAULT_ADDRESS} by default.")] = ""
+    scheme: Annotated[str, Meta(description="`http` or `https`.")] = "http"
+    token: Annotated[
+        str,
+        Meta(description="A token that may write ACLs. Without one, the engine bootstraps the ACLs of a new cluster."),
+        confidential(),
+    ] = ""
+    ca_cert: Annotated[str, Meta(description="Authorities of the agent's certificate, as PEM."), MULTILINE] = ""
+    client_cert: Annotated[str, Meta(description="A client certificate, as PEM."), MULTILINE] = ""
+    client_key: Annotated[str, Meta(description="The key of that certificate, as PEM."), confidential(), MULTILINE] = ""
+
+
+class Consul(Engine):
+    """ACL tokens of Consul."""
+
+    type = "consul"
+    reported = (REPORTED_ROLES,)
+    importer = "conclave.engines.consul.importing:ConsulImporter"
+    feature = Feature.PROVIDERS
+    calls_outside = True
+
+    @operation("config/access", update=WriteAccess)
+    @hints(title="Connection")
+    async def configure(self, ctx: MountContext, body: WriteAccess) -> Step:
+        """Set how Consul is reached."""
+        config = new_config(body)
+        access = checked_access(config.access)
+        if not access.token:
+            access = structs.replace(access, token=await bootstrap(ctx, HEADER, access))
+
+        def keep(step: MountContext) -> Response:
+            step.storage.put("config/access", structs.replace(config, access=access))
+            step.storage.delete(BOOTSTRAP_PATH)
+            return Response()
+
+        return keep
+
+    @operation("config/access", read=True)
+    @hints(title="Connection")
+    def read_access(self, ctx: Context) -> Response:
+        """Return the address of Consul."""
+        config = _config(ctx)
+        return Response({"address": shown_address(config.address), "scheme": config.scheme})
+
+    @operation("roles/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or replace a role."""
+        ctx.storage.put(f"role/{name}", new_role(body))
+        return Response()
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise NotFound
+        return Response(described_role(role))
+
+    @operation("roles/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role. Its tokens stay until their leases expire or are revoked."""
+        ctx.storage.delete(f"role/{name}")
+        return Response()
+
+    @operation("roles", list=Page)
+    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "role", body)
+
+    @operation("creds/{name}", read=True, writes=True)
+    @hints(title="Generate a token")
+    async def credentials(self, ctx: MountContext, name: str) -> Response:
+        """Create a token for a role; it is deleted when its lease expires or is revoked."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise InvalidRequest(f'role "{name}" not found')
+        ctx.note_use(REPORTED_ROLES, name)
+        _config(ctx)
+        token = Token(name, new_uuid(ctx.random), role.is_legacy, role.namespace, role.partition)
+        description = f"Vault {name} {ctx.token.display_name if ctx.token else ''} {ctx.wall_ns}"
+        lease = await ctx.begin_lease(
+            token, ttl_seconds=role.ttl_seconds, max_ttl_seconds=role.max_ttl_seconds, target=TARGET
+        )
+        create = _create_legacy if token.is_legacy else _create
+        return Response(await create(_client(ctx), role, token.id, description), lease=lease)
+
+    @override
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
+        token = lease.read(Token)
+        await (_delete_legacy if token.is_legacy else _delete)(_client(ctx), token)
+
+    @override
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Renew the lease; the token has no expiry time of its own."""
+        name = lease.read(Token).role
+        role = ctx.storage.get(f"role/{name}", Role) if name else Role()
+        if role is None:
+            raise InvalidRequest(f'issuing role "{name}" not found')
+        return ctx.renewed(lease, ttl_seconds=role.ttl_seconds, max_ttl_seconds=role.max_ttl_seconds)
+
+
+def new_config(sent: WriteAccess) -> Config:
+    """Return the settings that fields describe. TLS is used if either the address or the scheme asks for it."""
+    address = clean_value(sent.address)
+    if sent.scheme not in {"", "http", "https"}:
+        raise InvalidRequest('scheme must be "http" or "https"')
+    own_scheme, separator, place = (address or DEFAULT_ADDRESS).partition("://")
+    if not separator:
+        own_scheme, place = "http", own_scheme
+    scheme = "https" if (own_scheme.lower(), sent.scheme) == ("http", "https") else own_scheme
+    access = Access(f"{scheme}://{place}", sent.token, sent.ca_cert, sent.client_cert, sent.client_key)
+    return Config(address, sent.scheme, access)
+
+
+def _config(ctx: Context) -> Config:
+    config = ctx.storage.get("config/access", Config)
+    if config is None:
+        raise InvalidRequest(
+            "access credentials for the backend itself haven't been configured; please configure them at the "
+            "'/config/access' endpoint"
+        )
+    return config
+
+
+def _client(ctx: MountContext) -> AclClient:
+    return ctx.resource(TARGET, _config(ctx).access, partial(AclClient, HEADER))
+
+
+async def _create(client: AclClient, role: Role, accessor: str, description: str) -> dict[str, object]:
+    reply = await client.call(
+        "PUT", "token", {"AccessorID": accessor, "Description": description, **token_fields(role)}
+    )
+    if not reply.is_success:
+        raise InvalidRequest(client.complaint(reply))
+    created = reply.read(_Created)
+    if created.AccessorID != accessor:
+        raise Unavailable("Consul returned another token than the requested one")
+    return {
+        "accessor": accessor,
+        "consul_namespace": created.Namespace,
+        "local": created.Local,
+        "partition": created.Partition,
+        "token": created.SecretID,
+    }
+
+
+async def _create_legacy(client: AclClient, role: Role, secret: str, description: str) -> dict[str, object]:
+    fields = {"ID": secret, "Name": description, "Type": role.token_type, "Rules": role.rules.decode(errors="replace")}
+    reply = await client.call("PUT", "create", fields)
+    if not reply.is_success:
+        raise InvalidRequest(client.complaint(reply, secret))
+    if secret != reply.read(_CreatedLegacy).ID:
+        raise Unavailable("Consul returned another token than the requested one")
+    return {"token": secret}
+
+
+async def _delete(client: AclClient, token: Token) -> None:
+    query = urlencode(
+        {name: value for name, value in (("ns", token.namespace), ("partition", token.partition)) if value}
+    )
+    reply = await client.call("DELETE", f"token/{quote(token.id, safe='')}{'?' if query else ''}{query}")
+    if any(words in reply.body for words in _NO_SUCH_TOKEN):
+        reply = await client.call("GET", "token/self")
+    client.check_revocation(reply)
+
+
+async def _delete_legacy(client: AclClient, token: Token) -> None:
+    """Delete a token by its secret. A server without the legacy API may still have it, and then tells its accessor."""
+    reply = await client.call("PUT", f"destroy/{quote(token.id, safe='')}")
+    if reply.status not in _REMOVED_API:
+        client.check_revocation(reply, token.id)
+        return
+    reply = await client.call("GET", "token/self", token=token.id)
+    if b"ACL not found" not in reply.body:
+        client.check_revocation(reply, token.id)
+        await _delete(client, Token(token.role, reply.read(_Created).AccessorID))

@@ -1,0 +1,33 @@
+"""The gcp engine, assembled from its groups of operations."""
+
+from typing_extensions import override
+
+from conclave.engines.gcp.cleanups import CLEANUP_TASK, clean_up
+from conclave.engines.gcp.impersonated import IMPERSONATED, REPORTED_IMPERSONATED, ImpersonatedOperations
+from conclave.engines.gcp.issuing import IssuingOperations
+from conclave.engines.gcp.records import REPORTED, ROLESET, STATIC
+from conclave.engines.gcp.rolesets import RolesetOperations
+from conclave.engines.gcp.settings import ConfigOperations
+from conclave.engines.gcp.static_accounts import StaticAccountOperations
+from conclave.sdk import Context, MountContext, Step
+
+
+class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, RolesetOperations, ConfigOperations):
+    """Access tokens and keys of Google Cloud's service accounts."""
+
+    type = "gcp"
+    reported = (*REPORTED.values(), REPORTED_IMPERSONATED)
+    importer = "conclave.engines.gcp.importing:GcpImporter"
+    unlisted = ("token/", "key/", "rolesets", "static-accounts", "impersonated-accounts")
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        kind, _, name = path.partition("/")
+        return (
+            ctx.storage.exists(path) if kind in (ROLESET, STATIC, IMPERSONATED) and name and "/" not in name else None
+        )
+
+    @override
+    async def run_task(self, ctx: MountContext, task: str) -> Step:
+        """Remove an account, bindings or a key."""
+        return await (clean_up(ctx, task) if task.startswith(CLEANUP_TASK) else super().run_task(ctx, task))

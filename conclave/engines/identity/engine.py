@@ -1,0 +1,41 @@
+"""The identity engine, assembled from its groups of operations."""
+
+from typing_extensions import override
+
+from conclave.core.login import tickets
+from conclave.engines.identity.aliases import AliasOperations
+from conclave.engines.identity.entities import EntityOperations
+from conclave.engines.identity.group_aliases import GroupAliasOperations
+from conclave.engines.identity.groups import GroupOperations
+from conclave.engines.identity.lookup import LookupOperations
+from conclave.engines.identity.mfa_enforcements import MfaEnforcementOperations
+from conclave.engines.identity.mfa_methods import MfaMethodOperations
+from conclave.engines.identity.oidc import OidcOperations
+from conclave.sdk import Storage
+
+
+class Identity(
+    EntityOperations,
+    AliasOperations,
+    GroupOperations,
+    GroupAliasOperations,
+    LookupOperations,
+    MfaMethodOperations,
+    MfaEnforcementOperations,
+    OidcOperations,
+):
+    """Entities and groups, the users of the server."""
+
+    type = "identity"
+    importer = "conclave.engines.identity.importing:IdentityImporter"
+    unlisted = ("entity", "group", "oidc/provider/{name}/", "mfa/method/{method_id}")
+    sets_any_header = True  # OAuth prescribes some.
+    swept = tickets.DIRECTORY
+
+    @override
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove an unfinished login or an authorization code if it has expired."""
+        tickets.sweep(storage, path, now_ns)
+
+
+__all__ = ["Identity"]

@@ -1,0 +1,375 @@
+"""The operations of the kubernetes engine."""
+
+import contextlib
+import os
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+from typing_extensions import override
+
+from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, LeasedObjects, object_name
+from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described, parsed_rules, parsed_selector
+from conclave.sdk import (
+    MULTILINE,
+    Context,
+    Engine,
+    HeldLease,
+    InternalError,
+    InvalidRequest,
+    Lease,
+    MountContext,
+    NotFound,
+    RequestError,
+    Response,
+    Step,
+    Storage,
+    common,
+    confidential,
+    hints,
+    keeps_omitted,
+    operation,
+)
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
+from conclave.sdk.connectors.kubernetes_client import (
+    HOST_VARIABLES,
+    bearer_token,
+    pod_address,
+    pod_credentials,
+    server_address,
+)
+from conclave.sdk.connectors.kubernetes_objects import stored_selector
+from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.formats import NANOSECONDS, Seconds, format_duration
+
+NAME_TEMPLATE: Final = (
+    '{{ printf "v-%s-%s-%s-%s" (.DisplayName | truncate 8) (.RoleName | truncate 8) (unix_time) (random 24)'
+    " | truncate 62 | lowercase }}"
+)
+UIDS_KEPT_SECONDS: Final = 3600
+"""How long the uids of a failed request, or of an expired lease that cannot be revoked, are kept."""
+_NO_HOST: Final = (
+    "1 error occurred:\n\t* kubernetes_host was unset and could not be determined from environment variables\n\n"
+)
+
+REPORTED_ROLES: Final = roles_in("role/", area="roles/", is_lower_case=True)
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """How the cluster is reached, as it is stored. New fields come last, with defaults."""
+
+    address: str = ""
+    authorities_pem: str = ""
+    token: str = ""
+    ignores_pod: bool = False
+    written_host: str = ""  # `kubernetes_host` as the client wrote it
+
+
+class Created(Struct, frozen=True, array_like=True):
+    """The uids of a lease's objects, as `Cluster.create` returns them. They are unknown when the lease begins."""
+
+    uids: dict[str, str]
+    kept_until_ns: int
+
+
+@common("kubernetes_host", "kubernetes_ca_cert", "service_account_jwt")
+@keeps_omitted
+class WriteConfig(Struct):
+    """The fields of `config`; those that are not sent stay as they are."""
+
+    kubernetes_host: Annotated[
+        str | None, Meta(description="The API server; by default that of the pod's cluster.")
+    ] = None
+    kubernetes_ca_cert: Annotated[
+        str | None, Meta(description="Authorities of the API server's certificate, as PEM."), MULTILINE
+    ] = None
+    service_account_jwt: Annotated[
+        str | None, Meta(description="The token that manages accounts and roles."), confidential()
+    ] = None
+    disable_local_ca_jwt: Annotated[
+        bool | None,
+        Meta(description="Whether the pod's own authorities and token are not used as defaults."),
+    ] = None
+
+
+class CredentialsRequest(Struct):
+    """The fields of a request for a token."""
+
+    kubernetes_namespace: Annotated[
+        str, Meta(description="The namespace; not needed where the role allows exactly one.")
+    ] = ""
+    cluster_role_binding: Annotated[bool, Meta(description="Whether the role is bound in the whole cluster.")] = False
+    ttl: Annotated[Seconds, Meta(description="How long the token lives; 0 for the role's default.")] = 0
+    audiences: Annotated[list[str] | None, Meta(description="The token's audiences.")] = None
+
+
+class Kubernetes(Engine):
+    """Tokens of service accounts, and accounts with roles and bindings that are deleted with their lease."""
+
+    type = "kubernetes"
+    reported = (REPORTED_ROLES,)
+    importer = "conclave.engines.kubernetes.importing:KubernetesImporter"
+    calls_outside = True
+    swept = "created/"
+
+    @operation("check", read=True)
+    def check(self, ctx: Context) -> Response:
+        """Tell whether this node runs in a pod whose cluster it can manage without a configuration."""
+        del ctx
+        missing = [name for name in HOST_VARIABLES if not os.environ.get(name)]
+        if missing:
+            raise InvalidRequest(f"Missing environment variables: {', '.join(missing)}")
+        return Response()
+
+    @operation("config", update=WriteConfig)
+    def write_config(self, ctx: Context, body: WriteConfig) -> Response:
+        """Set how the cluster is reached."""
+        before = ctx.storage.get("config", Config) or Config()
+        host = (before.written_host or before.address) if body.kubernetes_host is None else body.kubernetes_host
+        if not host:
+            _own_address()
+        token = body.service_account_jwt
+        config = Config(
+            server_address(host) if host else "",
+            before.authorities_pem if body.kubernetes_ca_cert is None else body.kubernetes_ca_cert,
+            before.token if token is None else bearer_token(token, "service_account_jwt"),
+            before.ignores_pod if body.disable_local_ca_jwt is None else body.disable_local_ca_jwt,
+            host,
+        )
+        check_config(config)
+        ctx.storage.put("config", config)
+        return Response()
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return how the cluster is reached, without the token."""
+        config = ctx.storage.get("config", Config)
+        if config is None:
+            raise NotFound
+        return Response(
+            {
+                "disable_local_ca_jwt": config.ignores_pod,
+                "kubernetes_ca_cert": config.authorities_pem,
+                "kubernetes_host": config.written_host or config.address,
+            }
+        )
+
+    @operation("config", delete=True)
+    def delete_config(self, ctx: Context) -> Response:
+        """Delete the configuration."""
+        ctx.storage.delete("config")
+        return Response()
+
+    @operation("roles/{name}", update=WriteRole)
+    async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Step:
+        """Create or change a role."""
+        selector = rules = None
+        if selector_text := body.allowed_kubernetes_namespace_selector:
+            selector = (await ctx.in_thread(lambda: parsed_selector(selector_text))).for_storage(ctx)
+        if rules_text := body.generated_role_rules:
+            rules = (await ctx.in_thread(lambda: parsed_rules(rules_text))).for_storage(ctx)
+        if body.name_template:
+            account_name(ctx, body.name_template, name)
+
+        def write(step: MountContext) -> Response:
+            before = step.storage.get(role_path(name), Role) or Role()
+            step.storage.put(role_path(name), changed(before, body, selector, rules))
+            return Response()
+
+        return write
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(role_path(name), Role)
+        if role is None:
+            raise NotFound
+        return Response({"name": name.lower(), **described(role)})
+
+    @operation("roles/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role. The objects created for it stay until their leases expire or are revoked."""
+        ctx.storage.delete(role_path(name))
+        return Response()
+
+    @operation("roles", list=True)
+    def list_roles(self, ctx: Context) -> Response:
+        """List the roles."""
+        names = ctx.storage.list("role")
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+    @operation("creds/{name}", update=CredentialsRequest)
+    @hints(title="Generate credentials")
+    async def credentials(self, ctx: MountContext, name: str, body: CredentialsRequest) -> Step:
+        """Return a token of a service account."""
+        role = ctx.storage.get(role_path(name), Role)
+        if role is None:
+            raise InvalidRequest(f"role '{name.lower()}' does not exist")
+        ctx.note_use(REPORTED_ROLES, name)
+        namespace = body.kubernetes_namespace or role.only_namespace
+        if not namespace:
+            raise InvalidRequest("'kubernetes_namespace' is required unless the role allows exactly one namespace")
+        if body.cluster_role_binding and not role.can_bind_cluster:
+            raise InvalidRequest("a ClusterRoleBinding cannot ref a Role")
+        cluster = await self._cluster(ctx)
+        await _check_namespace(ctx, cluster, role, namespace)
+        account = role.service_account_name or account_name(ctx, role.name_template or NAME_TEMPLATE, name)
+        kinds = role.generated_kinds(is_cluster_wide=body.cluster_role_binding)
+        objects = LeasedObjects(namespace, account, kinds, ctx.random(16).hex())
+        lease = await ctx.begin_lease(
+            objects, ttl_seconds=_ttl(ctx, role, body.ttl), is_renewable=False, target="cluster"
+        )
+        uids: dict[str, str] = {}
+        try:
+            await cluster.create(objects, await _with_rules(ctx, role), uids)
+            response = await _issued(
+                ctx, cluster, objects, lease, role.token_default_audiences if body.audiences is None else body.audiences
+            )
+        except RequestError:
+            if uids:
+                with contextlib.suppress(RequestError):  # the revocation then finds the objects by their mark
+                    await ctx.atomically(_recording(objects, uids, ctx.now_ns, Response()))
+            raise
+        return _recording(objects, uids, lease.expires_ns, response)
+
+    @override
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
+        objects = lease.read(LeasedObjects)
+        if not objects.kinds:
+            return None
+        created = ctx.storage.get(_created_path(objects), Created)
+        uids = {} if created is None else created.uids
+        await (await self._cluster(ctx)).remove(objects, uids)
+
+        def forget(step: MountContext) -> Response:
+            step.storage.delete(_created_path(objects))
+            return Response()
+
+        # The lease of a failed request is revoked twice; `sweep` removes its record.
+        return forget if all(map(uids.get, objects.kinds)) else None
+
+    @override
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove uids that a revocation has left behind."""
+        created = storage.get(path, Created)
+        if created is not None and created.kept_until_ns <= now_ns:
+            storage.delete(path)
+
+    @override
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Reject: a token's lifetime is fixed."""
+        del ctx, lease
+        raise InvalidRequest("lease is not renewable")
+
+    async def _cluster(self, ctx: MountContext) -> Cluster:
+        config = ctx.storage.get("config", Config)
+        if config is None:
+            raise InvalidRequest("the engine is not configured: write config")
+        authorities, token = config.authorities_pem, config.token
+        check_own_token(ctx, config)
+        if not config.ignores_pod and not (authorities and token):
+            local = await ctx.call(pod_credentials)
+            authorities, token = authorities or local.authorities_pem, token or local.token
+        settings = _settings(config, authorities)
+        return Cluster(ctx.resource("cluster", settings, HttpClient), token)
+
+
+async def _check_namespace(ctx: Context, cluster: Cluster, role: Role, namespace: str) -> None:
+    if role.allows(namespace):
+        return
+    if role.namespace_selector:
+        selector = role.selector or await stored_selector(ctx, role.namespace_selector)
+        if selector.matches(await cluster.namespace_labels(namespace)):
+            return
+    raise InvalidRequest(
+        f"kubernetes_namespace '{namespace}' is not present in role's allowed_kubernetes_namespaces or does not "
+        "match role's label selector allowed_kubernetes_namespace_selector"
+    )
+
+
+async def _with_rules(ctx: Context, role: Role) -> Role:
+    """Return a role with its parsed rules, even if an older version has stored it."""
+    if role.rules is not None or not role.generated_role_rules:
+        return role
+    return structs.replace(role, rules=(await ctx.in_thread(lambda: parsed_rules(role.generated_role_rules))).value)
+
+
+async def _issued(
+    ctx: Context, cluster: Cluster, objects: LeasedObjects, lease: Lease, audiences: list[str]
+) -> Response:
+    """Request a token for the account, and return it with a lease that does not outlive it."""
+    requested = max(lease.duration_seconds, TOKEN_SECONDS_MIN) if objects.kinds else lease.duration_seconds
+    token, lives_seconds = await cluster.token(objects.namespace, objects.name, requested, audiences)
+    if 0 < lives_seconds < lease.duration_seconds:
+        ctx.warn(
+            f"the created Kubernetes service accout token TTL {format_duration(lives_seconds)} is less than the Vault "
+            f"lease TTL {format_duration(lease.duration_seconds)}; capping the lease TTL accordingly"
+        )
+        lease = lease.ending(ctx.now_ns + lives_seconds * NANOSECONDS, ctx.now_ns)
+    response = {
+        "service_account_name": objects.name,
+        "service_account_namespace": objects.namespace,
+        "service_account_token": token,
+    }
+    return Response(response, lease=lease)
+
+
+def _recording(objects: LeasedObjects, uids: dict[str, str], expires_ns: int, response: Response) -> Step:
+    """Return the step that stores the uids of a lease's objects, and gives this response."""
+
+    def record(step: MountContext) -> Response:
+        if uids:
+            step.storage.put(_created_path(objects), Created(uids, expires_ns + UIDS_KEPT_SECONDS * NANOSECONDS))
+        return response
+
+    return record
+
+
+def _created_path(objects: LeasedObjects) -> str:
+    return f"created/{objects.mark}"
+
+
+def check_config(config: Config) -> None:
+    """Check the address and the authorities, without connecting."""
+    HttpClient(_settings(config, config.authorities_pem)).check()
+
+
+def _settings(config: Config, authorities_pem: str) -> HttpSettings:
+    return HttpSettings(config.address or _own_address(), authorities_pem=authorities_pem)
+
+
+def check_own_token(ctx: Context, config: Config) -> None:
+    """Check that a mount in a namespace does not rely on the node's token."""
+    if ctx.request.namespace and not (config.token or config.ignores_pod):
+        raise InvalidRequest("in a namespace, the engine cannot use the node's token: set service_account_jwt")
+
+
+def _own_address() -> str:
+    address = pod_address()
+    if not address:
+        raise InternalError(_NO_HOST)
+    return address
+
+
+def role_path(name: str) -> str:
+    return f"role/{name.lower()}"
+
+
+def _ttl(ctx: MountContext, role: Role, requested_seconds: int) -> int:
+    """Return the lifetime of a new token; 0 for the mount's default."""
+    seconds = requested_seconds or role.token_default_ttl
+    if role.token_max_ttl and (seconds or ctx.mount.default_lease_ttl_seconds) > role.token_max_ttl:
+        if seconds:
+            ctx.warn(
+                f"ttl of {format_duration(seconds)} is greater than the role's token_max_ttl of "
+                f"{format_duration(role.token_max_ttl)}; capping accordingly"
+            )
+        return role.token_max_ttl
+    return seconds
+
+
+def account_name(ctx: Context, template: str, role: str) -> str:
+    fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role.lower()}
+    return object_name(account_text(template, fields, ctx.wall_ns, ctx.random))

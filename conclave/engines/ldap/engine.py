@@ -1,0 +1,68 @@
+"""The operations of the ldap engine."""
+
+import msgspec
+from typing_extensions import override
+
+from conclave.engines.ldap.accounts import run_password_task
+from conclave.engines.ldap.config import ROOT_TASK, ConfigOperations, renew_root
+from conclave.engines.ldap.dynamic_roles import (
+    REPORTED_ROLES,
+    DynamicLease,
+    DynamicRoleOperations,
+    renewed,
+    revoke_entries,
+)
+from conclave.engines.ldap.library import REPORTED_LIBRARIES, LibraryLease, LibraryOperations, renewed_loan, revoke_loan
+from conclave.engines.ldap.ownership import CLAIM_SECONDS, CLAIMS, Claim
+from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRoleOperations
+from conclave.sdk import Context, HeldLease, Lease, MountContext, Step, Storage
+from conclave.sdk.formats import NANOSECONDS
+
+
+class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, LibraryOperations):
+    """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
+
+    type = "ldap"
+    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES)
+    importer = "conclave.engines.ldap.importing:LdapImporter"
+    calls_outside = True
+    swept = CLAIMS
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        kind, _, name = path.partition("/")
+        if kind not in {"config", "static-role", "role", "library"} or name.endswith(("/check-out", "/check-in")):
+            return None
+        return ctx.storage.exists(path.lower())
+
+    @override
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
+        held = _held(lease)
+        if isinstance(held, LibraryLease):
+            return await revoke_loan(ctx, held)
+        return await revoke_entries(ctx, lease, held)
+
+    @override
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        claim = storage.get(path, Claim)
+        if claim is not None and claim.issued_ns + CLAIM_SECONDS * NANOSECONDS <= now_ns:
+            storage.delete(path)
+
+    @override
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Renew a lease; the directory knows nothing of its expiry."""
+        held = _held(lease)
+        return renewed_loan(ctx, lease, held) if isinstance(held, LibraryLease) else renewed(ctx, lease, held)
+
+    @override
+    async def run_task(self, ctx: MountContext, task: str) -> Step:
+        """Rotate a password that is due, or resume an interrupted rotation."""
+        return await (renew_root(ctx, is_task=True) if task == ROOT_TASK else run_password_task(ctx, task))
+
+
+def _held(lease: HeldLease) -> DynamicLease | LibraryLease:
+    held: DynamicLease | LibraryLease = msgspec.msgpack.decode(lease.data, type=DynamicLease | LibraryLease)
+    return held
+
+
+__all__ = ["Ldap"]

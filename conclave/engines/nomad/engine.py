@@ -1,0 +1,310 @@
+"""Nomad: ACL tokens that are deleted with their lease.
+
+All leases of a mount have one lifetime, `config/lease`. `tokens.py` finds a token again whose response was lost.
+
+Source: Vault's page "Nomad secrets engine (API)"; Nomad's "ACL Tokens HTTP API".
+"""
+
+from functools import partial
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, field, structs
+from typing_extensions import override
+
+from conclave.engines.nomad import tokens
+from conclave.engines.nomad.tokens import NAME_BYTES_MAX, UNIQUE_CHARACTERS, Created, Token
+from conclave.sdk import (
+    MULTILINE,
+    NOT_SECRET,
+    Context,
+    Engine,
+    Feature,
+    HeldLease,
+    InternalError,
+    InvalidRequest,
+    Later,
+    Lease,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    common,
+    confidential,
+    hints,
+    list_names,
+    operation,
+)
+from conclave.sdk.connectors.acl_client import BOOTSTRAP_PATH, Access, AclClient, bootstrap, checked_access
+from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, shown_address
+
+HEADER: Final = "X-Nomad-Token"
+DEFAULT_ADDRESS: Final = "http://127.0.0.1:4646"
+TARGET: Final = "nomad"
+POLICIES_MAX: Final = 1_000
+REPLICATION_SECONDS: Final = 30
+"""How long a region may not know a new global token, which another region has created."""
+REPORTED_ROLES: Final = roles_in("role/")
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored settings; `address` is as it was written. New fields come last, with defaults."""
+
+    address: str
+    access: Access
+    name_bytes_max: int = 0
+
+
+class LeaseTimes(Struct, frozen=True, array_like=True):
+    """The lifetime of all tokens; 0 for the mount's settings."""
+
+    ttl_seconds: int = 0
+    max_ttl_seconds: int = 0
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """The rights of tokens."""
+
+    type: str = "client"
+    policies: list[str] | None = None
+    is_global: bool = False
+
+
+@common("address", "token")
+class WriteAccess(Struct):
+    """The fields of `config/access`; those that are not sent stay as they are, except for the length of names."""
+
+    address: Annotated[str | None, Meta(description=f"Address of a Nomad agent; {DEFAULT_ADDRESS} by default.")] = None
+    token: Annotated[
+        str | None,
+        Meta(description="A management token. Without one, the engine bootstraps the ACLs of a new cluster."),
+        confidential(),
+    ] = None
+    max_token_name_length: Annotated[
+        int,
+        Meta(description=f"The longest name of a token, at least {UNIQUE_CHARACTERS}; 0 for {NAME_BYTES_MAX}."),
+        NOT_SECRET,
+    ] = 0
+    ca_cert: Annotated[str | None, Meta(description="Authorities of the agent's certificate, as PEM."), MULTILINE] = (
+        None
+    )
+    client_cert: Annotated[str | None, Meta(description="A client certificate, as PEM."), MULTILINE] = None
+    client_key: Annotated[
+        str | None,
+        Meta(description="The key of that certificate, as PEM."),
+        confidential(set_if="client_cert"),
+        MULTILINE,
+    ] = None
+
+
+class WriteLease(Struct):
+    """The fields of `config/lease`."""
+
+    ttl: Annotated[Seconds, Meta(description="Lifetime of a token; 0 for the mount's default.")] = 0
+    max_ttl: Annotated[Seconds, Meta(description="How long renewals can keep a token; 0 for the mount's maximum.")] = 0
+
+
+class WriteRole(Struct):
+    """The fields of a role; those that are not sent stay as they are, except for the type."""
+
+    policies: Annotated[list[str] | None, Meta(description="Names of Nomad's policies that the tokens get.")] = None
+    type: Annotated[str, Meta(description="`client`, or `management` for tokens with all rights.")] = "client"
+    is_global: Annotated[bool | None, Meta(description="Whether the tokens are valid in all regions.")] = field(
+        default=None, name="global"
+    )
+
+
+class Nomad(Engine):
+    """ACL tokens of Nomad."""
+
+    type = "nomad"
+    reported = (REPORTED_ROLES,)
+    importer = "conclave.engines.nomad.importing:NomadImporter"
+    feature = Feature.PROVIDERS
+    calls_outside = True
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        return ctx.storage.exists(path) if path == "config/access" or path.startswith("role/") else None
+
+    @operation("config/access", update=WriteAccess)
+    @hints(title="Connection")
+    async def configure(self, ctx: MountContext, body: WriteAccess) -> Step:
+        """Set how Nomad is reached."""
+        if 0 < body.max_token_name_length < UNIQUE_CHARACTERS:
+            raise InvalidRequest(f"max_token_name_length must be 0, or at least {UNIQUE_CHARACTERS} for unique names")
+        access = checked_access(changed_config(ctx.storage.get("config/access", Config), body).access)
+        sent = body if access.token else structs.replace(body, token=await bootstrap(ctx, HEADER, access))
+
+        def keep(step: MountContext) -> Response:
+            config = changed_config(step.storage.get("config/access", Config), sent)
+            step.storage.put("config/access", structs.replace(config, access=checked_access(config.access)))
+            step.storage.delete(BOOTSTRAP_PATH)
+            return Response()
+
+        return keep
+
+    @operation("config/access", read=True)
+    @hints(title="Connection")
+    def read_access(self, ctx: Context) -> Response:
+        """Return how Nomad is reached, without the token and the key."""
+        config = ctx.storage.get("config/access", Config)
+        if config is None:
+            raise NotFound
+        return Response(
+            {
+                "address": shown_address(config.address),
+                "ca_cert": config.access.ca_cert,
+                "client_cert": config.access.client_cert,
+                "max_token_name_length": config.name_bytes_max,
+            }
+        )
+
+    @operation("config/access", delete=True)
+    def delete_access(self, ctx: Context) -> Response:
+        """Forget how Nomad is reached. No token can be revoked until it is set again."""
+        ctx.storage.delete("config/access")
+        return Response()
+
+    @operation("config/lease", update=WriteLease)
+    def write_lease(self, ctx: Context, body: WriteLease) -> Response:
+        """Set the lifetime of tokens."""
+        ctx.storage.put("config/lease", LeaseTimes(body.ttl, body.max_ttl))
+        return Response()
+
+    @operation("config/lease", read=True)
+    def read_lease(self, ctx: Context) -> Response:
+        """Return the lifetime of tokens."""
+        times = ctx.storage.get("config/lease", LeaseTimes)
+        if times is None:
+            raise NotFound
+        return Response({"max_ttl": times.max_ttl_seconds, "ttl": times.ttl_seconds})
+
+    @operation("config/lease", delete=True)
+    def delete_lease(self, ctx: Context) -> Response:
+        """Give tokens the lifetime of the mount."""
+        ctx.storage.delete("config/lease")
+        return Response()
+
+    @operation("role/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or change a role."""
+        ctx.storage.put(f"role/{name}", _changed_role(ctx.storage.get(f"role/{name}", Role) or Role(), body))
+        return Response()
+
+    @operation("role/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise NotFound
+        return Response({"global": role.is_global, "policies": role.policies, "type": role.type})
+
+    @operation("role/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role. Its tokens stay until their leases expire or are revoked."""
+        ctx.storage.delete(f"role/{name}")
+        return Response()
+
+    @operation("role", list=Page)
+    @hints(title="Roles")
+    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "role", body)
+
+    @operation("creds/{name}", read=True, writes=True)
+    @hints(title="Generate a token")
+    async def credentials(self, ctx: MountContext, name: str) -> Step:
+        """Create a token for a role; it is deleted when its lease expires or is revoked."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise InvalidRequest(f'role "{name}" not found')
+        ctx.note_use(REPORTED_ROLES, name)
+        token = Token(_token_name(ctx, name), role.is_global)
+        times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
+        lease = await ctx.begin_lease(
+            token, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target=TARGET
+        )
+        client = _client(ctx)
+        fields = {"Name": token.name, "Type": role.type, "Policies": role.policies, "Global": role.is_global}
+        reply = await client.call("PUT", "token", fields)
+        if not reply.is_success:
+            raise InternalError(f"1 error occurred:\n\t* {client.complaint(reply)}\n\n")
+        created = reply.read(Created)
+
+        def keep(step: MountContext) -> Response:
+            step.storage.put(_accessor_path(lease.lease_id), created.AccessorID.encode())
+            return Response({"accessor_id": created.AccessorID, "secret_id": created.SecretID}, lease=lease)
+
+        return keep
+
+    @override
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step:
+        token, client, path = lease.read(Token), _client(ctx), _accessor_path(lease.id)
+        known = token.accessor or (ctx.storage.get(path) or b"").decode()
+        accessors = [known] if known else await tokens.accessors_named(client, token.name)
+        deleted = [await tokens.delete(client, accessor) for accessor in accessors]
+        if token.is_global and not any(deleted) and ctx.now_ns < lease.issued_ns + REPLICATION_SECONDS * NANOSECONDS:
+            raise InvalidRequest("Nomad does not know this global token, which may not have reached its region yet")
+
+        def forget(step: MountContext) -> Response:
+            step.storage.delete(path)
+            return Response()
+
+        return forget
+
+    @override
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Renew the lease; the token has no expiry time of its own."""
+        times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
+        return ctx.renewed(lease, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds)
+
+
+def changed_config(before: Config | None, sent: WriteAccess) -> Config:
+    """Return the settings with the sent fields."""
+    before = before or Config("", Access(""))
+    address = before.address if sent.address is None else clean_value(sent.address)
+    given = {
+        "token": sent.token,
+        "ca_cert": sent.ca_cert,
+        "client_cert": sent.client_cert,
+        "client_key": sent.client_key,
+    }
+    changes = {name: value for name, value in given.items() if value is not None}
+    access = structs.replace(before.access, url=address or DEFAULT_ADDRESS, **changes)
+    return Config(address, access, sent.max_token_name_length)
+
+
+def _changed_role(before: Role, sent: WriteRole) -> Role:
+    policies = before.policies if sent.policies is None else sent.policies
+    if sent.type not in {"client", "management"}:
+        raise InvalidRequest('type must be "client" or "management"')
+    if sent.type == "client" and not policies:
+        raise InvalidRequest("policies cannot be empty when using client tokens")
+    if sent.type == "management" and policies:
+        raise InvalidRequest("policies should be empty when using management tokens")
+    if len(policies or ()) > POLICIES_MAX:
+        raise InvalidRequest(f"a role has at most {POLICIES_MAX} policies")
+    return Role(sent.type, policies, before.is_global if sent.is_global is None else sent.is_global)
+
+
+def _config(ctx: Context) -> Config:
+    config = ctx.storage.get("config/access", Config)
+    if config is None:
+        raise InvalidRequest("the connection is not configured: write config/access")
+    return config
+
+
+def _client(ctx: MountContext) -> AclClient:
+    return ctx.resource(TARGET, _config(ctx).access, partial(AclClient, HEADER))
+
+
+def _token_name(ctx: Context, role: str) -> str:
+    configured = _config(ctx).name_bytes_max
+    bytes_max = max(configured, UNIQUE_CHARACTERS) if 0 < configured < NAME_BYTES_MAX else NAME_BYTES_MAX
+    return tokens.token_name(role, ctx.token.display_name if ctx.token else "", ctx.wall_ns, ctx.random, bytes_max)
+
+
+def _accessor_path(lease_id: str) -> str:
+    return f"accessor/{lease_id.rpartition('/')[2]}"

@@ -1,0 +1,65 @@
+"""The pki engine, assembled from its groups of operations."""
+
+from typing_extensions import override
+
+from conclave.engines.pki import tidy, tidy_runs
+from conclave.engines.pki.acme import routes as acme
+from conclave.engines.pki.issuance.roles import REPORTED_ROLES, RoleOperations
+from conclave.engines.pki.operations import expiring
+from conclave.engines.pki.operations.authorities import AuthorityOperations
+from conclave.engines.pki.operations.config import ConfigOperations
+from conclave.engines.pki.operations.downloads import DownloadOperations
+from conclave.engines.pki.operations.external_crls import ExternalCrlOperations
+from conclave.engines.pki.operations.imports import ImportOperations
+from conclave.engines.pki.operations.issuers import IssuerOperations
+from conclave.engines.pki.operations.issuing import IssuingOperations
+from conclave.engines.pki.operations.keys import KeyOperations
+from conclave.engines.pki.operations.listings import ListingOperations
+from conclave.engines.pki.operations.ocsp import OcspOperations
+from conclave.engines.pki.operations.revocation import RevocationOperations
+from conclave.engines.pki.store import crl
+from conclave.engines.pki.store.catalog import catalog_of
+from conclave.sdk import JobResult, MountContext
+
+
+class Pki(
+    acme.AcmeOperations,
+    tidy.TidyOperations,
+    ExternalCrlOperations,
+    ListingOperations,
+    OcspOperations,
+    DownloadOperations,
+    RevocationOperations,
+    ConfigOperations,
+    KeyOperations,
+    IssuerOperations,
+    ImportOperations,
+    AuthorityOperations,
+    RoleOperations,
+    IssuingOperations,
+):
+    """A certificate authority for X.509 certificates."""
+
+    type = "pki"
+    clock_task = "clock"
+    reported = (REPORTED_ROLES, expiring.ISSUED, expiring.ISSUERS)
+    unlisted = ("certs/",)
+    importer = "conclave.engines.pki.importing:PkiImporter"
+
+    @override
+    def run_task(self, ctx: MountContext, task: str) -> JobResult:
+        """Build a CRL, tidy, or do the work of ACME."""
+        if task.startswith(acme.TASK_PREFIX):
+            return acme.run_task(ctx, task)
+        if task == tidy.AUTOMATIC_TASK:
+            tidy.start_automatically(ctx)
+            return None
+        if task == self.clock_task:
+            crl.refresh(ctx, catalog_of(ctx.storage).authorities())
+            return None
+        if task == tidy_runs.TASK:
+            return tidy_runs.run_task(ctx)
+        return crl.run_task(ctx, task.removeprefix(crl.TASK_PREFIX))
+
+
+__all__ = ["Pki"]

@@ -1,0 +1,366 @@
+"""RabbitMQ: accounts of a broker that are deleted with their lease.
+
+The engine works with the broker's management API (HTTP). An account gets the role's tags, and rights in virtual hosts and on
+topics. All leases of a mount have one lifetime, `config/lease`.
+
+A custom template may repeat names, and the broker replaces an existing user silently. So such a name must be free before its
+lease begins, and an earlier lease with that name does not delete the account of a later one (`Owner`).
+
+Source: Vault's page "RabbitMQ secrets engine (API)"; the broker's own API reference.
+"""
+
+from typing import Annotated, Any, Final
+from urllib.parse import quote
+
+import msgspec
+from msgspec import Meta, Struct
+from typing_extensions import override
+
+from conclave.sdk import (
+    Context,
+    Engine,
+    HeldLease,
+    InvalidRequest,
+    Lease,
+    MountContext,
+    NotFound,
+    RequestError,
+    Response,
+    Step,
+    common,
+    confidential,
+    hints,
+    operation,
+)
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address, rejected
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.usernames import account_text
+from conclave.sdk.crypto import hash_text
+from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
+from conclave.sdk.formats import Seconds
+
+NAME_TEMPLATE: Final = '{{ printf "%s-%s" (.DisplayName) (uuid) }}'
+RIGHTS_MAX: Final = 1_000
+"""The most virtual hosts, and topics of one of them, that a role can name."""
+REPORTED_ROLES: Final = roles_in("role/", area="roles/")
+
+
+class Connection(Struct, frozen=True, array_like=True):
+    """How the broker is reached, as it is stored. New fields come last, with defaults."""
+
+    address: str
+    username: str
+    password: str
+    password_policy: str = ""
+    username_template: str = ""
+
+
+class LeaseTimes(Struct, frozen=True, array_like=True):
+    """The lifetime of all accounts; 0 for the mount's settings."""
+
+    ttl_seconds: int = 0
+    max_ttl_seconds: int = 0
+
+
+class Rights(Struct, frozen=True):
+    """Patterns of what an account may do in a virtual host."""
+
+    configure: str = ""
+    write: str = ""
+    read: str = ""
+
+
+class TopicRights(Struct, frozen=True):
+    """Patterns of routing keys that an account may write to and read from."""
+
+    write: str = ""
+    read: str = ""
+
+
+class Role(Struct, frozen=True, array_like=True):
+    """The tags and permissions of accounts."""
+
+    tags: str = ""
+    vhosts: dict[str, Rights] = {}
+    vhost_topics: dict[str, dict[str, TopicRights]] = {}
+
+
+class Account(Struct, frozen=True, array_like=True):
+    """The data of a lease."""
+
+    name: str
+
+    @property
+    def owner_path(self) -> str:
+        return f"owner/{hash_text(self.name, 'rabbitmq-user')}"
+
+
+class Owner(Struct, frozen=True, array_like=True):
+    """The last lease that has created an account with some name."""
+
+    lease_id: str
+    created_ns: int
+
+
+@common("connection_uri", "username", "password", "verify_connection")
+class WriteConnection(RootRotation):
+    """The fields of `config/connection`; each write replaces all of them."""
+
+    connection_uri: Annotated[
+        str, Meta(description="Address of the management API, for example http://broker:15672.")
+    ] = ""
+    username: Annotated[str, Meta(description="An administrator of the broker.")] = ""
+    password: Annotated[str, Meta(description="The administrator's password."), confidential()] = ""
+    verify_connection: Annotated[
+        bool, Meta(description="Whether to log in to the broker before the write succeeds.")
+    ] = True
+    password_policy: Annotated[str, Meta(description="The password policy for the accounts' passwords.")] = ""
+    username_template: Annotated[str, Meta(description="A template for the accounts' names.")] = ""
+
+
+class WriteLease(Struct):
+    """The fields of `config/lease`."""
+
+    ttl: Annotated[Seconds, Meta(description="Lifetime of an account; 0 for the mount's default.")] = 0
+    max_ttl: Annotated[
+        Seconds, Meta(description="How long renewals can keep an account; 0 for the mount's maximum.")
+    ] = 0
+
+
+class WriteRole(Struct):
+    tags: Annotated[str, Meta(description="Tags of the accounts, separated by commas.")] = ""
+    vhosts: Annotated[Any, Meta(description="Rights in virtual hosts, as JSON: {VHOST: {configure, write, read}}.")] = (
+        ""
+    )
+    vhost_topics: Annotated[Any, Meta(description="Rights on topics, as JSON: {VHOST: {EXCHANGE: {write, read}}}.")] = (
+        ""
+    )
+
+
+class RabbitMq(Engine):
+    """Accounts of a RabbitMQ broker."""
+
+    type = "rabbitmq"
+    reported = (REPORTED_ROLES,)
+    importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
+    calls_outside = True
+
+    @operation("config/connection", update=WriteConnection)
+    async def configure(self, ctx: MountContext, body: WriteConnection) -> Response:
+        """Set how the broker is reached."""
+        reject_schedule(body)
+        for name in ("connection_uri", "username", "password"):
+            if not getattr(body, name):
+                raise InvalidRequest(f"missing {name}")
+        if body.username_template:
+            check_template(ctx, body.username_template)
+        if body.password_policy:
+            ctx.password(body.password_policy)
+        connection = Connection(
+            check_address(body.connection_uri, "connection_uri"),
+            body.username,
+            body.password,
+            body.password_policy,
+            body.username_template,
+        )
+        if body.verify_connection:
+            await _verify(connection)
+        return await ctx.atomically(lambda step: _keep(step, connection))
+
+    @operation("config/lease", read=True)
+    def read_lease(self, ctx: Context) -> Response:
+        """Return the lifetime of accounts."""
+        times = ctx.storage.get("config/lease", LeaseTimes)
+        if times is None:
+            raise NotFound
+        return Response({"max_ttl": times.max_ttl_seconds, "ttl": times.ttl_seconds})
+
+    @operation("config/lease", update=WriteLease)
+    def write_lease(self, ctx: Context, body: WriteLease) -> Response:
+        """Set the lifetime of accounts."""
+        ctx.storage.put("config/lease", LeaseTimes(body.ttl, body.max_ttl))
+        return Response()
+
+    @operation("roles/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or replace a role."""
+        vhosts = _json_field(body.vhosts, "vhosts", dict[str, Rights])
+        topics = _json_field(body.vhost_topics, "vhost_topics", dict[str, dict[str, TopicRights]])
+        if not body.tags and not vhosts:
+            raise InvalidRequest("both tags and vhosts not specified")
+        ctx.storage.put(f"role/{name}", Role(body.tags, vhosts, topics))
+        return Response()
+
+    @operation("roles/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise NotFound
+        return Response(
+            msgspec.to_builtins({"tags": role.tags, "vhost_topics": role.vhost_topics, "vhosts": role.vhosts})
+        )
+
+    @operation("roles/{name}", delete=True)
+    def delete_role(self, ctx: Context, name: str) -> Response:
+        """Delete a role. Its accounts stay until their leases expire or are revoked."""
+        ctx.storage.delete(f"role/{name}")
+        return Response()
+
+    @operation("roles", list=True)
+    def list_roles(self, ctx: Context) -> Response:
+        """List the roles."""
+        names = ctx.storage.list("role")
+        if not names:
+            raise NotFound
+        return Response({"keys": names})
+
+    @operation("creds/{name}", read=True, writes=True)
+    @hints(title="Generate credentials")
+    async def credentials(self, ctx: MountContext, name: str) -> Step:
+        """Create an account for a role; it is deleted when its lease expires or is revoked."""
+        role = ctx.storage.get(f"role/{name}", Role)
+        if role is None:
+            raise InvalidRequest(f"unknown role: {name}")
+        ctx.note_use(REPORTED_ROLES, name)
+        connection = _connection(ctx)
+        times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
+        account = Account(_account_name(ctx, connection.username_template or NAME_TEMPLATE, name))
+        password = ctx.password(connection.password_policy)
+        async with locked(ctx, [account.name], "the user"):
+            if connection.username_template:
+                await _check_absent(_client(ctx, connection), account)
+            lease = await ctx.begin_lease(
+                account, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target="broker"
+            )
+            await _create(_client(ctx, connection), account, password, role)
+
+        def respond(step: MountContext) -> Response:
+            """This runs before the next holder of the lock, because nothing is awaited in between."""
+            if connection.username_template:
+                step.storage.put(account.owner_path, Owner(lease.lease_id, step.now_ns))
+            return Response({"username": account.name, "password": password}, lease=lease)
+
+        return respond
+
+    @override
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step:
+        account = lease.read(Account)
+        async with locked(ctx, [account.name], "the user"):
+            owner = ctx.storage.get(account.owner_path, Owner)
+            is_replaced = owner is not None and owner.lease_id != lease.id and owner.created_ns >= lease.issued_ns
+            if not is_replaced:
+                await _call_for_user(_client(ctx, _connection(ctx)), "DELETE", account, "deleting the user failed")
+
+        def release(step: MountContext) -> Response:
+            if (found := step.storage.get(account.owner_path, Owner)) and found.lease_id == lease.id:
+                step.storage.delete(account.owner_path)
+            return Response()
+
+        return release
+
+    @override
+    async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
+        """Renew the lease; the broker has no expiry time of its own."""
+        times = ctx.storage.get("config/lease", LeaseTimes) or LeaseTimes()
+        return ctx.renewed(lease, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds)
+
+
+def _keep(ctx: Context, connection: Connection) -> Response:
+    ctx.storage.put("config/connection", connection)
+    return Response()
+
+
+def _connection(ctx: Context) -> Connection:
+    connection = ctx.storage.get("config/connection", Connection)
+    if connection is None:
+        raise InvalidRequest("the connection is not configured: write config/connection")
+    return connection
+
+
+def _settings(connection: Connection) -> HttpSettings:
+    return HttpSettings(connection.address, username=connection.username, password=connection.password)
+
+
+def _client(ctx: MountContext, connection: Connection) -> HttpClient:
+    return ctx.resource("broker", _settings(connection), HttpClient)
+
+
+async def _verify(connection: Connection) -> None:
+    client = HttpClient(_settings(connection))
+    try:
+        reply = await client.call("GET", "/api/users")
+    except RequestError as error:
+        raise InvalidRequest(f"failed to validate the connection: {error}") from None
+    finally:
+        await client.aclose()
+    if not reply.is_success:
+        raise InvalidRequest(f"failed to validate the connection: {reply.status} {reply.reason}")
+
+
+async def _check_absent(client: HttpClient, account: Account) -> None:
+    reply = await _call_for_user(client, "GET", account, "looking up the user failed")
+    if reply.is_success and isinstance(reply.json(), dict):
+        raise InvalidRequest(f"the broker already has the user {account.name!r}; username_template must give new names")
+
+
+async def _call_for_user(client: HttpClient, method: str, account: Account, what: str) -> Reply:
+    """Return a success, or a 404 that means that there is no such user."""
+    reply = checked = await client.call(method, f"/api/users/{quote(account.name, safe='')}")
+    if reply.status == 404:  # A wrong address or a proxy without its route responds so, too.
+        checked = await client.call("GET", "/api/users?page=1&page_size=1")
+    if not checked.is_success:
+        raise rejected(checked, what)
+    return reply
+
+
+async def _create(client: HttpClient, account: Account, password: str, role: Role) -> None:
+    user = quote(account.name, safe="")
+    await _put(client, f"/api/users/{user}", {"password": password, "tags": role.tags}, "creating the user failed")
+    for vhost, rights in role.vhosts.items():
+        path = f"/api/permissions/{quote(vhost, safe='')}/{user}"
+        await _put(client, path, rights, f"setting the rights in {vhost!r} failed")
+    for vhost, topics in role.vhost_topics.items():
+        for exchange, topic_rights in topics.items():
+            path = f"/api/topic-permissions/{quote(vhost, safe='')}/{user}"
+            value = {"exchange": exchange, "write": topic_rights.write, "read": topic_rights.read}
+            await _put(client, path, value, f"setting the topic rights in {vhost!r} failed")
+
+
+async def _put(client: HttpClient, path: str, value: Any, what: str) -> None:
+    reply = await client.call("PUT", path, value)
+    if not reply.is_success:
+        password = value.get("password", "") if isinstance(value, dict) else ""
+        error = rejected(reply, what)
+        raise type(error)(str(error).replace(password, "[password]")) if password else error
+
+
+def _account_name(ctx: Context, template: str, role: str) -> str:
+    fields = {"DisplayName": ctx.token.display_name if ctx.token else "", "RoleName": role}
+    name = account_text(template, fields, ctx.wall_ns, ctx.random)
+    if name in {"", ".", ".."}:  # in a path of the API, they would name something else
+        raise InvalidRequest("the username template gives an empty name, or only dots")
+    return name
+
+
+def check_template(ctx: Context, template: str) -> None:
+    try:
+        _account_name(ctx, template, "role")
+    except InvalidRequest as error:
+        raise InvalidRequest(f"invalid username template: {error}") from None
+
+
+def _json_field(value: Any, name: str, as_type: Any) -> Any:
+    """Return a field that clients send as JSON text, or as the object itself."""
+    try:
+        parsed = (
+            as_type()
+            if value is None or value == ""
+            else msgspec.convert(msgspec.json.decode(value) if isinstance(value, str) else value, as_type)
+        )
+    except (TypeError, msgspec.ValidationError, msgspec.DecodeError) as error:
+        raise InvalidRequest(f"failed to unmarshal {name}: {error}") from None
+    if len(parsed) > RIGHTS_MAX or any(isinstance(each, dict) and len(each) > RIGHTS_MAX for each in parsed.values()):
+        raise InvalidRequest(f"{name} has more than {RIGHTS_MAX} entries")
+    return parsed

@@ -1,0 +1,665 @@
+"""The AppRole auth method: machines log in with a role id and, by default, a secret id.
+
+Neither id is stored in clear: a role id is found by its hash, a secret id by its hash within its role. The secret ids of a
+role are stored under a random key of the role, so removing the role invalidates all of them at once. Their records, and
+expired secret ids, are deleted in the background. Names of roles are lower case.
+
+Storage: `role/<name>`, `role_id/<hash>` → name, `secret/<role key>/<hash>`, `accessor/<role key>/<accessor>` → hash,
+`orphaned/<role key>` of a removed role. The hash of an imported secret id is the one that Vault has stored.
+Source: Vault's API page "AppRole auth method"; messages and JSON recorded from a real server.
+"""
+
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+from typing_extensions import override
+
+from conclave.sdk import (
+    HIDDEN,
+    Context,
+    Engine,
+    InvalidCredentials,
+    InvalidRequest,
+    IssuedToken,
+    Later,
+    Login,
+    NotFound,
+    Page,
+    Response,
+    Storage,
+    TokenParameters,
+    common,
+    confidential,
+    hints,
+    ignored,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import check_unchanged
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.crypto import hash_text, hmac_sha256, new_uuid
+from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX, decode_fields
+from conclave.sdk.fields.cidrs import are_within, check_cidrs, contains
+from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
+from conclave.sdk.names import DEFAULT
+
+ID_CHARACTERS_MAX: Final = 4096
+METADATA_MAX: Final = 64
+"""Limit of metadata entries per secret id."""
+METADATA_CHARACTERS_MAX: Final = 16_384
+"""Limit of their total length, because each token of a login contains them."""
+TIDIED_MAX: Final = 64
+"""Secret ids examined by one step of tidying."""
+_REJECTED: Final = "invalid role or secret ID"
+
+
+# -- stored data --
+
+
+class Role(Struct, array_like=True, frozen=True):
+    """A stored role. New fields go last, with defaults."""
+
+    role_id: str
+    key: str  # for the storage path of its secret ids
+    parameters: TokenParameters = TokenParameters()
+    binds_secret_id: bool = True
+    secret_id_bound_cidrs: list[str] = []
+    secret_id_num_uses: int = 0
+    secret_id_ttl_seconds: int = 0
+    has_local_secret_ids: bool = False
+    imported_hmac_key: str = ""  # of the secret ids that came from Vault or OpenBao
+
+
+class SecretId(Struct, array_like=True, frozen=True):
+    """The data of a secret id. New fields go last, with defaults."""
+
+    accessor: str
+    created_ns: int
+    updated_ns: int
+    expires_ns: int = 0  # 0: never
+    ttl_seconds: int = 0
+    uses_left: int = 0  # 0: unlimited
+    metadata: dict[str, str] = {}
+    bound_cidrs: list[str] = []
+    token_bound_cidrs: list[str] = []
+
+    def is_expired(self, now_ns: int) -> bool:
+        return 0 < self.expires_ns <= now_ns
+
+
+# -- fields --
+
+
+@common("token_policies", "token_ttl", "token_max_ttl", "secret_id_ttl", "secret_id_num_uses")
+@keeps_omitted
+class WriteRole(TokenFields):
+    """The fields of a role; missing ones stay unchanged."""
+
+    role_id: Annotated[str, Meta(description="Its role id; random by default."), confidential()] = ""
+    bind_secret_id: Annotated[bool | None, Meta(description="Whether a login needs a secret id.")] = None
+    secret_id_bound_cidrs: Annotated[list[str] | None, Meta(description="Networks from which logins are allowed.")] = (
+        None
+    )
+    bound_cidr_list: Annotated[
+        list[str] | None, Meta(description="The older name of secret_id_bound_cidrs."), HIDDEN
+    ] = None
+    secret_id_num_uses: Annotated[int | None, Meta(description="Number of logins per secret id; 0: unlimited.")] = None
+    secret_id_ttl: Annotated[Seconds | None, Meta(description="Lifetime of a secret id; 0: unlimited.")] = None
+    local_secret_ids: Annotated[bool | None, ignored("all nodes of the cluster know each secret id")] = None
+
+
+class GenerateSecretId(Struct):
+    metadata: Annotated[str, Meta(description="A JSON object of strings, which becomes the tokens' metadata.")] = ""
+    cidr_list: Annotated[list[str], Meta(description="Networks from which it can be used.")] = []
+    token_bound_cidrs: Annotated[list[str], Meta(description="Networks from which its tokens can be used.")] = []
+    num_uses: Annotated[int | None, Meta(description="Number of logins; by default, the role's setting.")] = None
+    ttl: Annotated[Seconds | None, Meta(description="Lifetime; by default, the role's setting.")] = None
+
+
+class CustomSecretId(GenerateSecretId):
+    """A secret id chosen by the client."""
+
+    secret_id: Annotated[str, Meta(description="The secret id.")] = ""
+
+
+class WhichSecretId(Struct):
+    secret_id: Annotated[str, Meta(description="The secret id.")] = ""
+
+
+class WhichAccessor(Struct):
+    """A secret id by its accessor."""
+
+    secret_id_accessor: Annotated[str, Meta(description="The accessor.")] = ""
+
+
+class RoleId(Struct):
+    role_id: Annotated[str, Meta(description="The role id.")] = ""
+
+
+class Credentials(Struct):
+    role_id: Annotated[str, Meta(description="The role id.")] = ""
+    secret_id: Annotated[str, Meta(description="The secret id.")] = ""
+
+
+# -- the method --
+
+
+class AppRole(Engine):
+    """Logins of machines, with a role id and a secret id."""
+
+    type = "approle"
+    reported = (roles_in("role/", is_lower_case=True),)
+    importer = "conclave.methods.approle.importing:AppRoleImporter"
+    unlisted = ("role/{role_name}/{field}",)
+    preparable = frozenset({"login"})
+    has_roles = True
+    swept = "secret/"
+
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove an expired secret id, or one of a removed role."""
+        _, role_key, hashed = path.split("/")
+        is_orphaned = storage.exists(f"orphaned/{role_key}")
+        secret = storage.get(path, SecretId)
+        if secret is not None and (is_orphaned or secret.is_expired(now_ns)):
+            _remove(storage, role_key, hashed)
+        if is_orphaned and not storage.exists(f"secret/{role_key}/"):
+            storage.delete(f"orphaned/{role_key}")
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        area, _, name = path.partition("/")
+        return _find(ctx, name) is not None if area == "role" and name and "/" not in name else None
+
+    @override
+    def login_alias(self, ctx: Context, path: str) -> str:
+        if path != "login" or len(ctx.request.body) > FIELDS_BYTES_MAX:  # such a login is rejected
+            return ""
+        return clean_value(decode_fields(Credentials, ctx.request)[0].role_id)[:ID_CHARACTERS_MAX]
+
+    @override
+    def login_role(self, ctx: Context, path: str) -> str:
+        return _role_with(ctx, decode_fields(Credentials, ctx.request)[0].role_id) if path == "login" else ""
+
+    @override
+    def knows_login(self, ctx: Context, alias: str) -> bool:
+        return bool(_role_with(ctx, alias))
+
+    def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters:
+        """Return the role's current settings for its tokens, if the role exists and grants all policies of the token."""
+        name = token.metadata.get("role_name", "")
+        role = _find(ctx, name)
+        if role is None:
+            raise InvalidRequest(f'role "{name}" does not exist during renewal')
+        if not {DEFAULT, *role.parameters.policies}.issuperset(token.policies):
+            raise InvalidRequest("policies have changed, not renewing")
+        return role.parameters
+
+    @operation("login", update=Credentials, authenticated=False)
+    def login(self, ctx: Context, body: Credentials) -> Response:
+        """Log in."""
+        if not clean_value(body.role_id):
+            raise InvalidRequest("missing role_id")
+        name = _role_with(ctx, body.role_id)
+        role = _find(ctx, name) if name else None
+        if role is None:
+            raise InvalidCredentials(_REJECTED)
+        if not contains(role.secret_id_bound_cidrs, ctx.request.remote_address):
+            raise InvalidCredentials(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
+        metadata = {"role_name": name}
+        parameters = role.parameters
+        if role.binds_secret_id:
+            secret = _use(ctx, role, body.secret_id)
+            metadata = secret.metadata | metadata
+            if secret.token_bound_cidrs:
+                parameters = msgspec.structs.replace(parameters, bound_cidrs=secret.token_bound_cidrs)
+        confirm = partial(check_unchanged, path=_path(name), record=role)  # It may wait for a second factor.
+        return Response(login=Login(role.role_id, "", parameters, metadata, confirm=confirm, role=name))
+
+    # roles
+
+    @operation("role", list=Page)
+    @operation("role/", list=Page)
+    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "role", body)
+
+    @operation("role/{role_name}", read=True)
+    def read_role(self, ctx: Context, role_name: str) -> Response:
+        """Show a role."""
+        role = _find(ctx, role_name)
+        if role is None:
+            raise NotFound
+        return Response(_describe(role))
+
+    @operation("role/{role_name}", update=WriteRole)
+    def write_role(self, ctx: Context, role_name: str, body: WriteRole) -> Response:
+        """Create or change a role."""
+        before = _find(ctx, role_name)
+        if before is None:
+            before = Role(clean_value(body.role_id) or new_uuid(ctx.random), new_uuid(ctx.random))
+        elif body.local_secret_ids is not None and body.local_secret_ids != before.has_local_secret_ids:
+            raise InvalidRequest("local_secret_ids can only be modified during role creation")
+        role = _changed(ctx, before, body)
+        if not role.binds_secret_id and not role.secret_id_bound_cidrs and not role.parameters.bound_cidrs:
+            raise InvalidRequest("at least one constraint should be enabled on the role")
+        save_role(ctx, role_name, role, clean_value(body.role_id) or role.role_id)
+        if role.parameters.max_ttl_seconds > ctx.mount.max_lease_ttl_seconds:
+            ctx.warn(
+                "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' max TTL value will be "
+                "truncated"
+            )
+        return Response()
+
+    @operation("role/{role_name}", delete=True)
+    def delete_role(self, ctx: Context, role_name: str) -> Response:
+        """Remove a role with all its secret ids."""
+        role = _find(ctx, role_name)
+        if role is not None:
+            ctx.storage.delete(_path(role_name))
+            ctx.storage.delete(f"role_id/{_hash(role.role_id)}")
+            if ctx.storage.exists(f"secret/{role.key}/"):
+                ctx.storage.put(f"orphaned/{role.key}", b"")  # unusable from now on, and deleted in the background
+        return Response()
+
+    @operation("role/{role_name}/role-id", read=True)
+    @hints(title="Role ID")
+    def read_role_id(self, ctx: Context, role_name: str) -> Response:
+        """Show a role's id."""
+        return Response({"role_id": _known(ctx, role_name).role_id})
+
+    @operation("role/{role_name}/role-id", update=RoleId)
+    @hints(title="Change the role ID", destroys="Logins with the current role ID fail.")
+    def write_role_id(self, ctx: Context, role_name: str, body: RoleId) -> Response:
+        """Set a role's id."""
+        if not clean_value(body.role_id):
+            raise InvalidRequest("missing role_id")
+        save_role(ctx, role_name, _known(ctx, role_name), clean_value(body.role_id))
+        return Response()
+
+    # secret ids
+
+    @operation("role/{role_name}/secret-id", update=GenerateSecretId)
+    @hints(title="Generate a secret ID")
+    def generate_secret_id(self, ctx: Context, role_name: str, body: GenerateSecretId) -> Response:
+        """Create a secret id; it is shown only once."""
+        return _create_secret_id(ctx, role_name, new_uuid(ctx.random), body)
+
+    @operation("role/{role_name}/custom-secret-id", update=CustomSecretId)
+    @hints(title="Add a custom secret ID")
+    def set_secret_id(self, ctx: Context, role_name: str, body: CustomSecretId) -> Response:
+        """Create a secret id with a value of the client's choice."""
+        if not clean_value(body.secret_id):
+            raise InvalidRequest("missing secret_id")
+        return _create_secret_id(ctx, role_name, clean_value(body.secret_id), body)
+
+    @operation("role/{role_name}/secret-id", list=Page)
+    @operation("role/{role_name}/secret-id/", list=Page)
+    @hints(title="List the accessors")
+    def list_secret_ids(self, ctx: Context, role_name: str, body: Page) -> Response | Later:
+        """List the accessors of a role's secret ids."""
+        return list_names(ctx.storage, f"accessor/{_known(ctx, role_name).key}", body)
+
+    @operation("role/{role_name}/secret-id/lookup", update=WhichSecretId, writes=False)
+    @hints(title="Look up a secret ID")
+    def look_up(self, ctx: Context, role_name: str, body: WhichSecretId) -> Response:
+        """Look up a secret id."""
+        if not body.secret_id:
+            raise InvalidRequest("missing secret_id")
+        _, secret = _secret(ctx, _known(ctx, role_name), body.secret_id)
+        return (
+            Response() if secret is None or secret.is_expired(ctx.now_ns) else Response(_describe_secret(ctx, secret))
+        )
+
+    @operation("role/{role_name}/secret-id/destroy", update=WhichSecretId, delete=WhichSecretId)
+    @hints(title="Destroy a secret ID", destroys="Logins with this secret ID fail.")
+    def destroy(self, ctx: Context, role_name: str, body: WhichSecretId) -> Response:
+        """Delete a secret id."""
+        if not body.secret_id:
+            raise InvalidRequest("missing secret_id")
+        role = _known(ctx, role_name)
+        _remove(ctx.storage, role.key, _secret(ctx, role, body.secret_id)[0])
+        return Response()
+
+    @operation("role/{role_name}/secret-id-accessor/lookup", update=WhichAccessor, writes=False)
+    @hints(title="Look up an accessor")
+    def look_up_accessor(self, ctx: Context, role_name: str, body: WhichAccessor) -> Response:
+        """Look up a secret id by its accessor."""
+        role = _known(ctx, role_name)
+        hashed = _hash_of(ctx, role, body.secret_id_accessor)
+        secret = None if hashed is None else ctx.storage.get(_secret_path(role, hashed), SecretId)
+        if secret is None or secret.is_expired(ctx.now_ns):
+            raise NotFound(f'failed to find accessor entry for secret_id_accessor: "{body.secret_id_accessor}"')
+        return Response(_describe_secret(ctx, secret))
+
+    @operation("role/{role_name}/secret-id-accessor/destroy", update=WhichAccessor, delete=WhichAccessor)
+    @hints(title="Destroy by accessor", destroys="Logins with this secret ID fail.")
+    def destroy_accessor(self, ctx: Context, role_name: str, body: WhichAccessor) -> Response:
+        """Delete a secret id by its accessor."""
+        role = _known(ctx, role_name)
+        hashed = _hash_of(ctx, role, body.secret_id_accessor)
+        if hashed is None:
+            raise NotFound(f'failed to find accessor entry for secret_id_accessor: "{body.secret_id_accessor}"')
+        _remove(ctx.storage, role.key, hashed)
+        return Response()
+
+    # single fields: last, because the paths above have the same form
+
+    @operation("role/{role_name}/{field}", read=True)
+    def read_field(self, ctx: Context, role_name: str, field: str) -> Response:
+        """Show one field of a role."""
+        shown = _describe(_known(ctx, role_name))
+        if field == "bound-cidr-list":
+            warning = (
+                'The "bound_cidr_list" field is deprecated and will be removed. '
+                'Please use "secret_id_bound_cidrs" instead.'
+            )
+            return Response({"bound_cidr_list": shown["secret_id_bound_cidrs"]}, warnings=[warning])
+        names = _names(field)
+        older = (_OLDER_NAMES.get(name, name) for name in names)
+        return Response({name: shown[name] for name in (*names, *older) if name in shown})
+
+    @operation("role/{role_name}/{field}", update=WriteRole)
+    def write_field(self, ctx: Context, role_name: str, field: str, body: WriteRole) -> Response:
+        """Change one field of a role."""
+        names = _names(field)
+        accepted = {*names, *(_OLDER_NAMES[name] for name in names if name in _OLDER_NAMES)}
+        sent = {name: value for name in accepted if (value := getattr(body, name)) is not None}
+        if not sent:
+            raise InvalidRequest(f"missing {names[0]}")
+        role = _changed(ctx, _known(ctx, role_name), WriteRole(**sent))
+        save_role(ctx, role_name, role, role.role_id)
+        return Response()
+
+    @operation("role/{role_name}/{field}", delete=True)
+    def delete_field(self, ctx: Context, role_name: str, field: str) -> Response:
+        """Reset one field of a role to its default."""
+        role = _known(ctx, role_name)
+        defaults = _describe(Role("", ""))
+        fields: dict[str, Any] = {name: [] if defaults[name] is None else defaults[name] for name in _names(field)}
+        role = _changed(ctx, role, WriteRole(**fields))
+        save_role(ctx, role_name, role, role.role_id)
+        return Response()
+
+    @operation("tidy/secret-id", update=True)
+    @hints(title="Tidy secret IDs")
+    async def tidy(self, ctx: Context) -> Response:
+        """Delete expired secret ids at once."""
+        for role_key in ctx.storage.list("secret"):
+            names = ctx.storage.list(f"secret/{role_key}")
+            for first in range(0, len(names), TIDIED_MAX):
+                paths = [f"secret/{role_key}{name}" for name in names[first : first + TIDIED_MAX]]
+                await ctx.atomically(partial(self._tidy, paths))
+        warning = "Tidy operation successfully started. Any information from the operation will be printed to the logs."
+        return Response(status=202, warnings=[warning])
+
+    def _tidy(self, paths: Iterable[str], ctx: Context) -> Response:
+        for path in paths:
+            self.sweep(ctx.storage, path, ctx.now_ns)
+        return Response()
+
+
+# -- roles --
+
+_FIELDS: Final = {
+    "bind-secret-id": ("bind_secret_id",),
+    "bound-cidr-list": ("secret_id_bound_cidrs",),
+    "local-secret-ids": ("local_secret_ids",),
+    "period": ("token_period",),
+    "policies": ("token_policies",),
+    "secret-id-bound-cidrs": ("secret_id_bound_cidrs",),
+    "secret-id-num-uses": ("secret_id_num_uses",),
+    "secret-id-ttl": ("secret_id_ttl",),
+    "token-bound-cidrs": ("token_bound_cidrs",),
+    "token-max-ttl": ("token_max_ttl",),
+    "token-num-uses": ("token_num_uses",),
+    "token-ttl": ("token_ttl",),
+}
+"""Fields of a role with a path of their own."""
+_ADJUSTED_TYPES: Final = {"default-service": "service", "default-batch": "batch"}
+"""Token types of mounts and token roles; AppRole treats them like the plain types, as in Vault."""
+_OLDER_NAMES: Final = {
+    "secret_id_bound_cidrs": "bound_cidr_list",
+    "token_period": "period",
+    "token_policies": "policies",
+}
+
+
+def _names(field: str) -> tuple[str, ...]:
+    names = _FIELDS.get(field)
+    if names is None:
+        raise NotFound("1 error occurred:\n\t* unsupported path\n\n")
+    return names
+
+
+def _path(role_name: str) -> str:
+    return f"role/{role_name.lower()}"
+
+
+def _hash(text: str, key: str = "") -> str:
+    if len(text) > ID_CHARACTERS_MAX:
+        raise InvalidRequest(f"an id has at most {ID_CHARACTERS_MAX} characters")
+    return hash_text(f"{key}\0{text}", "conclave-approle")
+
+
+def _spellings(text: str) -> tuple[str, ...]:
+    """Return the possible stored forms of an id, the most likely first.
+
+    White space around an id, as files and editors add it, is ignored; earlier versions stored it.
+    """
+    clean = clean_value(text)
+    return (clean,) if clean == text else (clean, text)
+
+
+def _role_with(ctx: Context, role_id: str) -> str:
+    """Return the name of the role with this id; empty if it does not exist."""
+    for text in _spellings(role_id):
+        name = ctx.storage.recall(f"role_id/{_hash(text)}", bytes)
+        if name is not None:
+            return name.decode()
+    return ""
+
+
+def _find(ctx: Context, role_name: str) -> Role | None:
+    return ctx.storage.recall(_path(role_name), Role)
+
+
+def _known(ctx: Context, role_name: str) -> Role:
+    role = _find(ctx, role_name)
+    if role is None:
+        raise NotFound(f'role "{role_name.lower()}" does not exist')
+    return role
+
+
+def _changed(ctx: Context, role: Role, sent: WriteRole) -> Role:
+    token_type = _ADJUSTED_TYPES.get(sent.token_type or "")
+    if token_type is not None:
+        ctx.warn(f"{sent.token_type} has no useful meaning; adjusting to {token_type}")
+        sent = msgspec.structs.replace(sent, token_type=token_type)
+    cidrs = sent.bound_cidr_list if sent.secret_id_bound_cidrs is None else sent.secret_id_bound_cidrs
+    uses, ttl = sent.secret_id_num_uses, sent.secret_id_ttl
+    if uses is not None and uses < 0:
+        raise InvalidRequest("secret_id_num_uses cannot be negative")
+    if ttl is not None and ttl < 0:
+        raise InvalidRequest("secret_id_ttl cannot be negative")
+    return msgspec.structs.replace(
+        role,
+        parameters=token_fields.merged(role.parameters, sent),
+        binds_secret_id=role.binds_secret_id if sent.bind_secret_id is None else sent.bind_secret_id,
+        secret_id_bound_cidrs=role.secret_id_bound_cidrs if cidrs is None else check_cidrs(cidrs, keeps_length=True),
+        secret_id_num_uses=role.secret_id_num_uses if uses is None else uses,
+        secret_id_ttl_seconds=role.secret_id_ttl_seconds if ttl is None else ttl,
+        has_local_secret_ids=role.has_local_secret_ids if sent.local_secret_ids is None else sent.local_secret_ids,
+    )
+
+
+def save_role(ctx: Context, role_name: str, role: Role, role_id: str) -> None:
+    """Store a role under its name and its role id."""
+    name = role_name.lower().encode()
+    owner = ctx.storage.get(f"role_id/{_hash(role_id)}")
+    if owner is not None and owner != name:
+        raise InvalidRequest("role_id already in use")
+    if role_id != role.role_id:
+        ctx.storage.delete(f"role_id/{_hash(role.role_id)}")
+    ctx.storage.put(_path(role_name), msgspec.structs.replace(role, role_id=role_id))
+    ctx.storage.put(f"role_id/{_hash(role_id)}", name)
+
+
+def _describe(role: Role) -> dict[str, Any]:
+    return {
+        "bind_secret_id": role.binds_secret_id,
+        "local_secret_ids": role.has_local_secret_ids,
+        "secret_id_bound_cidrs": role.secret_id_bound_cidrs or None,
+        "secret_id_num_uses": role.secret_id_num_uses,
+        "secret_id_ttl": role.secret_id_ttl_seconds,
+        **token_fields.describe(role.parameters),
+    }
+
+
+# -- secret ids --
+
+
+def _secret_path(role: Role, hashed: str) -> str:
+    return f"secret/{role.key}/{hashed}"
+
+
+def _create_secret_id(ctx: Context, role_name: str, text: str, body: GenerateSecretId) -> Response:
+    role = _known(ctx, role_name)
+    if not role.binds_secret_id:
+        raise InvalidRequest("bind_secret_id is not set on the role")
+    uses = role.secret_id_num_uses if body.num_uses is None else body.num_uses
+    ttl = role.secret_id_ttl_seconds if body.ttl is None else body.ttl
+    if uses < 0:
+        raise InvalidRequest("num_uses cannot be negative")
+    if role.secret_id_num_uses and (uses == 0 or uses > role.secret_id_num_uses):
+        raise InvalidRequest("num_uses cannot be higher than the role's secret_id_num_uses")
+    if ttl < 0:
+        raise InvalidRequest("ttl cannot be negative")
+    if role.secret_id_ttl_seconds and (ttl == 0 or ttl > role.secret_id_ttl_seconds):
+        raise InvalidRequest("ttl cannot be longer than the role's secret_id_ttl")
+    if _secret(ctx, role, text)[1] is not None:
+        raise InvalidRequest("SecretID is already registered")
+    bound_cidrs, token_bound_cidrs = (
+        check_cidrs(cidrs, keeps_length=True) for cidrs in (body.cidr_list, body.token_bound_cidrs)
+    )
+    if not are_within(bound_cidrs, role.secret_id_bound_cidrs):
+        raise InvalidRequest("cidr_list must lie within the role's secret_id_bound_cidrs")
+    if not are_within(token_bound_cidrs, role.parameters.bound_cidrs):
+        raise InvalidRequest("token_bound_cidrs must lie within the role's token_bound_cidrs")
+    lived = min(ttl, ctx.mount.max_lease_ttl_seconds)
+    secret = SecretId(
+        accessor=new_uuid(ctx.random),
+        created_ns=ctx.wall_ns,
+        updated_ns=ctx.wall_ns,
+        expires_ns=ctx.now_ns + lived * NANOSECONDS if lived else 0,
+        ttl_seconds=ttl,
+        uses_left=uses,
+        metadata=_metadata(body.metadata),
+        bound_cidrs=bound_cidrs,
+        token_bound_cidrs=token_bound_cidrs,
+    )
+    save_secret_id(ctx.storage, role, _hash(text, role.key), secret)
+    return Response(
+        {
+            "secret_id": text,
+            "secret_id_accessor": secret.accessor,
+            "secret_id_num_uses": uses,
+            "secret_id_ttl": lived,
+        }
+    )
+
+
+def save_secret_id(storage: Storage, role: Role, hashed: str, secret: SecretId) -> None:
+    """Store a secret id under its hash and its accessor."""
+    storage.put(_secret_path(role, hashed), secret)
+    storage.put(f"accessor/{role.key}/{secret.accessor}", hashed.encode())
+
+
+def _metadata(text: str) -> dict[str, str]:
+    if not text:
+        return {}
+    if len(text) > METADATA_CHARACTERS_MAX:
+        raise InvalidRequest(f"the metadata of a secret id has at most {METADATA_CHARACTERS_MAX} characters")
+    try:
+        metadata = msgspec.json.decode(text, type=dict[str, str])
+    except msgspec.MsgspecError:
+        raise InvalidRequest("failed to parse metadata: it must be a JSON object of strings") from None
+    if len(metadata) > METADATA_MAX:
+        raise InvalidRequest(f"a secret id has at most {METADATA_MAX} entries of metadata")
+    return metadata
+
+
+def _secret(ctx: Context, role: Role, text: str) -> tuple[str, SecretId | None]:
+    """Return the hash of a secret id, and its data; None if it does not exist."""
+    hashed = ""
+    for hashed in _hashes(role, text):
+        secret = ctx.storage.recall(_secret_path(role, hashed), SecretId)
+        if secret is not None:
+            return hashed, secret
+    return hashed, None
+
+
+def _hashes(role: Role, text: str) -> Iterator[str]:
+    """Yield the hashes that a secret id may be stored under. Vault removes white space, but no invisible characters."""
+    for spelling in _spellings(text):
+        yield _hash(spelling, role.key)
+    if role.imported_hmac_key:
+        for spelling in dict.fromkeys((text, text.strip(), clean_value(text))):
+            yield imported_hash(role, spelling)
+
+
+def imported_hash(role: Role, text: str) -> str:
+    """Return the hash that Vault has for a secret id or the name of an imported role."""
+    return hmac_sha256(role.imported_hmac_key.encode(), text.encode()).hex()
+
+
+def _use(ctx: Context, role: Role, text: str) -> SecretId:
+    """Return a valid secret id, after decreasing its remaining uses."""
+    if not clean_value(text):
+        raise InvalidRequest("missing secret_id")
+    hashed, secret = _secret(ctx, role, text)
+    if secret is None or secret.is_expired(ctx.now_ns):
+        raise InvalidCredentials(_REJECTED)
+    if not contains(secret.bound_cidrs, ctx.request.remote_address):
+        raise InvalidCredentials(f"source address {ctx.request.remote_address!r} unauthorized by CIDR restrictions")
+    if secret.uses_left == 1:
+        _remove(ctx.storage, role.key, hashed)
+    elif secret.uses_left:
+        used = msgspec.structs.replace(secret, uses_left=secret.uses_left - 1, updated_ns=ctx.wall_ns)
+        ctx.storage.put(_secret_path(role, hashed), used)
+    return secret
+
+
+def _hash_of(ctx: Context, role: Role, accessor: str) -> str | None:
+    accessor = clean_value(accessor)
+    if not accessor:
+        raise InvalidRequest("missing secret_id_accessor")
+    hashed = None if "/" in accessor else ctx.storage.get(f"accessor/{role.key}/{accessor}")
+    return None if hashed is None else hashed.decode()
+
+
+def _remove(storage: Storage, role_key: str, hashed: str) -> None:
+    place = f"secret/{role_key}/{hashed}"
+    secret = storage.get(place, SecretId)
+    if secret is not None:
+        storage.delete(place)
+        storage.delete(f"accessor/{role_key}/{secret.accessor}")
+
+
+def _describe_secret(ctx: Context, secret: SecretId) -> dict[str, Any]:
+    return {
+        "cidr_list": secret.bound_cidrs,
+        "creation_time": rfc3339(secret.created_ns),
+        "expiration_time": rfc3339(ctx.to_wall(secret.expires_ns)) if secret.expires_ns else "0001-01-01T00:00:00Z",
+        "last_updated_time": rfc3339(secret.updated_ns),
+        "metadata": secret.metadata,
+        "secret_id_accessor": secret.accessor,
+        "secret_id_num_uses": secret.uses_left,
+        "secret_id_ttl": secret.ttl_seconds,
+        "token_bound_cidrs": secret.token_bound_cidrs,
+    }

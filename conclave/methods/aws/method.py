@@ -1,0 +1,151 @@
+"""The operations of the aws auth method."""
+
+import msgspec
+from msgspec import Struct, structs
+from typing_extensions import override
+
+from conclave.methods.aws.aliases import AliasOperations, stored_identity
+from conclave.methods.aws.callers import caller_of
+from conclave.methods.aws.directory import is_bound, unique_ids
+from conclave.methods.aws.principals import Caller, principal_of
+from conclave.methods.aws.roles import Role, WriteRole, changed, described, warnings
+from conclave.methods.aws.settings import ACCOUNTS, CLIENT, SettingsOperations, stored_config
+from conclave.methods.aws.signed_requests import LOGIN_BYTES_MAX, NO_EC2, IamLogin, checked_request
+from conclave.sdk import (
+    Context,
+    Feature,
+    InvalidRequest,
+    IssuedToken,
+    Later,
+    Login,
+    MountContext,
+    Page,
+    Response,
+    Step,
+    Storage,
+    TokenParameters,
+    list_names,
+    operation,
+)
+from conclave.sdk.auth.checks import check_current, check_origin, check_unchanged
+from conclave.sdk.auth.named_roles import RoleMethod, role_path
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.fields.bodies import decode_fields
+
+
+class Evidence(Struct, frozen=True, array_like=True):
+    """What a token keeps of its login, as JSON. New fields come last, with defaults."""
+
+    role: str
+    arn: str
+    unique_id: str
+
+    def text(self) -> str:
+        return msgspec.json.encode(self).decode()
+
+
+class Aws(SettingsOperations, AliasOperations, RoleMethod):
+    """Login with the credentials of AWS IAM users and roles."""
+
+    type = "aws"
+    importer = "conclave.methods.aws.importing:AwsImporter"
+    feature = Feature.PROVIDERS
+    calls_outside = True
+    role_type = Role
+    role_fields = staticmethod(described)
+    unlisted = ("roles", "role/{name}/tag", "config/certificate", "config/tidy", "roletag-", "tidy")
+
+    # -- roles --
+
+    @operation("role/{name}", update=WriteRole)
+    async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Step:
+        """Create or change a role. The unique ids of written ARNs are looked up in IAM."""
+        new_id = new_uuid(ctx.random)
+        arns = changed(ctx.storage.get(role_path(name), Role), body, new_id).unresolved_arns
+        ids = await unique_ids(ctx, arns)
+
+        def write(step: MountContext) -> Response:
+            role = changed(step.storage.get(role_path(name), Role), body, new_id)
+            if role.unresolved_arns:
+                check_current(arns, role.unresolved_arns)
+                role = structs.replace(role, unique_ids=ids)
+            step.storage.put(role_path(name), role)
+            return Response(warnings=list(warnings(role)))
+
+        return write
+
+    @operation("roles", list=Page)
+    @operation("roles/", list=Page)
+    def list_roles_in_plural(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles, like `role`."""
+        return list_names(ctx.storage, "role", body)
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        return (
+            ctx.storage.exists(path) if path == CLIENT or path.startswith(f"{ACCOUNTS}/") else super().exists(ctx, path)
+        )
+
+    # -- logins --
+
+    @operation("login", update=IamLogin, authenticated=False, body_bytes_max=LOGIN_BYTES_MAX)
+    async def login(self, ctx: MountContext, body: IamLogin) -> Response:
+        """Log in with a signed GetCallerIdentity request."""
+        config = stored_config(ctx.storage)
+        request = checked_request(body, config.iam_server_id_header_value, config.allowed_sts_header_values)
+        caller = await caller_of(ctx, config, request)
+        principal = caller.principal
+        name = body.role or principal.name
+        role = ctx.storage.recall(role_path(name), Role) if "/" not in name else None
+        if role is None:
+            raise InvalidRequest(f"entry for role {name[:200]} not found")
+        check_origin(ctx, role.parameters)
+        if not await is_bound(ctx, role, caller):
+            raise InvalidRequest(f'IAM Principal "{caller.arn}" does not belong to the role "{name}"')
+
+        def confirm(storage: Storage) -> None:
+            check_current(config.for_logins(), stored_config(storage).for_logins())
+            check_unchanged(storage, role_path(name), role)
+
+        identity = stored_identity(ctx.storage)
+        login = Login(
+            alias_name=identity.alias_name(caller, role),
+            display_name=f"{principal.name}/{principal.session}".rstrip("/"),
+            parameters=role.parameters,
+            metadata=identity.metadata(caller) | {"role_id": role.id},
+            alias_metadata=identity.metadata(caller),
+            confirm=confirm,
+            evidence=Evidence(name, caller.arn, caller.unique_id).text(),
+            role=name.lower(),
+        )
+        return Response(login=login)
+
+    @override
+    def login_role(self, ctx: Context, path: str) -> str:
+        return decode_fields(IamLogin, ctx.request)[0].role.lower() if path == "login" else ""
+
+    async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+        """Check that the role still accepts the token's signer, and return its current token parameters."""
+        if not token.evidence:
+            raise InvalidRequest("the token has no record of its IAM principal; log in again")
+        evidence = msgspec.json.decode(token.evidence, type=Evidence)
+        role = ctx.storage.get(role_path(evidence.role), Role)
+        if role is None:
+            raise InvalidRequest(f"role {evidence.role} does not exist during renewal")
+        caller = Caller(evidence.arn, evidence.unique_id, principal_of(evidence.arn))
+        if not await is_bound(ctx, role, caller):
+            raise InvalidRequest(f'role "{evidence.role}" no longer bound to ARN "{caller.principal.canonical_arn}"')
+        return role.parameters
+
+    # -- the type ec2 --
+
+    @operation("role/{name}/tag", update=True)
+    @operation("config/certificate/{name}", update=True)
+    @operation("config/tidy/{name}", update=True)
+    @operation("roletag-denylist/{name...}", update=True)
+    @operation("roletag-blacklist/{name...}", update=True)
+    @operation("tidy/{name}", update=True)
+    def reject_ec2(self, ctx: Context, name: str) -> Response:
+        """Always fails: it belongs to the auth type ec2."""
+        del ctx, name
+        raise InvalidRequest(NO_EC2)

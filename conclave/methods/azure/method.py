@@ -1,0 +1,241 @@
+"""The operations of the azure auth method."""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+from typing_extensions import override
+
+from conclave.methods.azure import machines
+from conclave.methods.azure.claims import Identity, TokenLogin, checked_login, identity_in
+from conclave.methods.azure.roles import NO_PRINCIPALS, Role, WriteRole, changed, described
+from conclave.sdk import (
+    Context,
+    Feature,
+    InvalidRequest,
+    IssuedToken,
+    Login,
+    MountContext,
+    NotFound,
+    PermissionDenied,
+    Response,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    common,
+    hints,
+    keeps_omitted,
+    operation,
+)
+from conclave.sdk.auth.checks import check_current, check_origin, check_unchanged, overwritten
+from conclave.sdk.auth.identity_provider import KEY_SET, Provider, ProviderSettings
+from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.azure.account import (
+    ACCOUNT_PATH,
+    Account,
+    AccountFields,
+    account_of,
+    described_account,
+    node_variable,
+    write_account,
+)
+from conclave.sdk.connectors.azure.rotation import finish_rotation, rotate_root
+from conclave.sdk.connectors.azure.session import Retries, Session
+from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.formats import NANOSECONDS, SignedSeconds, clean_value
+from conclave.sdk.jwt import BadToken, Leeways, check_audience, check_times, read_token
+
+RETRIES_MAX: Final = 20
+RESOURCE_MANAGER: Final = "Resource Manager"
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration besides the account. New fields come last, with defaults."""
+
+    resource: str = ""
+    max_retries: int = 3
+    retry_delay: int = 4
+    max_retry_delay: int = 60
+
+    @property
+    def retries(self) -> Retries:
+        """The retries of calls. As in Microsoft's libraries, 0 means the default, and a negative number none."""
+        usual = Config()
+        return Retries(
+            min(max(0, self.max_retries or usual.max_retries), RETRIES_MAX),
+            max(0, self.retry_delay or usual.retry_delay),
+            max(0, self.max_retry_delay or usual.max_retry_delay),
+        )
+
+
+@common("tenant_id", "resource", "client_id", "client_secret")
+@keeps_omitted
+class WriteConfig(AccountFields):
+    """The fields of `config`. Fields that are left out keep their values."""
+
+    resource: Annotated[str | None, Meta(description="The required audience of tokens.")] = None
+    max_retries: Annotated[
+        int | None, Meta(description="How often a failed call to Resource Manager is repeated; 3 by default.")
+    ] = None
+    retry_delay: Annotated[
+        SignedSeconds | None, Meta(description="The first pause, which doubles; 4s by default. Read in nanoseconds.")
+    ] = None
+    max_retry_delay: Annotated[
+        SignedSeconds | None, Meta(description="The longest pause; 60s by default. Read in nanoseconds.")
+    ] = None
+
+
+class Azure(RoleMethod):
+    """Login with managed identities and service principals of Azure."""
+
+    type = "azure"
+    importer = "conclave.methods.azure.importing:AzureImporter"
+    feature = Feature.PROVIDERS
+    calls_outside = True
+    role_type = Role
+    role_fields = staticmethod(described)
+
+    # -- configuration and roles --
+
+    @operation("config", update=WriteConfig)
+    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+        """Configure the tenant, the audience of tokens, and the account that reads machines."""
+        write_account(ctx, body)
+        config = overwritten(ctx.storage.get("config", Config) or Config(), body)
+        if config.max_retries > RETRIES_MAX:
+            raise InvalidRequest(f"max_retries is at most {RETRIES_MAX}")
+        _audience(ctx, config)
+        ctx.storage.put("config", config)
+        health_of(ctx, self.type).forget(KEY_SET, RESOURCE_MANAGER)
+        return Response()
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without the client secret."""
+        config, account = ctx.storage.get("config", Config), ctx.storage.get(ACCOUNT_PATH, Account)
+        if config is None or account is None:
+            raise NotFound
+        shown = {
+            "max_retries": config.max_retries,
+            "max_retry_delay": config.max_retry_delay * NANOSECONDS,  # Vault's unit, which Terraform expects
+            "resource": config.resource,
+            "retry_delay": config.retry_delay * NANOSECONDS,
+        }
+        return Response(described_account(account) | shown)
+
+    @operation("config", delete=True)
+    def delete_config(self, ctx: Context) -> Response:
+        """Delete the configuration."""
+        ctx.storage.delete("config")
+        ctx.storage.delete(ACCOUNT_PATH)
+        return Response()
+
+    @operation("rotate-root", update=True)
+    @hints(title="Rotate the client secret", destroys="All other passwords of the application are removed.")
+    async def rotate(self, ctx: MountContext) -> Response:
+        """Replace the client secret with one that only Conclave knows; that takes about a minute."""
+        return await rotate_root(ctx)
+
+    @override
+    async def run_task(self, ctx: MountContext, task: str) -> None:
+        await finish_rotation(ctx, task)
+
+    @operation("role/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or change a role."""
+        role = changed(ctx.storage.get(role_path(name), Role) or Role(), body)
+        if not role.names_principals:
+            ctx.warn(f"nobody can log in with this role: {NO_PRINCIPALS}")
+        ctx.storage.put(role_path(name), role)
+        return Response()
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        return ctx.storage.exists("config") if path == "config" else super().exists(ctx, path)
+
+    # -- logins --
+
+    @operation("login", update=TokenLogin, authenticated=False)
+    async def login(self, ctx: MountContext, body: TokenLogin) -> Response:
+        """Log in with an access token of Entra ID."""
+        sent = checked_login(body)
+        role = ctx.storage.recall(role_path(sent.role), Role) if "/" not in sent.role else None
+        if role is None:
+            raise InvalidRequest(f'invalid role name "{sent.role[:200]}"')
+        check_origin(ctx, role.parameters)
+        stored, config = _stored(ctx.storage), ctx.storage.recall("config", Config) or Config()
+        azure = Session(ctx, account_of(ctx), config.retries)
+        identity = await _identity(ctx, azure.account, _audience(ctx, config), sent.jwt)
+        role.check_identity(identity)
+        if role.binds_machine:
+            role.check_names(sent)
+            with health_of(ctx, self.type).watching(RESOURCE_MANAGER):
+                machine = await machines.proved(azure, sent, identity)
+            role.check_location(machine.location)
+            names = machine.names
+        else:
+            names = machines.names_in_token(sent, identity)
+        if unproved := sorted(sent.names.keys() - names.keys()):
+            ctx.warn(f"the token does not prove {', '.join(unproved)}; the metadata leaves that out")
+
+        def confirm(storage: Storage) -> None:
+            check_current(stored, _stored(storage))
+            check_unchanged(storage, role_path(sent.role), role)
+
+        metadata = {"resource_group_name": "", "subscription_id": ""} | names
+        metadata |= {"app_id": identity.appid} if identity.appid else {}
+        login = Login(
+            alias_name=identity.oid,
+            display_name=identity.oid,
+            parameters=role.parameters,
+            metadata=metadata | {"role": sent.role},
+            alias_metadata=metadata,
+            groups=[group for group in identity.groups if group],
+            confirm=confirm,
+            role=sent.role,
+        )
+        return Response(login=login)
+
+    @override
+    def login_role(self, ctx: Context, path: str) -> str:
+        return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
+
+    @override
+    def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters:
+        """Return the role's current token parameters. As in Vault, Azure is not asked again."""
+        return role_at_renewal(ctx, token, Role).parameters
+
+
+def _stored(storage: Storage) -> tuple[Config | None, Account | None]:
+    return storage.recall("config", Config), storage.recall(ACCOUNT_PATH, Account)
+
+
+def _audience(ctx: Context, config: Config) -> str:
+    audience = clean_value(config.resource) or node_variable(ctx, "AZURE_AD_RESOURCE")
+    if not audience:
+        raise InvalidRequest("resource is required: write it to the mount's config")
+    return audience
+
+
+async def _identity(ctx: MountContext, account: Account, audience: str, text: str) -> Identity:
+    """Return the identity in a token of the tenant.
+
+    Raises:
+        PermissionDenied: the token is invalid.
+        Unavailable: the tenant's keys cannot be fetched.
+    """
+    address = f"{account.cloud.authority}/{account.tenant_id}"
+    settings = ProviderSettings(address, is_discovered=True, has_other_issuer=True)
+    provider = ctx.resource("keys", settings, lambda settings: Provider(settings, health_of(ctx, Azure.type)))
+    try:
+        claims = await provider.verified(read_token(text), ["RS256"])
+        check_audience(claims, [audience])
+        check_times(claims, Leeways(), ctx.wall_ns / NANOSECONDS)
+        identity = identity_in(claims)
+    except BadToken as error:
+        raise PermissionDenied(str(error)) from None
+    except Unavailable:  # Its message has the tenant's address, and the client has proved nothing yet.
+        raise Unavailable("Entra ID gave no valid response; the server's log has the reason") from None
+    if identity.iss != provider.issuer:  # All tenants share the same keys.
+        raise PermissionDenied(f'invalid issuer (iss) claim: "{provider.issuer}" is expected')
+    return identity

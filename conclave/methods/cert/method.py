@@ -1,0 +1,268 @@
+"""The operations of the cert auth method."""
+
+import asyncio
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Annotated, Final, NamedTuple
+
+from msgspec import Meta, Struct, structs
+
+from conclave.methods.cert import chains
+from conclave.methods.cert.responders import CacheSettings, Responders, Unverifiable
+from conclave.methods.cert.revocation_lists import RevocationListOperations, is_revoked
+from conclave.methods.cert.roles import Role, WriteRole, changed, is_strict
+from conclave.sdk import (
+    Context,
+    Feature,
+    InvalidRequest,
+    IssuedToken,
+    Later,
+    Login,
+    MountContext,
+    NotFound,
+    Page,
+    RequestError,
+    Response,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    hints,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.x509 import Certificate
+
+ROLES_MAX: Final = 4096
+"""Limit of the roles of a mount: a login without a role's name tries them all."""
+CACHE_MAX: Final = 100_000
+OCSP_CACHE_DEFAULT: Final = 100
+BY_KEY_IDS: Final = "key ids"
+"""The evidence of a token from Vault, which does not keep the certificate of a login."""
+_UNTRUSTED: Final = "invalid certificate or no client certificate supplied"
+_NO_MATCH: Final = "no chain matching all constraints could be found for this login certificate"
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration, with the names of the API. New fields come last, with defaults."""
+
+    disable_binding: bool = False
+    enable_identity_alias_metadata: bool = False
+    ocsp_cache_size: int = OCSP_CACHE_DEFAULT
+    enable_metadata_on_failures: bool = False
+    role_cache_size: int = 0
+    has_default_cache: bool = False  # A read shows `ocsp_cache_size` as 0, which older nodes must not find stored.
+
+
+@keeps_omitted
+class WriteConfig(Struct):
+    """The fields of `config`; missing ones stay unchanged."""
+
+    disable_binding: Annotated[
+        bool | None, Meta(description="Whether tokens can be renewed without the certificate of their login.")
+    ] = None
+    enable_identity_alias_metadata: Annotated[
+        bool | None, Meta(description="Whether the entity's alias gets the metadata of the token.")
+    ] = None
+    ocsp_cache_size: Annotated[int | None, Meta(description="Number of cached OCSP responses; 0: 100.")] = None
+    enable_metadata_on_failures: Annotated[
+        bool | None, Meta(description="Whether a rejected login returns the metadata of the client's certificate.")
+    ] = None
+    role_cache_size: Annotated[int | None, Meta(description="Only stored: roles share the cache of all settings.")] = (
+        None
+    )
+
+
+class CertificateLogin(Struct):
+    name: Annotated[str, Meta(description="The role; by default the first that accepts the certificate.")] = ""
+
+
+class _Match(NamedTuple):
+    name: str
+    role: Role
+    chain: Sequence[Certificate]
+
+
+class Cert(RevocationListOperations):
+    """Login with TLS client certificates."""
+
+    type = "cert"
+    reported = (roles_in("cert/", area="certs/", is_lower_case=True),)
+    importer = "conclave.methods.cert.importing:CertImporter"
+    calls_outside = True
+    reads_certificates = True
+    has_roles = True
+
+    @operation("login", update=CertificateLogin, authenticated=False)
+    async def login(self, ctx: MountContext, body: CertificateLogin) -> Response:
+        """Log in with the client certificate of the connection."""
+        try:
+            return await _login(ctx, body.name.lower())
+        except RequestError as error:
+            if _config(ctx).enable_metadata_on_failures and ctx.request.client_certificates:
+                error.data = chains.unproven_metadata(ctx.request.client_certificates[0])
+            raise
+
+    def login_role(self, ctx: Context, path: str) -> str:
+        """Return the role that a login names. Searching all roles would cost the time that a rate limit is to save."""
+        return decode_fields(CertificateLogin, ctx.request)[0].name if path == "login" else ""
+
+    async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+        """Check the client's certificate again, and return the role's current token parameters."""
+        name = token.metadata["cert_name"]
+        role = ctx.storage.recall(role_path(name), Role)
+        if role is None:
+            raise InvalidRequest(f"role {name} does not exist during renewal")
+        if not _config(ctx).disable_binding:
+            match = await _match(ctx, name)
+            if not _is_of_login(match.chain[0], token):
+                raise InvalidRequest("client identity during renewal not matching client identity used during login")
+        check_same_policies(token, role.parameters)
+        return role.parameters
+
+    @operation("config", update=WriteConfig)
+    def write_config(self, ctx: Context, body: WriteConfig) -> Response:
+        """Change the configuration."""
+        config = overwritten(_config(ctx), body)
+        if config.ocsp_cache_size and not 2 <= config.ocsp_cache_size <= CACHE_MAX:
+            raise InvalidRequest(f"invalid cache size, must be >= 2 and <= {CACHE_MAX}")
+        if not -1 <= config.role_cache_size <= CACHE_MAX:
+            raise InvalidRequest(f"invalid role cache size, must be >= -1 and <= {CACHE_MAX}")
+        if body.ocsp_cache_size is not None:
+            size = body.ocsp_cache_size
+            config = structs.replace(config, ocsp_cache_size=size or OCSP_CACHE_DEFAULT, has_default_cache=not size)
+        ctx.storage.put("config", config)
+        return Response()
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration."""
+        fields = structs.asdict(_config(ctx))
+        if fields.pop("has_default_cache"):
+            fields["ocsp_cache_size"] = 0
+        return Response(fields)
+
+    @operation("certs/{name}", update=WriteRole)
+    def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
+        """Create or change a role: trusted certificates, constraints, and the settings of tokens."""
+        before = ctx.storage.get(role_path(name), Role)
+        if before is None and len(ctx.storage.list("cert")) >= ROLES_MAX:
+            raise InvalidRequest(f"a mount has at most {ROLES_MAX} roles")
+        role = changed(before or Role(), body, name.lower())
+        if not is_strict(role):
+            ctx.require(Feature.VAULT_FIELDS, "a certificate that is not strict DER")
+        ctx.storage.put(role_path(name), role)
+        health_of(ctx, self.type).forget(_responder_of(name))
+        return Response()
+
+    @operation("certs/{name}", read=True)
+    def read_role(self, ctx: Context, name: str) -> Response:
+        """Return a role."""
+        role = ctx.storage.get(role_path(name), Role)
+        if role is None:
+            raise NotFound
+        return Response(shown_fields(role))
+
+    @operation("certs/{name}", delete=True)
+    def delete_role(self, ctx: MountContext, name: str) -> Response:
+        """Delete a role. Its tokens stay valid, but cannot be renewed."""
+        ctx.storage.delete(role_path(name))
+        health_of(ctx, self.type).forget(_responder_of(name))
+        return Response()
+
+    @operation("certs", list=Page)
+    @hints(title="Trusted certificates")
+    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "cert", body)
+
+
+async def _login(ctx: MountContext, wanted: str) -> Response:
+    name, role, chain = await _match(ctx, wanted)
+    check_origin(ctx, role.parameters)
+    metadata = chains.metadata(chain[0], role) | {"cert_name": name}
+    if not metadata["common_name"]:
+        raise InvalidRequest("missing name in alias: the certificate has no common name")
+
+    def confirm(storage: Storage) -> None:
+        check_unchanged(storage, role_path(name), role)
+        if is_revoked(storage, chain):
+            raise InvalidRequest(_NO_MATCH)
+
+    login = Login(
+        alias_name=metadata["common_name"],
+        display_name=role.display_name,
+        parameters=role.parameters,
+        metadata=metadata,
+        alias_metadata=metadata if _config(ctx).enable_identity_alias_metadata else {},
+        confirm=confirm,
+        evidence=chains.identity(chain[0]),
+        role=name,
+    )
+    return Response(login=login)
+
+
+def _is_of_login(certificate: Certificate, token: IssuedToken) -> bool:
+    if token.evidence != BY_KEY_IDS:
+        return chains.identity(certificate) == token.evidence
+    shown = chains.metadata(certificate, Role())  # Both ids may be empty, so the name counts, too.
+    return all(shown[key] == token.metadata.get(key) for key in ("subject_key_id", "authority_key_id", "common_name"))
+
+
+async def _match(ctx: MountContext, wanted: str) -> _Match:
+    """Return the named role if it accepts the client's certificate; without a name, the first role that does.
+
+    Raises:
+        InvalidRequest: there is no such role.
+    """
+    now = datetime.fromtimestamp(ctx.wall_ns / 1e9, UTC)
+    presented = chains.presented(ctx.request.client_certificates, now)
+    rejection = _UNTRUSTED
+    for name in [wanted] if wanted else ctx.storage.list("cert"):
+        role = ctx.storage.recall(role_path(name), Role) if "/" not in name else None
+        if role is not None and (chain := chains.trusted_chain(presented, role, now)):
+            rejection = _NO_MATCH
+            if await chains.meets_constraints(chain[0], role) and not is_revoked(ctx.storage, chain):
+                problem = await _ocsp_problem(ctx, name, role, chain, now) if role.ocsp_enabled else ""
+                if not problem:
+                    return _Match(name, role, chain)
+                rejection = f"{_NO_MATCH}: {problem}"
+        await asyncio.sleep(0)  # Other requests run between the roles.
+    raise InvalidRequest(rejection)
+
+
+async def _ocsp_problem(
+    ctx: MountContext, name: str, role: Role, certificates: Sequence[Certificate], now: datetime
+) -> str:
+    """Return why OCSP forbids a login with the first of the certificates; empty if it does not."""
+    responders = ctx.resource("responders", CacheSettings(_config(ctx).ocsp_cache_size), Responders)
+    status = responders.cached(role, certificates[0], now)
+    if status is None:
+        try:
+            with health_of(ctx, Cert.type).watching(_responder_of(name)):
+                status = await responders.query(role, certificates, now)
+        except Unverifiable:
+            return "its OCSP status is unavailable: there is no valid response; the server's log has the reason"
+        except Unavailable:
+            status = None
+    if status != "good" and responders.was_revoked(certificates[0]):
+        status = "revoked"
+    is_allowed = status == "good" or (role.ocsp_fail_open and status != "revoked")
+    return "" if is_allowed else f"its OCSP status is {status or 'unavailable'}"
+
+
+def _config(ctx: Context) -> Config:
+    return ctx.storage.recall("config", Config) or Config(has_default_cache=True)
+
+
+def role_path(name: str) -> str:
+    """Return the storage path of a role."""
+    return f"cert/{name.lower()}"
+
+
+def _responder_of(name: str) -> str:
+    return f"OCSP responder of role {name.lower()}"

@@ -1,0 +1,180 @@
+"""The operations of the gcp auth method."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+from typing_extensions import override
+
+from conclave.methods.gcp import roles, settings
+from conclave.methods.gcp.bounds import admitted_account, ancestors
+from conclave.methods.gcp.roles import GCE, EditAccounts, EditLabels, Role, WriteRole
+from conclave.methods.gcp.settings import Config, WriteConfig
+from conclave.methods.gcp.tokens import Proof, proven
+from conclave.sdk import (
+    Context,
+    InvalidRequest,
+    IssuedToken,
+    Later,
+    Login,
+    MountContext,
+    Page,
+    ParametersWithGroups,
+    Response,
+    Step,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    hints,
+    list_names,
+    operation,
+)
+from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
+from conclave.sdk.auth.named_roles import RoleMethod, role_path
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.google.mounts import GoogleMount, access_change, access_of, described_access, google_of
+from conclave.sdk.crypto import new_uuid
+from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.formats import clean_value
+
+PROVIDER: Final = "Google Cloud"
+
+
+class TokenLogin(Struct):
+    role: Annotated[str, Meta(description="The role.")] = ""
+    jwt: Annotated[str, Meta(description="A token that a service account has signed, or an instance's identity.")] = ""
+
+
+class Gcp(GoogleMount, RoleMethod):
+    """Login of service accounts and instances of Google Cloud."""
+
+    type = "gcp"
+    importer = "conclave.methods.gcp.importing:GcpImporter"
+    role_type = Role
+    role_fields = staticmethod(roles.described)
+    unlisted = ("roles",)
+
+    # -- configuration and roles --
+
+    @operation("config", update=WriteConfig)
+    async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
+        """Set the credentials for Google's APIs, and what aliases are made of."""
+        store_access = await access_change(ctx, body, settings.SERVICES)
+
+        def write(step: MountContext) -> Response:
+            step.storage.put("config", settings.changed(_config(step), body))
+            health_of(step, self.type).forget(PROVIDER)
+            return store_access(step)
+
+        return write
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without the private key."""
+        config, access = _config(ctx), access_of(ctx)
+        shared = described_access(access, is_rotation_disabled=config.disable_automated_rotation)
+        return Response(settings.described(config, access.credentials) | shared)
+
+    @operation("role/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or change a role."""
+        if unknown := [each for each in decode_fields(WriteRole, ctx.request)[1] if each != "name"]:
+            raise InvalidRequest(f"unknown fields: {', '.join(unknown)[:200]}")  # It may be a misspelt bound.
+        before = ctx.storage.get(role_path(name), Role) or Role(new_uuid(ctx.random), body.type or "")
+        role = roles.changed(before, body)
+        if role.bound_zones and role.bound_regions:
+            ctx.warn("bound_regions has no effect, because bound_zones is set")
+        ctx.storage.put(role_path(name), role)
+        return Response()
+
+    @operation("role/{name}/service-accounts", update=EditAccounts)
+    @hints(title="Edit service accounts")
+    def edit_accounts(self, ctx: Context, name: str, body: EditAccounts) -> Response:
+        """Add and remove service accounts of a role of the type iam."""
+        ctx.storage.put(role_path(name), roles.with_accounts(_role(ctx, name), body))
+        return Response()
+
+    @operation("role/{name}/labels", update=EditLabels)
+    @hints(title="Edit labels")
+    def edit_labels(self, ctx: Context, name: str, body: EditLabels) -> Response:
+        """Add and remove labels of a role of the type gce."""
+        ctx.storage.put(role_path(name), roles.with_labels(_role(ctx, name), body))
+        return Response()
+
+    @operation("roles", list=Page)
+    def list_roles_in_plural(self, ctx: Context, body: Page) -> Response | Later:
+        """List the roles."""
+        return list_names(ctx.storage, "role", body)
+
+    # -- logins --
+
+    @operation("login", update=TokenLogin, authenticated=False)
+    async def login(self, ctx: MountContext, body: TokenLogin) -> Response:
+        """Log in with a signed token."""
+        if not body.role:
+            raise InvalidRequest("role is required")
+        role, config, google = _role(ctx, body.role), _config(ctx), google_of(ctx)
+        if not (text := clean_value(body.jwt)):
+            raise InvalidRequest("jwt argument is required")
+        check_origin(ctx, role.parameters)
+        with _asking_google(ctx):
+            proof = await proven(ctx, google, text, body.role, role)
+            account = await admitted_account(google, role, proof)
+            instance = proof.instance if role.type == GCE else None
+            project = instance.project_id if instance else account.project_id
+            groups = await ancestors(google, project) if role.add_group_aliases else None
+
+        def confirm(storage: Storage) -> None:
+            check_unchanged(storage, role_path(body.role), role)
+
+        login = Login(
+            alias_name=config.alias_name(role, account, instance),
+            display_name=instance.instance_name if instance else account.email,
+            parameters=role.parameters,
+            metadata=config.metadata(body.role, account, instance),
+            groups=groups,
+            confirm=confirm,
+            evidence=Proof(body.role, account.unique_id, proof.instance).text(),
+            role=body.role,
+        )
+        return Response(login=login)
+
+    @override
+    def login_role(self, ctx: Context, path: str) -> str:
+        return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
+
+    async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+        """Check the account or instance again, and return the role's current token parameters."""
+        if not token.evidence:
+            raise InvalidRequest("the token's metadata does not name its role and service account")
+        proof = msgspec.json.decode(token.evidence, type=Proof)
+        role, google = _role(ctx, proof.role), google_of(ctx)
+        check_same_policies(token, role.parameters)
+        with _asking_google(ctx):
+            account = await admitted_account(google, role, proof)
+            project = proof.instance.project_id if proof.instance and role.type == GCE else account.project_id
+            groups = await ancestors(google, project) if role.add_group_aliases else []
+        return ParametersWithGroups(**msgspec.structs.asdict(role.parameters), groups=groups)
+
+
+def _config(ctx: Context) -> Config:
+    return ctx.storage.recall("config", Config) or Config()
+
+
+def _role(ctx: Context, name: str) -> Role:
+    role = ctx.storage.recall(role_path(name), Role) if "/" not in name else None
+    if role is None:
+        raise InvalidRequest(f'role "{name[:200]}" not found')
+    return role
+
+
+@contextmanager
+def _asking_google(ctx: MountContext) -> Iterator[None]:
+    """Record Google's health. The reason of a failure goes to the log, because the client may be a stranger."""
+    try:
+        with health_of(ctx, Gcp.type).watching(PROVIDER):
+            yield
+    except Unavailable:
+        raise Unavailable("Google Cloud cannot confirm the identity now; the server's log has the reason") from None

@@ -1,0 +1,215 @@
+"""The operations of the github auth method."""
+
+import os
+import re
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.methods.github.api import DEFAULT_ADDRESS, GitHubApi, Member
+from conclave.methods.github.maps import MapOperations, mapped_policies
+from conclave.sdk import (
+    Context,
+    Feature,
+    InvalidRequest,
+    IssuedToken,
+    Login,
+    MountContext,
+    NotFound,
+    ParametersWithGroups,
+    Response,
+    Step,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    common,
+    confidential,
+    keeps_omitted,
+    operation,
+)
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import (
+    check_current,
+    check_origin,
+    check_same_policies,
+    check_unchanged,
+    overwritten,
+    shown_fields,
+    with_policies,
+)
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, check_address
+
+LOOKUP_TOKEN_VARIABLE: Final = "VAULT_AUTH_CONFIG_GITHUB_TOKEN"  # noqa: S105  (the name of a variable)
+_PROVIDER: Final = "GitHub"
+_NO_RESPONSE: Final = "GitHub gave no valid response; the server's log has the reason"
+_ORGANIZATION: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,254}")
+_TOKEN: Final = re.compile(r"[!-~]{1,1024}")
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration. New fields come last, with defaults."""
+
+    organization: str = ""
+    organization_id: int = 0  # 0 only after an import; the first login sets it
+    base_url: str = ""  # with a trailing slash
+    parameters: TokenParameters = TokenParameters()
+
+
+@common("organization", "base_url", "token_policies", "token_ttl")
+@keeps_omitted
+class WriteConfig(TokenFields):
+    """The fields of `config`; missing ones stay unchanged."""
+
+    organization: Annotated[str | None, Meta(description="The organization whose members may log in.")] = None
+    organization_id: Annotated[int | None, Meta(description="Its id; by default, GitHub is asked for it.")] = None
+    base_url: Annotated[
+        str | None,
+        Meta(description="The API of a GitHub Enterprise Server, such as `https://github.example.com/api/v3`."),
+    ] = None
+
+
+class Credentials(Struct):
+    """The fields of a login."""
+
+    token: Annotated[str, Meta(description="A personal access token with the scope `read:org`."), confidential()] = ""
+
+
+class GitHub(MapOperations):
+    """Login with a personal access token of GitHub."""
+
+    type = "github"
+    importer = "conclave.methods.github.importing:GitHubImporter"
+    feature = Feature.PROVIDERS
+    calls_outside = True
+
+    @operation("login", update=Credentials, authenticated=False)
+    async def login(self, ctx: MountContext, body: Credentials) -> Response:
+        """Log in with a personal access token."""
+        config, token = _configured(ctx), body.token.removeprefix("\ufeff").strip()
+        check_origin(ctx, config.parameters)
+        member = await _member(ctx, config, token)
+        if not config.organization_id:
+            config = await _pin_organization(ctx, config, member.organization.id)
+        policies = mapped_policies(ctx.storage, member)
+
+        def confirm(storage: Storage) -> None:
+            check_unchanged(storage, "config", config)
+            check_current(policies, mapped_policies(storage, member))
+
+        login = Login(
+            alias_name=member.name,
+            display_name=member.name,
+            parameters=with_policies(config.parameters, policies),
+            metadata={"org": member.organization.login, "username": member.name},
+            alias_metadata={},
+            confirm=confirm,
+            groups=member.teams,
+            evidence=token,
+        )
+        return Response(login=login)
+
+    async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+        """Ask GitHub again, and return the current token parameters and teams."""
+        config = _configured(ctx)
+        member = await _member(ctx, config, token.evidence)
+        parameters = with_policies(config.parameters, mapped_policies(ctx.storage, member))
+        check_same_policies(token, parameters)
+        return ParametersWithGroups(**structs.asdict(parameters), groups=member.teams)
+
+    @operation("config", update=WriteConfig)
+    async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
+        """Configure the organization."""
+        wanted = changed(ctx.storage.get("config", Config) or Config(), body)
+        organization_id = wanted.organization_id or await _look_up_id(ctx, wanted)
+
+        def store(step: MountContext) -> Response:
+            config = changed(step.storage.get("config", Config) or Config(), body)
+            check_current((wanted.organization, wanted.base_url), (config.organization, config.base_url))
+            step.storage.put(
+                "config", structs.replace(config, organization_id=config.organization_id or organization_id)
+            )
+            health_of(step, self.type).forget(_PROVIDER)
+            return Response()
+
+        return store
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration."""
+        config = ctx.storage.get("config", Config)
+        if config is None:
+            raise NotFound
+        return Response(shown_fields(config))
+
+
+def changed(before: Config, sent: WriteConfig) -> Config:
+    """Return the configuration after a write, or raise `InvalidRequest`. Another organization loses the stored id."""
+    config = overwritten(before, sent)
+    organization, address = config.organization.strip(), config.base_url.strip()
+    if not organization:
+        raise InvalidRequest("organization is a required parameter")
+    if not _ORGANIZATION.fullmatch(organization):
+        raise InvalidRequest("organization must be the name in its address at GitHub, such as my-company")
+    if not 0 <= config.organization_id < 1 << 63:
+        raise InvalidRequest("organization_id must be a positive number of at most 63 bits")
+    if re.search("[@?#]", address):
+        raise InvalidRequest("base_url cannot have a login, a query or a fragment")
+    is_other = sent.organization_id is None and organization.lower() != before.organization.lower()
+    return Config(
+        organization,
+        0 if is_other else config.organization_id,
+        address and check_address(address, "base_url") + "/",
+        token_fields.merged(before.parameters, sent),
+    )
+
+
+async def _look_up_id(ctx: MountContext, config: Config) -> int:
+    """Use a connection of its own, because logins go on with the stored configuration."""
+    token = "" if ctx.request.namespace else os.environ.get(LOOKUP_TOKEN_VARIABLE, "").strip()
+    client = HttpClient(_settings(config))
+    try:
+        return await GitHubApi(client, token).organization_id(config.organization)
+    finally:
+        await client.aclose()
+
+
+async def _member(ctx: MountContext, config: Config, token: str) -> Member:
+    if not _TOKEN.fullmatch(token):
+        raise InvalidRequest("token must be a personal access token of GitHub: 1 to 1024 ASCII characters, no spaces")
+    api = GitHubApi(ctx.resource("api", _settings(config), HttpClient), token)
+    try:
+        with health_of(ctx, GitHub.type).watching(_PROVIDER):
+            member = await api.member(config.organization_id, config.organization)
+    except Unavailable:
+        raise Unavailable(_NO_RESPONSE) from None
+    if member.organization.login.lower() != config.organization.lower():
+        ctx.warn(
+            f'the organization name has changed to "{member.organization.login}"; '
+            f"check that, and write it to the configuration with organization_id={config.organization_id}"
+        )
+    return member
+
+
+async def _pin_organization(ctx: MountContext, config: Config, organization_id: int) -> Config:
+    pinned = structs.replace(config, organization_id=organization_id)
+
+    def store(step: MountContext) -> Response:
+        if step.storage.get("config", Config) == config:
+            step.storage.put("config", pinned)
+        return Response()
+
+    await ctx.atomically(store)
+    return pinned
+
+
+def _settings(config: Config) -> HttpSettings:
+    return HttpSettings(config.base_url or DEFAULT_ADDRESS)
+
+
+def _configured(ctx: Context) -> Config:
+    config = ctx.storage.recall("config", Config)
+    if config is None:
+        raise InvalidRequest("configuration has not been set")
+    return config

@@ -1,0 +1,281 @@
+"""The operations of the jwt auth method."""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from conclave.methods.jwt import browser, form_post, provider_config
+from conclave.methods.jwt.browser import (
+    ADDRESS_CHARACTERS_MAX,
+    LOGIN_SECONDS_MAX,
+    NONCE_CHARACTERS_MAX,
+    BegunLogin,
+    Returned,
+)
+from conclave.methods.jwt.completion import DIRECTORY
+from conclave.methods.jwt.form_post import POSTED_CODE, POSTED_SUFFIX, Posted, posted_path
+from conclave.methods.jwt.key_sources import NO_RESPONSE, health, problem_of, providers_of, status_of
+from conclave.methods.jwt.logins import Attempt, browser_login, token_login
+from conclave.methods.jwt.roles import BROWSER, Role, WriteRole, changed
+from conclave.methods.jwt.roles import described as described_role
+from conclave.methods.jwt.settings import FORM_POST, Config, WriteConfig, checked, described
+from conclave.sdk import (
+    Context,
+    Feature,
+    InvalidRequest,
+    IssuedToken,
+    Later,
+    MountContext,
+    NotFound,
+    PermissionDenied,
+    RequestError,
+    Response,
+    Step,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    hints,
+    operation,
+    unsupported_operation,
+)
+from conclave.sdk.auth.checks import check_origin
+from conclave.sdk.auth.identity_provider import LOGIN_ENDPOINTS, USERINFO
+from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
+from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.formats import NANOSECONDS, clean_value
+from conclave.sdk.names import DEFAULT
+
+
+class TokenLogin(Struct):
+    role: Annotated[str, Meta(description="The role; `default_role` of the configuration if not set.")] = ""
+    jwt: Annotated[str, Meta(description="The signed token.")] = ""
+    distributed_claim_access_token: Annotated[
+        str, Meta(description="Entra ID: an access token for Microsoft Graph, if groups are fetched from there.")
+    ] = ""
+
+
+class BeginLogin(Struct):
+    """The fields that begin a login through a browser."""
+
+    role: Annotated[str, Meta(description="The role; `default_role` of the configuration if not set.")] = ""
+    redirect_uri: Annotated[str, Meta(description="Address to which the provider redirects the browser.")] = ""
+    client_nonce: Annotated[str, Meta(description="A random string; the callback must then have the same.")] = ""
+
+
+class EndLogin(Struct):
+    """The fields with which the browser returns from the provider."""
+
+    state: Annotated[str, Meta(description="The `state` of the login page's address.")] = ""
+    code: Annotated[str, Meta(description="The authorization code.")] = ""
+    id_token: Annotated[str, Meta(description="The ID token of the response type `id_token`; only in a POST.")] = ""
+    client_nonce: Annotated[str, Meta(description="The same string as at the beginning.")] = ""
+    error: Annotated[str, Meta(description="The provider's error if there is no code.")] = ""
+    error_description: Annotated[str, Meta(description="Details of the error.")] = ""
+
+    @property
+    def problem(self) -> str:
+        """The provider's error; empty if there is none."""
+        return f"{self.error}: {self.error_description}"[:300] if self.error else ""
+
+
+class Jwt(RoleMethod):
+    """Login with signed tokens or through a browser."""
+
+    type = "jwt"
+    importer = "conclave.methods.jwt.importing:JwtImporter"
+    preparable = frozenset({"login"})
+    calls_outside = True
+    swept = "ended/"
+    role_type = Role
+    role_fields = staticmethod(described_role)
+
+    # -- configuration --
+
+    @operation("config", update=WriteConfig)
+    async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
+        """Configure the identity provider or its keys."""
+        if body.oidc_response_mode == FORM_POST:
+            ctx.require(Feature.VAULT_FIELDS)
+        before = ctx.storage.get("config", Config) or Config(state_key=ctx.random(32))
+        is_confined = bool(ctx.request.namespace)
+        config = await ctx.call(lambda: checked(body, before, is_confined=is_confined))
+        problem = await problem_of(config)
+        if problem and not body.skip_jwks_validation:
+            raise InvalidRequest(problem)
+
+        def write(step: MountContext) -> Response:
+            step.storage.put("config", config)
+            health(step).forget(LOGIN_ENDPOINTS, USERINFO, DIRECTORY, *(each.key_set for each in before.providers))
+            return Response(
+                warnings=[*filter(None, [problem]), *provider_config.warnings_about(config.provider_config)]
+            )
+
+        return write
+
+    @operation("config", read=True, writes=True)
+    @hints(is_viewable=True)
+    async def read_config(self, ctx: MountContext) -> Response:
+        """Return the configuration, with the provider's status."""
+        config = ctx.storage.get("config", Config)
+        if config is None:
+            raise NotFound
+        return Response(described(config, await status_of(providers_of(ctx, config))))
+
+    # -- roles --
+
+    @operation("role/{name}", update=WriteRole)
+    def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
+        """Create or change a role."""
+        role = changed(ctx.storage.get(role_path(name), Role), body)
+        ctx.storage.put(role_path(name), role)
+        return Response()
+
+    def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+        """Return the role's current token parameters, if it still gives all policies of the token."""
+        role = role_at_renewal(ctx, token, Role)
+        if not {DEFAULT, *role.parameters.policies}.issuperset(token.policies):
+            raise InvalidRequest("policies have changed, not renewing")
+        return role.parameters
+
+    # -- logins with a token --
+
+    @operation("login", update=TokenLogin, authenticated=False)
+    def login(self, ctx: MountContext, body: TokenLogin) -> Response | Later:
+        """Log in with a signed token."""
+        config = _configured(ctx)
+        name, role = _named_role(ctx, config, body.role)
+        if role.type == BROWSER:
+            raise InvalidRequest("role with oidc role_type is not allowed")
+        text = clean_value(body.jwt)
+        if not text:
+            raise InvalidRequest("missing token")
+        check_origin(ctx, role.parameters)
+        return token_login(Attempt(ctx, config, name, role), text, clean_value(body.distributed_claim_access_token))
+
+    def login_role(self, ctx: Context, path: str) -> str:
+        """Return the role of a login. A login through a browser counts once, at its beginning."""
+        if path == "login":
+            name = decode_fields(TokenLogin, ctx.request)[0].role
+        elif path == "oidc/auth_url":
+            name = decode_fields(BeginLogin, ctx.request)[0].role
+        else:
+            return ""
+        return name or _configured(ctx).default_role
+
+    # -- logins through a browser --
+
+    @operation("oidc/auth_url", update=BeginLogin, authenticated=False)
+    async def begin_login(self, ctx: MountContext, body: BeginLogin) -> Response:
+        """Return the address of the provider's login page; an empty one if the role does not allow `redirect_uri`."""
+        config = _configured(ctx)
+        if not config.client_id:
+            raise InvalidRequest("OIDC login is not configured for this mount")
+        if not body.redirect_uri:
+            raise InvalidRequest("missing redirect_uri")
+        if len(body.redirect_uri) > ADDRESS_CHARACTERS_MAX or len(body.client_nonce) > NONCE_CHARACTERS_MAX:
+            raise InvalidRequest("redirect_uri or client_nonce is too long")
+        name, role = _named_role(ctx, config, body.role)
+        redirect_uri, namespace = browser.allowed_redirect(body.redirect_uri, config, role)
+        if role.type != BROWSER or not redirect_uri:
+            return Response({"auth_url": ""})
+        expires_seconds = ctx.now_ns // NANOSECONDS + LOGIN_SECONDS_MAX
+        begun = BegunLogin(ctx.random(32), name, redirect_uri, body.client_nonce, expires_seconds)
+        state = begun.sealed(config.state_key, ctx.random(12), namespace)
+        try:
+            page = await providers_of(ctx, config)[0].login_page()
+        except Unavailable:
+            raise Unavailable(NO_RESPONSE) from None
+        return Response({"auth_url": browser.page_address(page, config, role, begun, state)})
+
+    @operation("oidc/callback", update=EndLogin, authenticated=False)
+    async def post_result(self, ctx: MountContext, body: EndLogin) -> Step:
+        """Take the provider's result in the response mode `form_post`; a read of this path then finishes the login."""
+        config = _configured(ctx)
+        if config.response_mode != FORM_POST:
+            raise unsupported_operation()
+        begun = browser.opened(body.state, config.state_key, ctx.now_ns / NANOSECONDS)
+        if begun is None or not config.client_id:
+            return lambda _: form_post.expired_page()
+        returned = await form_post.storable(ctx, config, begun, Returned(body.code, body.id_token, body.problem))
+
+        def keep(step: MountContext) -> Response:
+            if step.storage.exists(f"ended/{begun.id}"):
+                return form_post.expired_page()
+            step.storage.put(posted_path(begun), Posted(begun.expires_seconds, returned))
+            return form_post.accepted_page(step.mount.path, body.state)
+
+        return keep
+
+    @operation("oidc/callback", read=EndLogin, authenticated=False, writes=True)
+    async def end_login(self, ctx: MountContext, body: EndLogin) -> Response:
+        """Finish a login through a browser."""
+        config = _configured(ctx)
+        begun = browser.opened(body.state, config.state_key, ctx.now_ns / NANOSECONDS)
+        if begun is None or not config.client_id:
+            raise _failed("Expired or missing OAuth state.")
+        posted = ctx.storage.get(posted_path(begun), Posted)
+        await ctx.atomically(lambda step: _end(step, begun))
+        if begun.client_nonce not in ("", body.client_nonce):
+            raise InvalidRequest("invalid client_nonce")
+        has_code = body.code not in ("", POSTED_CODE) and not config.is_implicit
+        returned = Returned(body.code) if has_code else posted.returned if posted else Returned(problem=body.problem)
+        if not (returned.id_token if config.is_implicit else returned.code):
+            raise _failed(f"No code or id_token received. {returned.problem}".strip())
+        name, role = _named_role(ctx, config, begun.role)
+        if role.type != BROWSER:
+            raise _failed("The role is no longer of the type oidc.")
+        check_origin(ctx, role.parameters)
+        try:
+            return await browser_login(Attempt(ctx, config, name, role), begun, returned)
+        except PermissionDenied:
+            raise
+        except Unavailable:
+            raise _failed(NO_RESPONSE) from None
+        except RequestError as error:
+            raise _failed(", ".join(error.messages)) from None
+
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove the record of a used `state`, or a posted result, after its expiration."""
+        if path.endswith(POSTED_SUFFIX):
+            posted = storage.get(path, Posted)
+            expires_seconds = posted.expires_seconds if posted else 0
+        else:
+            expires_seconds = int(storage.get(path) or 0)
+        if expires_seconds * NANOSECONDS < now_ns:
+            storage.delete(path)
+
+
+class Oidc(Jwt):
+    """Login through a browser with OpenID Connect; the same method as `jwt`."""
+
+    type = "oidc"
+
+
+def _configured(ctx: Context) -> Config:
+    config = ctx.storage.recall("config", Config)
+    if config is None:
+        raise InvalidRequest("could not load configuration")
+    return config
+
+
+def _named_role(ctx: Context, config: Config, name: str) -> tuple[str, Role]:
+    name = name.lower() or config.default_role
+    if not name:
+        raise InvalidRequest("missing role")
+    role = ctx.storage.recall(role_path(name), Role) if "/" not in name else None
+    if role is None:
+        raise InvalidRequest(f'role "{name[:200]}" could not be found')
+    return name, role
+
+
+def _failed(reason: str) -> InvalidRequest:
+    return InvalidRequest(f"Conclave login failed. {reason}")
+
+
+def _end(step: Context, begun: BegunLogin) -> Response:
+    """Record that a `state` is used, whether or not the login succeeds."""
+    if step.storage.exists(f"ended/{begun.id}"):
+        raise _failed("Expired or missing OAuth state.")
+    step.storage.put(f"ended/{begun.id}", str(begun.expires_seconds).encode())
+    step.storage.delete(posted_path(begun))
+    return Response()

@@ -1,0 +1,385 @@
+"""The operations of the kubernetes auth method."""
+
+import logging
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+from typing_extensions import override
+
+from conclave.methods.kubernetes.accounts import Account, account_of
+from conclave.methods.kubernetes.reviewer import ANNOTATION, DENIED, OTHER_NAMESPACE, PROVIDERS, Reviewer
+from conclave.methods.kubernetes.roles import BY_NAME, Role, WriteRole, changed, described, parsed_selector
+from conclave.sdk import (
+    MULTILINE,
+    Context,
+    Feature,
+    InvalidRequest,
+    IssuedToken,
+    Login,
+    MountContext,
+    NotFound,
+    PermissionDenied,
+    Response,
+    Step,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    common,
+    confidential,
+    needs,
+    operation,
+)
+from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
+from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
+from conclave.sdk.connectors.kubernetes_client import (
+    ApiServer,
+    PodCredentials,
+    bearer_token,
+    is_pod_cluster,
+    pod_credentials,
+    server_address,
+)
+from conclave.sdk.fields.bodies import decode_fields
+from conclave.sdk.formats import clean_value
+from conclave.sdk.jwt import (
+    ALGORITHMS,
+    KEYS_MAX,
+    BadToken,
+    Claims,
+    Leeways,
+    PublicKey,
+    check_audience,
+    check_times,
+    read_public_key,
+    read_token,
+    verified_claims,
+)
+
+log = logging.getLogger(__name__)
+
+DEFAULT_ISSUER: Final = "kubernetes/serviceaccount"
+_UNREVIEWED: Final = "the Kubernetes API server is unavailable; the token was renewed without its review"
+
+
+class Config(Struct, frozen=True, array_like=True):
+    """The stored configuration. New fields come last, with defaults."""
+
+    address: str
+    authorities_pem: str = ""
+    reviewer_token: str = ""
+    public_keys: list[str] = []
+    ignores_pod: bool = False
+    issuer: str = ""
+    checks_issuer: bool = False
+    reads_annotations: bool = False
+    written_host: str = ""  # `kubernetes_host` as the client wrote it
+    signer_mount: str = ""
+
+
+@common("kubernetes_host", "kubernetes_ca_cert", "token_reviewer_jwt")
+class WriteConfig(Struct):
+    """The fields of `config`. A write replaces the whole configuration."""
+
+    kubernetes_host: Annotated[str, Meta(description="Address of the API server.")] = ""
+    kubernetes_ca_cert: Annotated[
+        str,
+        Meta(description="CA certificates for the API server, as PEM; by default those of the node's pod."),
+        MULTILINE,
+    ] = ""
+    token_reviewer_jwt: Annotated[
+        str,
+        Meta(
+            description="Token for TokenReview requests; by default that of the node's pod, or the token of the login."
+        ),
+        confidential(set_if="token_reviewer_jwt_set"),
+    ] = ""
+    pem_keys: Annotated[
+        list[str], Meta(description="Public keys or certificates for the signatures of tokens, as PEM."), MULTILINE
+    ] = []
+    signer_mount: Annotated[
+        str,
+        Meta(
+            description="A kubernetes-signer mount of this namespace. Its current public keys count like `pem_keys`.",
+            max_length=1024,
+        ),
+        needs(Feature.KUBERNETES_SIGNER),
+    ] = ""
+    disable_local_ca_jwt: Annotated[
+        bool,
+        Meta(
+            description="Whether to ignore the token of the node's pod, and use the system's CAs instead of the pod's."
+        ),
+    ] = False
+    issuer: Annotated[str, Meta(description="The accepted issuer (`iss`).")] = ""
+    disable_iss_validation: Annotated[bool, Meta(description="Whether to accept any issuer.")] = True
+    use_annotations_as_alias_metadata: Annotated[
+        bool,
+        Meta(description=f"Whether to copy the account's annotations with the prefix `{ANNOTATION}` into its alias."),
+    ] = False
+
+
+class TokenLogin(Struct):
+    role: Annotated[str, Meta(description="The role.")] = ""
+    jwt: Annotated[str, Meta(description="The token of the pod's service account.")] = ""
+
+
+class Kubernetes(RoleMethod):
+    """Login with the tokens of Kubernetes service accounts."""
+
+    type = "kubernetes"
+    importer = "conclave.methods.kubernetes.importing:KubernetesImporter"
+    calls_outside = True
+    role_type = Role
+    role_fields = staticmethod(described)
+
+    # -- configuration and roles --
+
+    @operation("config", update=WriteConfig)
+    async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
+        """Configure the cluster."""
+        config = await ctx.call(lambda: _checked(body))
+
+        def write(step: MountContext) -> Response:
+            if config.signer_mount and step.public_keys_of(config.signer_mount) is None:
+                raise InvalidRequest(f"signer_mount: no kubernetes-signer engine is at {config.signer_mount!r}")
+            step.storage.put("config", config)
+            health_of(step, self.type).forget(*PROVIDERS)
+            return Response()
+
+        return write
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without the reviewer's token."""
+        config = ctx.storage.get("config", Config)
+        if config is None:
+            raise NotFound
+        return Response(
+            {
+                "disable_iss_validation": not config.checks_issuer,
+                "disable_local_ca_jwt": config.ignores_pod,
+                "issuer": config.issuer,
+                "kubernetes_ca_cert": config.authorities_pem,
+                "kubernetes_host": config.written_host or config.address,
+                "pem_keys": config.public_keys,
+                "token_reviewer_jwt_set": bool(config.reviewer_token),
+                "use_annotations_as_alias_metadata": config.reads_annotations,
+            }
+            | ({"signer_mount": config.signer_mount} if config.signer_mount else {})  # Vault has no such field
+        )
+
+    @operation("role/{name}", update=WriteRole)
+    async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Step:
+        """Create or change a role."""
+        selector = None
+        if text := body.bound_service_account_namespace_selector:
+            selector = (await ctx.in_thread(lambda: parsed_selector(text))).for_storage(ctx)
+
+        def write(step: MountContext) -> Response:
+            step.storage.put(role_path(name), changed(step.storage.get(role_path(name), Role), body, selector))
+            return Response()
+
+        return write
+
+    # -- logins --
+
+    @operation("login", update=TokenLogin, authenticated=False)
+    async def login(self, ctx: MountContext, body: TokenLogin) -> Response:
+        """Log in with the token of a service account."""
+        if not body.role:
+            raise InvalidRequest("missing role")
+        text = clean_value(body.jwt)
+        if not text:
+            raise InvalidRequest("missing jwt")
+        role = ctx.storage.recall(role_path(body.role), Role) if "/" not in body.role else None
+        if role is None:
+            raise InvalidRequest(f'invalid role name "{body.role[:200]}"')
+        config = _configured(ctx)
+        check_origin(ctx, role.parameters)
+        claims = _claims(ctx, config, role, text, ctx.wall_ns / 1e9)
+        account = account_of(claims)
+        reviewer = await _reviewer(ctx, config, text)
+        try:
+            await reviewer.check(role, text, claims)
+            annotated = await reviewer.alias_metadata(account) if config.reads_annotations else {}
+        except Unavailable:  # the log has the reason
+            raise PermissionDenied(DENIED) from None
+
+        def confirm(storage: Storage) -> None:
+            check_unchanged(storage, "config", config)
+            check_unchanged(storage, role_path(body.role), role)
+
+        named = f"{account.namespace}/{account.name}"
+        login = Login(
+            alias_name=named if role.alias_name_source == BY_NAME else account.uid,
+            display_name=named.replace("/", "-"),
+            parameters=role.parameters,
+            metadata=_metadata(account) | {"role": body.role},
+            alias_metadata=annotated | _metadata(account),
+            confirm=confirm,
+            evidence=text,
+            role=body.role,
+        )
+        return Response(login=login)
+
+    @override
+    def login_role(self, ctx: Context, path: str) -> str:
+        return decode_fields(TokenLogin, ctx.request)[0].role if path == "login" else ""
+
+    async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+        """Check the role and the pod's token again, and return the role's current token parameters."""
+        try:
+            role = role_at_renewal(ctx, token, Role)
+            check_same_policies(token, role.parameters)
+            config = _configured(ctx)
+            if token.evidence:
+                claims = _claims(ctx, config, role, token.evidence, now_seconds=None)
+                await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
+            else:
+                await _check_imported(ctx, config, role, token)
+        except Unavailable:
+            ctx.warn(_UNREVIEWED)
+        except (InvalidRequest, PermissionDenied) as rejection:
+            account = token.metadata.get("service_account_name", "")
+            raise PermissionDenied(
+                f'failed to validate token and secret still exist for "{account}" during renewal: {rejection}'
+            ) from None
+        return role.parameters
+
+
+def _checked(sent: WriteConfig) -> Config:
+    """Validate the fields, and return the configuration. Reads files, so it must not run on the event loop."""
+    config = parsed_config(sent)
+    check_pod(sent)
+    return config
+
+
+def check_pod(sent: WriteConfig) -> None:
+    """Raise `InvalidRequest` if a configuration needs the credentials of this node's pod, and there are none."""
+    if not sent.kubernetes_ca_cert and not sent.disable_local_ca_jwt:
+        pod_credentials()
+
+
+def parsed_config(sent: WriteConfig) -> Config:
+    """Return the configuration, or raise `InvalidRequest`. It must not run on the event loop."""
+    if not sent.kubernetes_host:
+        raise InvalidRequest("no host provided")
+    if len(sent.pem_keys) > KEYS_MAX:
+        raise InvalidRequest(f"'pem_keys' has at most {KEYS_MAX} keys")
+    for text in sent.pem_keys:
+        try:
+            read_public_key(text)
+        except ValueError:
+            raise InvalidRequest("data does not contain any valid public keys") from None
+    config = Config(
+        address=server_address(sent.kubernetes_host),
+        authorities_pem=sent.kubernetes_ca_cert,
+        reviewer_token=bearer_token(sent.token_reviewer_jwt, "token_reviewer_jwt"),
+        public_keys=[text.strip() for text in sent.pem_keys],
+        ignores_pod=sent.disable_local_ca_jwt,
+        issuer=sent.issuer,
+        checks_issuer=not sent.disable_iss_validation,
+        reads_annotations=sent.use_annotations_as_alias_metadata,
+        written_host=sent.kubernetes_host,
+        signer_mount=clean_value(sent.signer_mount),
+    )
+    HttpClient(HttpSettings(config.address, authorities_pem=config.authorities_pem)).check()
+    return config
+
+
+def _configured(ctx: Context) -> Config:
+    config = ctx.storage.recall("config", Config)
+    if config is None:
+        raise InvalidRequest("could not load backend configuration")
+    return config
+
+
+def _metadata(account: Account) -> dict[str, str]:
+    return {
+        "service_account_name": account.name,
+        "service_account_namespace": account.namespace,
+        "service_account_secret_name": account.secret_name,
+        "service_account_uid": account.uid,
+    }
+
+
+def _claims(ctx: MountContext, config: Config, role: Role, text: str, now_seconds: float | None) -> Claims:
+    """Return the claims of a token after all checks that need no call to the cluster.
+
+    Without `now_seconds`, only the cluster decides whether the token has expired.
+
+    Raises:
+        PermissionDenied: the role does not accept the token.
+    """
+    try:
+        token = read_token(text)
+        claims: Claims = token.unproven_claims
+        account = account_of(claims)
+    except BadToken:
+        raise PermissionDenied(DENIED) from None
+    _check_account(role, account)
+    try:
+        if role.audience:
+            check_audience(claims, [role.audience])
+        has_times = any(claims.get(name) for name in ("iat", "nbf", "exp"))  # tokens from secrets have none
+        if has_times and now_seconds is not None:
+            check_times(claims, Leeways(), now_seconds)
+    except BadToken as error:
+        raise PermissionDenied(str(error)) from None
+    if config.checks_issuer and claims.get("iss") != (config.issuer or DEFAULT_ISSUER):
+        raise PermissionDenied("invalid issuer (iss) claim")
+    if config.public_keys or config.signer_mount:
+        keys = [*_signer_keys(ctx, config, token.header.kid), *map(read_public_key, config.public_keys)]
+        try:
+            verified_claims(token, keys, ALGORITHMS)
+        except BadToken:
+            raise PermissionDenied(DENIED) from None
+    return claims
+
+
+def _signer_keys(ctx: MountContext, config: Config, key_id: str | None) -> list[PublicKey]:
+    """Return the signer's keys that may have signed a token. Old tokens in Secrets name no key."""
+    keys = ctx.public_keys_of(config.signer_mount) if config.signer_mount else ()
+    if keys is None:
+        log.warning("no kubernetes-signer engine is at the method's signer_mount", extra={"mount": ctx.mount.path})
+    return [key for key in keys or () if not key_id or key.id == key_id]
+
+
+def _check_account(role: Role, account: Account) -> None:
+    if not role.allows_name(account.name):
+        raise PermissionDenied("service account name not authorized")
+    if not role.allows_namespace(account.namespace) and not role.namespace_selector:
+        raise PermissionDenied(OTHER_NAMESPACE)
+
+
+async def _check_imported(ctx: MountContext, config: Config, role: Role, token: IssuedToken) -> None:
+    """Check the account in the metadata of a token from Vault, which does not keep the pod's token for a review."""
+    account = Account(*(token.metadata.get(f"service_account_{part}", "") for part in ("namespace", "name")))
+    _check_account(role, account)
+    if not role.allows_namespace(account.namespace):
+        reviewer = await _reviewer(ctx, config, "")
+        if reviewer.has_own_token:  # Otherwise, nothing may read the labels.
+            await reviewer.check_labels(role, account.namespace)
+
+
+async def _reviewer(ctx: MountContext, config: Config, text: str) -> Reviewer:
+    """Return the reviewer for a client's token."""
+    pod = PodCredentials()
+    if not config.ignores_pod and not (config.authorities_pem and config.reviewer_token):
+        pod = await ctx.call(_pod_credentials)
+        if ctx.request.namespace and not is_pod_cluster(config.address):  # the address may be a team's own server
+            pod = PodCredentials(pod.authorities_pem)
+    settings = HttpSettings(config.address, authorities_pem=config.authorities_pem or pod.authorities_pem)
+    own_token = config.reviewer_token or pod.token
+    server = ApiServer(ctx.resource("cluster", settings, HttpClient), own_token or text)
+    return Reviewer(ctx, server, health_of(ctx, Kubernetes.type), has_own_token=bool(own_token))
+
+
+def _pod_credentials() -> PodCredentials:
+    """Return the credentials of this node's pod; empty ones outside of a cluster."""
+    try:
+        return pod_credentials()
+    except InvalidRequest:
+        return PodCredentials()

@@ -1,0 +1,157 @@
+"""The operations of the ldap auth method."""
+
+import unicodedata
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+
+from conclave.methods.ldap.accounts import Account, Misconfigured, Rejection, log_in
+from conclave.methods.ldap.connection import Connector
+from conclave.methods.ldap.mappings import NAME_CHARACTERS_MAX, MappingOperations, groups_and_policies
+from conclave.methods.ldap.rotation import RotationOperations
+from conclave.methods.ldap.settings import Config, WriteConfig, changed, described, warnings_about
+from conclave.sdk import (
+    Context,
+    Feature,
+    InvalidCredentials,
+    InvalidRequest,
+    IssuedToken,
+    Login,
+    MountContext,
+    ParametersWithGroups,
+    Response,
+    Step,
+    Storage,
+    Unavailable,
+    confidential,
+    operation,
+)
+from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, with_policies
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.ldap_client import has_paths
+
+PASSWORD_CHARACTERS_MAX: Final = 1024
+_PROVIDER: Final = "directory"
+_REJECTED: Final = "ldap operation failed: failed to bind as user"
+_NO_RESPONSE: Final = "ldap operation failed: the directory gave no valid response; the server's log has the reason"
+
+
+class Credentials(Struct):
+    """The fields of a login."""
+
+    password: Annotated[str, Meta(description="The user's password in the directory."), confidential()] = ""
+
+
+class Ldap(MappingOperations, RotationOperations):
+    """Login with an account of an LDAP directory or of Active Directory."""
+
+    type = "ldap"
+    importer = "conclave.methods.ldap.importing:LdapImporter"
+    calls_outside = True
+
+    @operation("login/{username...}", update=Credentials, authenticated=False)
+    async def login(self, ctx: MountContext, username: str, body: Credentials) -> Response:
+        """Log in with a name and a password."""
+        _check_credentials(username, body.password)
+        config = _configured(ctx)
+        check_origin(ctx, config.parameters)
+        name = config.canonical(_normalized(username))
+        account = await _account(ctx, config, name, body.password)
+        groups, policies = groups_and_policies(ctx.storage, config, name, account.groups)
+
+        def confirm(storage: Storage) -> None:
+            check_current(
+                config.without_passwords(), (storage.recall("config", Config) or Config()).without_passwords()
+            )
+            check_current((groups, policies), groups_and_policies(storage, config, name, account.groups))
+
+        login = Login(
+            alias_name=name if config.username_as_alias else account.name,
+            display_name=name,
+            parameters=with_policies(config.parameters, policies),
+            metadata={"username": name},
+            alias_metadata={"name": name},
+            confirm=confirm,
+            groups=groups,
+            evidence=body.password,
+        )
+        if not account.groups:
+            ctx.warn("no LDAP groups found in groupDN; only policies from locally-defined groups available")
+        return Response(login=login)
+
+    async def renewal(self, ctx: MountContext, token: IssuedToken) -> ParametersWithGroups:
+        """Log in at the directory again, and return the current token parameters and groups."""
+        config, name = _configured(ctx), token.metadata["username"]
+        if not token.evidence:  # an imported token of a login without a password
+            raise InvalidRequest("the token has no password for the directory; log in again")
+        account = await _account(ctx, config, name, token.evidence)
+        groups, policies = groups_and_policies(ctx.storage, config, name, account.groups)
+        parameters = with_policies(config.parameters, policies)
+        check_same_policies(token, parameters)
+        return ParametersWithGroups(**structs.asdict(parameters), groups=groups)
+
+    def login_alias(self, ctx: Context, path: str) -> str:
+        """Return the user name as directories compare it (RFC 4518), so that all its spellings share one count."""
+        del ctx
+        return _normalized(path.removeprefix("login/")[:NAME_CHARACTERS_MAX]).casefold()
+
+    @operation("config", update=WriteConfig)
+    async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
+        """Configure the directory. It is not contacted before the first login."""
+        if has_paths(body.url or ""):
+            ctx.require(Feature.VAULT_FIELDS, "an address with a path")
+        before = ctx.storage.get("config", Config)
+        config = await ctx.in_thread(lambda: changed(before or Config(), body))
+
+        def write(step: MountContext) -> Response:
+            if step.storage.get("config", Config) != before:
+                raise Unavailable("another request has just changed the configuration; try again")
+            step.storage.put("config", config)
+            health_of(step, self.type).forget(_PROVIDER)
+            return Response(warnings=warnings_about(config))
+
+        return write
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without its secrets."""
+        config = ctx.storage.get("config", Config) or Config()
+        return Response(described(config))
+
+
+def _normalized(name: str) -> str:
+    """Return one form for spellings that directories treat as equal. A second alias would escape the entity's MFA."""
+    return " ".join(unicodedata.normalize("NFKC", name).split())
+
+
+def _check_credentials(username: str, password: str) -> None:
+    if not username.strip():
+        raise InvalidRequest("missing username")
+    if len(username) > NAME_CHARACTERS_MAX or not username.strip().isprintable():
+        raise InvalidRequest(f"a username has at most {NAME_CHARACTERS_MAX} characters, all of them printable")
+    if not password:
+        raise InvalidRequest("password cannot be of zero length when passwordless binds are being denied")
+    if len(password) > PASSWORD_CHARACTERS_MAX or "\0" in password:
+        raise InvalidRequest(f"a password has at most {PASSWORD_CHARACTERS_MAX} characters, and no null character")
+
+
+def _configured(ctx: Context) -> Config:
+    config = ctx.storage.recall("config", Config)
+    if config is None:
+        raise InvalidRequest("ldap backend not configured")
+    return config
+
+
+async def _account(ctx: MountContext, config: Config, name: str, password: str) -> Account:
+    """Log in at the directory. Only rejected credentials count towards the lockout; an outage locks nobody."""
+    connector = ctx.resource("directory", config.connection(), Connector)
+    try:
+        with health_of(ctx, Ldap.type).watching(_PROVIDER):
+            account = await connector.run(lambda connection: log_in(connection, config, name, password, ctx.now_ns))
+    except Misconfigured:
+        raise InvalidRequest(f"{_REJECTED}; the server's log has the reason") from None
+    except Unavailable:
+        raise InvalidRequest(_NO_RESPONSE) from None
+    if isinstance(account, Rejection):
+        raise InvalidCredentials(_REJECTED, user_exists=account.user_exists)
+    return account

@@ -1,0 +1,170 @@
+"""The operations of the okta auth method."""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, structs
+from typing_extensions import override
+
+from conclave.methods.okta import factors
+from conclave.methods.okta.api import FAILED, OktaApi, Transaction
+from conclave.methods.okta.factors import PUSH_SECONDS_MAX, SecondFactor, pushes_of
+from conclave.methods.okta.mappings import MappingOperations, groups_and_policies
+from conclave.methods.okta.settings import Config, WriteConfig, changed, described
+from conclave.sdk import (
+    Context,
+    Feature,
+    InvalidCredentials,
+    InvalidRequest,
+    IssuedToken,
+    Login,
+    MountContext,
+    NotFound,
+    ParametersWithGroups,
+    Response,
+    Storage,
+    TokenParameters,
+    confidential,
+    operation,
+)
+from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, check_unchanged, with_policies
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
+
+NAME_CHARACTERS_MAX: Final = 255
+PASSWORD_CHARACTERS_MAX: Final = 1024
+_BYPASS_WARNING: Final = (
+    "bypass_okta_mfa is set: a password is enough to log in. Okta reports an expired password only after the second "
+    "factor, so that is not noticed either."
+)
+
+
+class Credentials(SecondFactor):
+    """The fields of a login."""
+
+    password: Annotated[str, Meta(description="The user's password at Okta."), confidential()] = ""
+
+
+class Okta(MappingOperations):
+    """Login with an account of Okta."""
+
+    type = "okta"
+    importer = "conclave.methods.okta.importing:OktaImporter"
+    feature = Feature.PROVIDERS
+    calls_outside = True
+
+    @operation("login/{username...}", update=Credentials, authenticated=False, person_seconds=PUSH_SECONDS_MAX)
+    async def login(self, ctx: MountContext, username: str, body: Credentials) -> Response:
+        """Log in with a name, a password, and a one-time code or a push to Okta Verify."""
+        config = _configured(ctx)
+        check_origin(ctx, config.parameters)
+        _check_credentials(username, body.password)
+        factors.check_fields(body)
+        api = _api(ctx, config)
+        transaction = await api.authenticate(username, body.password)
+        if transaction.status == "MFA_REQUIRED" and not config.bypass_okta_mfa:
+            transaction = await factors.verify(ctx, api, transaction, body)
+        _check_status(ctx, config, transaction, is_factor_needed=not config.bypass_okta_mfa)
+        okta_groups = await _okta_groups(ctx, config, api, transaction)
+        groups, policies = groups_and_policies(ctx.storage, username, okta_groups)
+
+        def confirm(storage: Storage) -> None:
+            check_unchanged(storage, "config", config)
+            check_current((groups, policies), groups_and_policies(storage, username, okta_groups))
+
+        login = Login(
+            alias_name=username,
+            display_name=username,
+            parameters=with_policies(config.parameters, policies),
+            metadata={"policies": ",".join(policies), "username": username},
+            alias_metadata={},
+            confirm=confirm,
+            groups=groups,
+            evidence=body.password,
+        )
+        return Response(login=login)
+
+    @operation("verify/{nonce...}", read=True, writes=True, authenticated=False)
+    def read_challenge(self, ctx: MountContext, nonce: str) -> Response:
+        """Return the number to tap in Okta Verify, while the login with this nonce waits."""
+        number = pushes_of(ctx).numbers.get(nonce)
+        if number is None:
+            raise NotFound
+        return Response({"correct_answer": number})
+
+    async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+        """Check the password again, and return the current token parameters and groups."""
+        config, username = _configured(ctx), token.metadata["username"]
+        _check_credentials(username, token.evidence)
+        api = _api(ctx, config)
+        transaction = await api.authenticate(username, token.evidence)
+        _check_status(ctx, config, transaction, is_factor_needed=False)
+        groups, policies = groups_and_policies(ctx.storage, username, await _okta_groups(ctx, config, api, transaction))
+        parameters = with_policies(config.parameters, policies)
+        check_same_policies(token, parameters)
+        return ParametersWithGroups(**structs.asdict(parameters), groups=groups)
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        return ctx.storage.exists("config") if path == "config" else None
+
+    @operation("config", update=WriteConfig)
+    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+        """Configure the Okta organization."""
+        config = changed(ctx.storage.get("config", Config) or Config(), body)
+        ctx.storage.put("config", config)
+        health_of(ctx, self.type).forget(OktaApi.PROVIDER)
+        return Response(warnings=[_BYPASS_WARNING] if config.bypass_okta_mfa else [])
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without the API token."""
+        config = ctx.storage.get("config", Config)
+        if config is None:
+            raise NotFound
+        return Response(described(config), warnings=[_BYPASS_WARNING] if config.bypass_okta_mfa else [])
+
+
+def _check_status(ctx: Context, config: Config, transaction: Transaction, *, is_factor_needed: bool) -> None:
+    """Reject all but the known good states. A locked or expired account gets the message of a wrong password."""
+    match transaction.status:
+        case "SUCCESS":
+            pass
+        case "PASSWORD_WARN":
+            ctx.warn("Your Okta password expires soon; change it.")
+        case "MFA_REQUIRED" if not is_factor_needed:
+            pass
+        case "MFA_ENROLL" if config.bypass_okta_mfa:
+            pass
+        case "MFA_ENROLL" | "MFA_ENROLL_ACTIVATE":
+            raise InvalidRequest(f"{FAILED}: you must complete MFA enrollment to continue")
+        case _:
+            raise InvalidCredentials(FAILED)
+
+
+async def _okta_groups(ctx: Context, config: Config, api: OktaApi, transaction: Transaction) -> list[str]:
+    if not config.api_token:
+        return []
+    groups = await api.groups(transaction)
+    if not groups:
+        ctx.warn("no Okta groups found; only policies from locally-defined groups available")
+    return groups
+
+
+def _check_credentials(username: str, password: str) -> None:
+    # Okta ignores spaces around a name, which would then have another entity here.
+    if not 0 < len(username) <= NAME_CHARACTERS_MAX or username != username.strip() or not username.isprintable():
+        raise InvalidRequest(f"a username has 1 to {NAME_CHARACTERS_MAX} printable characters, and no spaces around it")
+    if not 0 < len(password) <= PASSWORD_CHARACTERS_MAX:
+        raise InvalidRequest(f"a password has 1 to {PASSWORD_CHARACTERS_MAX} characters")
+
+
+def _api(ctx: MountContext, config: Config) -> OktaApi:
+    client = ctx.resource("api", HttpSettings(config.address), HttpClient)
+    return OktaApi(client, health_of(ctx, Okta.type), config.api_token, ctx.headers.get("x-forwarded-for", ()))
+
+
+def _configured(ctx: Context) -> Config:
+    config = ctx.storage.recall("config", Config)
+    if config is None:
+        raise InvalidRequest("Okta auth method not configured")
+    return config

@@ -1,0 +1,228 @@
+"""The operations of the radius auth method."""
+
+import re
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct, structs
+from typing_extensions import override
+
+from conclave.methods.radius.exchange import ATTRIBUTE_BYTES_MAX, PASSWORD_BYTES_MAX, Config, RadiusClient
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidCredentials,
+    InvalidRequest,
+    IssuedToken,
+    Later,
+    Login,
+    MountContext,
+    NotFound,
+    Page,
+    Response,
+    Storage,
+    TokenParameters,
+    Unavailable,
+    common,
+    confidential,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import (
+    check_current,
+    check_origin,
+    check_same_policies,
+    check_unchanged,
+    overwritten,
+    policy_names,
+    shown_fields,
+    with_policies,
+)
+from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.formats import Seconds
+
+_PROVIDER: Final = "RADIUS server"
+_HOST: Final = re.compile(r"[a-z0-9_.-]{1,253}|[0-9a-f]{0,4}(:[0-9a-f.]{0,15}){2,7}")
+
+
+class User(Struct, frozen=True, array_like=True):
+    """A stored user. New fields come last, with defaults."""
+
+    policies: list[str]
+
+
+class WriteUser(Struct):
+    policies: Annotated[list[str], Meta(description="The user's policies.")] = []
+
+
+@common("host", "port", "secret", "unregistered_user_policies")
+@keeps_omitted
+class WriteConfig(TokenFields):
+    """The fields of `config`; missing ones stay unchanged."""
+
+    host: Annotated[str | None, Meta(description="Name or address of the RADIUS server.")] = None
+    port: Annotated[int | None, Meta(description="Its UDP port; 1812 by default.")] = None
+    secret: Annotated[str | None, Meta(description="The shared secret."), confidential()] = None
+    unregistered_user_policies: Annotated[
+        list[str] | None, Meta(description="Policies of users who have no entry below `users/`.")
+    ] = None
+    dial_timeout: Annotated[Seconds | None, Meta(description="Time limit for resolving the host's name.")] = None
+    read_timeout: Annotated[
+        Seconds | None, Meta(description="Time limit for the response; a login never waits more than 9 seconds.")
+    ] = None
+    nas_port: Annotated[int | None, Meta(description="The NAS-Port of requests; 10 by default.")] = None
+    nas_identifier: Annotated[str | None, Meta(description="The NAS-Identifier of requests.")] = None
+    require_message_authenticator: Annotated[
+        bool | None, Meta(description="Whether to ignore responses without a Message-Authenticator.")
+    ] = None
+
+
+class Credentials(Struct):
+    """The fields of a login."""
+
+    username: Annotated[str, Meta(description="The user's name, if it is not in the path.")] = ""
+    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+
+
+class Radius(Engine):
+    """Login with an account of a RADIUS server."""
+
+    type = "radius"
+    importer = "conclave.methods.radius.importing:RadiusImporter"
+    calls_outside = True
+
+    @operation("login", update=Credentials, authenticated=False)
+    @operation("login/{urlusername}", update=Credentials, authenticated=False)
+    async def login(self, ctx: MountContext, body: Credentials, urlusername: str = "") -> Response:
+        """Log in with a name and a password."""
+        config, typed = _configured(ctx), (body.username or urlusername).strip()
+        check_origin(ctx, config.parameters)
+        _check_credential("username", typed, ATTRIBUTE_BYTES_MAX)
+        _check_credential("password", body.password, PASSWORD_BYTES_MAX)
+        await _authenticate(ctx, config, typed, body.password)
+        policies = _policies(ctx.storage, config, typed)
+
+        def confirm(storage: Storage) -> None:
+            check_unchanged(storage, "config", config)
+            check_current(policies, _policies(storage, config, typed))
+
+        metadata = {"policies": ",".join(policies), "username": typed}
+        parameters = with_policies(config.parameters, policies)
+        login = Login(typed.lower(), typed, parameters, metadata, confirm=confirm, evidence=body.password)
+        return Response(login=login)
+
+    async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
+        """Authenticate again, and return the current token parameters."""
+        config, name = _configured(ctx), token.metadata["username"]
+        _check_credential("password", token.evidence, PASSWORD_BYTES_MAX)  # An imported token may have none.
+        await _authenticate(ctx, config, name, token.evidence)
+        parameters = with_policies(config.parameters, _policies(ctx.storage, config, name))
+        check_same_policies(token, parameters)
+        return parameters
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        if path.startswith("users/"):
+            return _user(ctx.storage, path.removeprefix("users/")) is not None
+        return ctx.storage.exists("config") if path == "config" else None
+
+    @operation("config", update=WriteConfig)
+    def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
+        """Configure the RADIUS server."""
+        ctx.storage.put("config", changed(ctx.storage.get("config", Config) or Config(), body))
+        health_of(ctx, self.type).forget(_PROVIDER)
+        return Response()
+
+    @operation("config", read=True)
+    def read_config(self, ctx: Context) -> Response:
+        """Return the configuration, without the shared secret."""
+        config = ctx.storage.get("config", Config)
+        if config is None:
+            raise NotFound
+        return Response(shown_fields(config, "secret"))
+
+    @operation("users/{name}", update=WriteUser)
+    def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
+        """Set the policies of a user."""
+        ctx.storage.put(user_path(name), User(policy_names(body.policies)))
+        return Response()
+
+    @operation("users/{name}", read=True)
+    def read_user(self, ctx: Context, name: str) -> Response:
+        """Return the policies of a user."""
+        user = _user(ctx.storage, name)
+        if user is None:
+            raise NotFound
+        return Response({"policies": user.policies})
+
+    @operation("users/{name}", delete=True)
+    def delete_user(self, ctx: Context, name: str) -> Response:
+        """Delete the policies of a user, who can still log in as an unregistered user."""
+        ctx.storage.delete(user_path(name))
+        return Response()
+
+    @operation("users", list=Page)
+    def list_users(self, ctx: Context, body: Page) -> Response | Later:
+        """List the users with policies of their own."""
+        return list_names(ctx.storage, "user", body)
+
+
+async def _authenticate(ctx: MountContext, config: Config, name: str, password: str) -> None:
+    try:
+        with health_of(ctx, Radius.type).watching(_PROVIDER):
+            is_accepted = await ctx.resource("server", config, RadiusClient).accepts(name, password)
+    except Unavailable:
+        raise InvalidRequest(
+            "the authentication server gave no valid response; the server's log has the reason"
+        ) from None
+    if not is_accepted:
+        raise InvalidCredentials("access denied by the authentication server")
+
+
+def _check_credential(field: str, text: str, bytes_max: int) -> None:
+    if not text:
+        raise InvalidRequest(f"{field} cannot be empty")
+    if len(text.encode()) > bytes_max or "\0" in text:
+        raise InvalidRequest(f"a {field} has at most {bytes_max} bytes, and no null character")
+
+
+def changed(before: Config, sent: WriteConfig) -> Config:
+    """Return the configuration after a write, or raise `InvalidRequest`."""
+    config = overwritten(before, sent)
+    host = config.host.strip().strip("[]").lower()
+    for field, text in (("host", host), ("secret", config.secret)):
+        if not text:
+            raise InvalidRequest(f"config parameter `{field}` cannot be empty")
+    if not _HOST.fullmatch(host):
+        raise InvalidRequest("'host' must be a name or an address, without a port")
+    if not 0 < config.port < 1 << 16:
+        raise InvalidRequest("'port' must be between 1 and 65535")
+    if not 0 <= config.nas_port < 1 << 32:
+        raise InvalidRequest("'nas_port' must be between 0 and 4294967295")
+    if max(len(config.nas_identifier.encode()), len(config.secret.encode())) > ATTRIBUTE_BYTES_MAX:
+        raise InvalidRequest(f"'nas_identifier' and 'secret' have at most {ATTRIBUTE_BYTES_MAX} bytes")
+    policy_names(config.unregistered_user_policies)  # They are checked, but stored as written.
+    return structs.replace(config, host=host, parameters=token_fields.merged(before.parameters, sent))
+
+
+def _configured(ctx: Context) -> Config:
+    config = ctx.storage.recall("config", Config)
+    if config is None:
+        raise InvalidRequest("radius backend not configured")
+    return config
+
+
+def _policies(storage: Storage, config: Config, name: str) -> list[str]:
+    user = _user(storage, name)
+    return policy_names(config.unregistered_user_policies) if user is None else user.policies
+
+
+def _user(storage: Storage, name: str) -> User | None:
+    return storage.get(user_path(name), User) if name and "/" not in name else None
+
+
+def user_path(name: str) -> str:
+    """Return the storage path of a user."""
+    return f"user/{name.lower()}"

@@ -1,0 +1,228 @@
+"""The userpass auth method: log in with a name and a password.
+
+Passwords are stored as bcrypt hashes, and compared in a thread. A wrong password and an unknown name get the same response
+after the same time. Names are lower case. Source: Vault's API page "Userpass auth method"; messages recorded from a real
+server.
+"""
+
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+from typing_extensions import override
+
+from conclave.sdk import (
+    HIDDEN,
+    Context,
+    Engine,
+    InvalidCredentials,
+    InvalidRequest,
+    IssuedToken,
+    Later,
+    Login,
+    NotFound,
+    Page,
+    Response,
+    Step,
+    Storage,
+    TokenParameters,
+    common,
+    confidential,
+    hints,
+    keeps_omitted,
+    list_names,
+    operation,
+)
+from conclave.sdk.auth import token_fields
+from conclave.sdk.auth.checks import check_origin, check_same_policies
+from conclave.sdk.auth.token_fields import TokenFields
+from conclave.sdk.crypto import PASSWORD_BYTES_MAX, check_password_hash, hash_password, password_fits
+
+_NOBODYS_HASH: Final = "$2b$10$wZ1IWsW38Yja5hGYOx8gqeHwa15y6icPZlMGiXwFKICAjLBPSbjoi"
+"""The hash for unknown users, so that their logins take as long as others."""
+_REJECTED: Final = "invalid username or password"
+_NO_PASSWORD: Final = "must provide either password or password_hash"  # noqa: S105  (a message)
+
+
+class User(Struct, array_like=True, frozen=True):
+    """A stored user. New fields go last, with defaults."""
+
+    password_hash: str
+    parameters: TokenParameters = TokenParameters()
+    shows_policies: bool = False  # see `parameters.older_names`; read by nodes of earlier versions
+
+
+@common("password", "token_policies", "token_ttl", "token_max_ttl")
+@keeps_omitted
+class WriteUser(TokenFields):
+    """The fields of a user; missing ones stay unchanged."""
+
+    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+    password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password."), confidential()] = ""
+
+
+@common("password")
+class Password(Struct):
+    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+    password_hash: Annotated[str, Meta(description="A bcrypt hash instead of the password."), confidential()] = ""
+
+
+class Policies(Struct):
+    token_policies: Annotated[list[str] | None, Meta(description="The policies.")] = None
+    policies: Annotated[list[str] | None, Meta(description="The older name of token_policies."), HIDDEN] = None
+
+
+class Credentials(Struct):
+    password: Annotated[str, Meta(description="The password."), confidential()] = ""
+
+
+class Userpass(Engine):
+    """Users with passwords."""
+
+    type = "userpass"
+    importer = "conclave.methods.userpass.importing:UserpassImporter"
+    unlisted = ("users/{username}/policies",)
+
+    @override
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        area, _, name = path.partition("/")
+        return ctx.storage.exists(user_path(name)) if area == "users" and name and "/" not in name else None
+
+    @override
+    def login_alias(self, ctx: Context, path: str) -> str:
+        del ctx
+        return path.removeprefix("login/").lower() if path.startswith("login/") else ""
+
+    @override
+    def knows_login(self, ctx: Context, alias: str) -> bool:
+        return ctx.storage.exists(user_path(alias))
+
+    def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters | None:
+        """Return the user's current settings for tokens, if the user still exists and has the same policies."""
+        user = ctx.storage.get(user_path(token.path.removeprefix("login/")), User)
+        if user is None:
+            return None
+        check_same_policies(token, user.parameters)
+        return user.parameters
+
+    @operation("login/{username}", update=Credentials, authenticated=False)
+    async def login(self, ctx: Context, username: str, body: Credentials) -> Response:
+        """Log in."""
+        if not body.password:
+            raise InvalidRequest("missing password")
+        name = username.lower()
+        stored = ctx.storage.get(user_path(name), User)
+        user = await ctx.in_thread(lambda: _verified(stored, body.password))
+        check_origin(ctx, user.parameters)
+
+        def confirm(storage: Storage) -> None:
+            if storage.get(user_path(name), User) != user:  # deleted or changed during the comparison
+                raise InvalidCredentials(_REJECTED)
+
+        login = Login(name, name, user.parameters, {"username": name}, confirm=confirm)
+        return Response(login=login)
+
+    @operation("users", list=Page)
+    @operation("users/", list=Page)
+    def list_users(self, ctx: Context, body: Page) -> Response | Later:
+        """List the users."""
+        return list_names(ctx.storage, "user", body)
+
+    @operation("users/{username}", read=True)
+    def read_user(self, ctx: Context, username: str) -> Response:
+        """Show a user, without the password."""
+        user = ctx.storage.get(user_path(username), User)
+        if user is None:
+            raise NotFound
+        return Response(token_fields.describe(_parameters(user)))
+
+    @operation("users/{username}", update=WriteUser)
+    async def write_user(self, ctx: Context, username: str, body: WriteUser) -> Step:
+        """Create or change a user."""
+        hashed = await _hashed(ctx, body.password, body.password_hash)
+
+        def write(step: Context) -> Response:
+            before = step.storage.get(user_path(username), User)
+            if before is None and not hashed:
+                raise InvalidRequest(_NO_PASSWORD)
+            user = before or User("")
+            if hashed:
+                user = msgspec.structs.replace(user, password_hash=hashed)
+            step.storage.put(user_path(username), _changed(user, body))
+            return Response()
+
+        return write
+
+    @operation("users/{username}", delete=True)
+    def delete_user(self, ctx: Context, username: str) -> Response:
+        """Remove a user; existing tokens live until they expire, and cannot be renewed."""
+        ctx.storage.delete(user_path(username))
+        return Response()
+
+    @operation("users/{username}/password", update=Password)
+    @hints(title="Change the password")
+    async def set_password(self, ctx: Context, username: str, body: Password) -> Step:
+        """Change a user's password."""
+        hashed = await _hashed(ctx, body.password, body.password_hash)
+        if not hashed:
+            raise InvalidRequest(_NO_PASSWORD)
+
+        def write(step: Context) -> Response:
+            step.storage.put(user_path(username), msgspec.structs.replace(_known(step, username), password_hash=hashed))
+            return Response()
+
+        return write
+
+    @operation("users/{username}/policies", update=Policies)
+    def set_policies(self, ctx: Context, username: str, body: Policies) -> Response:
+        """Change a user's policies."""
+        user = _known(ctx, username)
+        sent = TokenFields(token_policies=body.token_policies, policies=body.policies)
+        ctx.storage.put(user_path(username), _changed(user, sent))
+        return Response()
+
+
+def _verified(user: User | None, password: str) -> User:
+    """Return the user if this is the password. It raises within the thread, whose queue counts failed logins."""
+    fits = password_fits(password, _NOBODYS_HASH if user is None else user.password_hash)
+    if user is None or not fits:
+        raise InvalidCredentials(_REJECTED)
+    return user
+
+
+def user_path(username: str) -> str:
+    """Return the storage path of a user."""
+    return f"user/{username.lower()}"
+
+
+def _parameters(user: User) -> TokenParameters:
+    """Return the settings of a user's tokens; nodes of earlier versions stored one older field name beside them."""
+    older_names = {*user.parameters.older_names, *(["policies"] if user.shows_policies else [])}
+    return msgspec.structs.replace(user.parameters, older_names=sorted(older_names))
+
+
+def _changed(user: User, sent: TokenFields) -> User:
+    parameters = token_fields.merged(_parameters(user), sent)
+    return msgspec.structs.replace(user, parameters=parameters, shows_policies="policies" in parameters.older_names)
+
+
+def _known(ctx: Context, username: str) -> User:
+    user = ctx.storage.get(user_path(username), User)
+    if user is None:
+        raise InvalidRequest("username does not exist")
+    return user
+
+
+async def _hashed(ctx: Context, password: str, given_hash: str) -> str:
+    """Return the hash to store; empty if neither a password nor a hash was given."""
+    if password and given_hash:
+        raise InvalidRequest("'password' and 'password_hash' cannot both be given")
+    if given_hash:
+        try:
+            check_password_hash(given_hash)
+        except ValueError as error:
+            raise InvalidRequest(str(error)) from None
+        return given_hash
+    if len(password.encode()) > PASSWORD_BYTES_MAX:
+        raise InvalidRequest(f"a password has at most {PASSWORD_BYTES_MAX} bytes")
+    return await ctx.in_thread(lambda: hash_password(password)) if password else ""

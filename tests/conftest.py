@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+pytest_plugins = ["tests.support.selection"]
+
 # The same examples in every run, however busy the machine is, and no files left behind.
 settings.register_profile("conclave", deadline=None, derandomize=True, database=None)
 settings.load_profile("conclave")

@@ -1,1 +1,1 @@
-"""Events, webhooks, reports, the audit chain and traces on real nodes; `make test-events` runs the `check_*.py` files."""
+"""Events, webhooks, reports, the audit chain and traces on real nodes: the suite `events`."""

@@ -1,4 +1,4 @@
-"""Users and AppRoles. The methods that need another server are in `check_logins.py`."""
+"""Users and AppRoles. The methods that need another server are in `test_external_logins.py`."""
 
 import json
 

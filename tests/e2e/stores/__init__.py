@@ -1,1 +1,1 @@
-"""Nodes on real PostgreSQL and etcd servers; `make test-stores` runs the `check_*.py` files."""
+"""Nodes on real PostgreSQL and etcd servers: the suite `stores`."""

@@ -1,4 +1,4 @@
-"""The KMS plugin with a development server. `tests/e2e/kubernetes/check_kms.py` adds kube-apiserver and three nodes."""
+"""The KMS plugin with a development server. `tests/e2e/kubernetes/test_kms.py` adds kube-apiserver and three nodes."""
 
 import json
 import secrets

@@ -1,4 +1,4 @@
-"""The etcd driver against one real member. tests/e2e/stores/check_etcd*.py have the failures, and whole nodes."""
+"""The etcd driver against one real member. tests/e2e/stores/test_etcd*.py have the failures, and whole nodes."""
 
 import asyncio
 import json

@@ -1,0 +1,213 @@
+"""The dashboard and the alert rules, in a real Prometheus that scrapes three nodes."""
+
+import contextlib
+import http.client
+import json
+import subprocess
+from urllib.parse import urlencode
+
+import pytest
+import yaml
+
+from conclave.telemetry.monitoring import ALERTS, DASHBOARD
+from tests.e2e.processes.nodes import Cluster, free_ports, wait_until
+from tests.support.servers import free_port
+
+pytestmark = pytest.mark.suite("events")
+RULES = {rule["alert"]: rule["expr"] for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]}
+BOARD = json.loads(DASHBOARD.read_text())
+QUERIES = {
+    f"{panel['title']} {target['refId']}": target["expr"]
+    .replace("$job", "secrets")
+    .replace("$namespace", ".*")
+    .replace("$__rate_interval", "5m")
+    for panel in BOARD["panels"]
+    for target in panel.get("targets", ())
+}
+PLACEHOLDER = " or on () 0 * "
+"""After this, a query has its value for a cluster that does not use a capability."""
+OPEN_METRICS = "tls_disable     = true\n  telemetry { unauthenticated_metrics_access = true }"
+
+
+class Prometheus:
+    def __init__(self):
+        (self.port,) = free_ports(1)
+
+    def get(self, path, **fields):
+        """Return the data of a response; None while the server starts."""
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)) as connection:
+            try:
+                connection.request("GET", f"/api/v1/{path}?{urlencode(fields)}")
+                response = connection.getresponse()
+            except ConnectionError:
+                return None
+            body = response.read()
+        assert response.status in (200, 503), body
+        return json.loads(body)["data"] if response.status == 200 else None
+
+    def values(self, query):
+        found = self.get("query", query=query)
+        return [] if found is None else [each["value"][1] for each in found["result"] if each["value"][1] != "NaN"]
+
+    def raised(self):
+        """Return the alerts that are pending or firing."""
+        return {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"]}
+
+
+def until(condition, what):
+    return wait_until(condition, what, seconds_max=60, poll_seconds=0.2)
+
+
+def write(cluster, path, **body):
+    status, response = cluster.leader().request("PUT", path, body, cluster.token)
+    assert status in (200, 204), response
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("monitoring"))
+    for node in cluster.nodes:
+        text = node.config.read_text().replace("tls_disable     = true", OPEN_METRICS)
+        node.config.write_text(text + 'webhooks { allowed_addresses = ["127.0.0.1"] }\n')
+    try:
+        cluster.start()
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@pytest.fixture(scope="module")
+def prometheus(cluster):
+    job = {
+        "job_name": "secrets",
+        "metrics_path": "/v1/sys/metrics",
+        "params": {"format": ["prometheus"]},
+        "static_configs": [{"targets": [f"127.0.0.1:{node.api_port}" for node in cluster.nodes]}],
+    }
+    intervals = {"scrape_interval": "500ms", "evaluation_interval": "500ms"}
+    config, server = cluster.directory / "prometheus.yaml", Prometheus()
+    config.write_text(yaml.safe_dump({"global": intervals, "rule_files": [str(ALERTS)], "scrape_configs": [job]}))
+    flags = [f"--config.file={config}", f"--storage.tsdb.path={cluster.directory}/tsdb", "--log.level=error"]
+    with subprocess.Popen(["prometheus", *flags, f"--web.listen-address=127.0.0.1:{server.port}"]) as process:
+        try:
+            until(lambda: server.values("sum(count_over_time(up[1m]) > bool 2)") == ["3"], "all nodes are scraped")
+            yield server
+        finally:
+            process.kill()
+
+
+def unanswered(cluster, prometheus, queries):
+    """Make some traffic, and return the queries without a result."""
+    for node in cluster.nodes:
+        assert cluster.write(node, "app", a="b")[0] == 200
+        cluster.read(node, "app")
+    write(cluster, "auth/token/create", ttl="1h")
+    return [name for name, query in queries.items() if not prometheus.values(query)]
+
+
+def assert_answered(cluster, prometheus, queries):
+    with contextlib.suppress(AssertionError):
+        until(lambda: not unanswered(cluster, prometheus, queries), "each query has a result")
+    assert unanswered(cluster, prometheus, queries) == []
+
+
+def test_each_query_of_the_dashboard_has_a_result(cluster, prometheus):
+    assert_answered(cluster, prometheus, QUERIES)
+    assert prometheus.get("label/job/values", **{"match[]": "vault_core_active"}) == ["secrets"]
+
+
+def test_a_healthy_cluster_raises_no_alert(prometheus):
+    assert {name: values for name, query in RULES.items() if (values := prometheus.values(query))} == {}
+    until(lambda: not prometheus.raised(), "the alerts from before the first scrape have ended")
+    assert {rule["health"] for rule in prometheus.get("rules")["groups"][0]["rules"]} == {"ok"}
+
+
+def test_optional_panels_and_alerts_have_series_once_they_are_turned_on(cluster, prometheus):
+    write(cluster, "sys/reports/config", metrics_interval="1s")
+    write(cluster, "sys/events/webhooks/dead", url=f"http://127.0.0.1:{free_port()}/")
+    queries = {name: query.partition(PLACEHOLDER)[0] for name, query in QUERIES.items() if PLACEHOLDER in query}
+    queries |= {name: RULES[name].rpartition(" > ")[0] for name in ("ConclaveWebhookBehind", "ConclaveSecretsOverdue")}
+
+    assert_answered(cluster, prometheus, queries)
+
+
+def test_real_faults_raise_their_alerts(cluster, prometheus):
+    leader, (first, second) = cluster.leader(), cluster.standbys()
+
+    first.end()
+    until(lambda: prometheus.raised() == {"ConclaveMemberDown", "ConclaveMemberUnhealthy"}, "a lost node is noticed")
+    second.end()
+    leader.end()
+    leader.start()
+    until(
+        lambda: (
+            prometheus.raised()
+            == {"ConclaveMemberDown", "ConclaveSealed", "ConclaveNoActiveNode", "ConclaveNodeUnhealthy"}
+        ),
+        "all is down",
+    )
+
+
+HEALTHY = {
+    "up": "1x99",
+    "vault_core_active": "1x99",
+    "vault_core_unsealed": "1x99",
+    'vault_autopilot_node_healthy{node_id="b"}': "1x99",
+    'vault_core_healthy{instance="b"}': "1x99",
+    'vault_core_healthy{instance="c"}': "0x99",
+    "vault_autosnapshots_age_seconds": "0+60x60 0+60x38",
+    "vault_autosnapshots_interval_seconds": "3600x99",
+    "vault_store_available": "1x99",
+    "vault_raft_state_leader": "1x40 2x58",
+    "vault_raft_commitTime_count": "0+10x99",
+    "vault_raft_commitTime_sum": "0+50x99",
+    "vault_runtime_worker_restarts": "0x40 1x58",
+    "vault_audit_log_request_failure": "3x99",
+    "vault_audit_log_response_failure": "0x99",
+    "vault_audit_checkpoint_failure": "0x40 4x58",
+    "vault_expire_num_irrevocable_leases": "0x40 1x10 0x47",
+    'vault_auth_provider_healthy{mount_point="auth/ldap/"}': "0x99",
+    'vault_auth_provider_consecutive_failures{mount_point="auth/ldap/"}': "1x99",
+    'vault_webhook_lag_seconds{webhook="deploy"}': "20x99",
+    "vault_webhook_gaps": "0x99",
+    'vault_reports_findings{kind="root-token"}': "1x99",
+    'vault_reports_findings{kind="overdue-secret"}': "0x99",
+}
+"""A value for each minute. Single mishaps, such as one election, raise no alert."""
+FAULTS = {
+    "ConclaveNoActiveNode": ("vault_core_active", "0x99"),
+    "ConclaveSealed": ("vault_core_unsealed", "0x99"),
+    "ConclaveMemberDown": ("up", "0x99"),
+    "ConclaveMemberUnhealthy": ('vault_autopilot_node_healthy{node_id="b"}', "0x99"),
+    "ConclaveNodeUnhealthy": ('vault_core_condition{instance="c",condition="clock"}', "1x99"),
+    "ConclaveNodeWarning": ('vault_core_condition{instance="b",condition="snapshots"}', "1x99"),
+    "ConclaveSnapshotOverdue": ("vault_autosnapshots_age_seconds", "7200+60x99"),
+    "ConclaveStoreUnavailable": ("vault_store_available", "0x99"),
+    "ConclaveFrequentElections": ("vault_raft_state_leader", "0+1x99"),
+    "ConclaveSlowCommits": ("vault_raft_commitTime_sum", "0+3000x99"),
+    "ConclaveWorkerRestarts": ("vault_runtime_worker_restarts", "0+1x99"),
+    "ConclaveAuditFailure": ("vault_audit_log_response_failure", "0+1x99"),
+    "ConclaveAuditCheckpointsFail": ("vault_audit_checkpoint_failure", "0+60x99"),
+    "ConclaveIrrevocableLeases": ("vault_expire_num_irrevocable_leases", "1x99"),
+    "ConclaveProviderUnhealthy": ('vault_auth_provider_consecutive_failures{mount_point="auth/ldap/"}', "3x99"),
+    "ConclaveWebhookBehind": ('vault_webhook_lag_seconds{webhook="deploy"}', "0+60x99"),
+    "ConclaveWebhookMissedEvents": ("vault_webhook_gaps", "0x60 1x38"),
+    "ConclaveSecretsOverdue": ('vault_reports_findings{kind="overdue-secret"}', "2x99"),
+}
+
+
+@pytest.mark.parametrize("alert", [None, *RULES])
+def test_a_fault_fires_its_alert_and_no_other(tmp_path, alert):
+    series = HEALTHY | dict([FAULTS[alert]] if alert else [])
+    fired = {
+        "expr": 'group by (alertname) (count_over_time(ALERTS{alertstate="firing"}[2h]))',
+        "eval_time": "90m",
+        "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else [],
+    }
+    given = [{"series": name, "values": values} for name, values in series.items()]
+    file, case = tmp_path / "test.yaml", {"interval": "1m", "input_series": given, "promql_expr_test": [fired]}
+    file.write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "tests": [case]}))
+
+    done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
+
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -1,0 +1,200 @@
+"""Nodes on etcd, in the situations of docs/guides/operate/etcd.md."""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import subprocess
+import time
+
+import pytest
+
+from tests.e2e.processes.nodes import Cluster, Node, conclave, wait_until
+from tests.e2e.upgrade.released import HERE, program_of, unpacked
+from tests.e2e.upgrade.test_upgrade import let_lead
+from tests.support.stores.etcd import etcd_cluster
+
+pytestmark = pytest.mark.suite("stores")
+LOGIN = {"username": "vault", "password": "hunter2"}
+
+
+def configure(node, block):
+    node.config.write_text(block + node.config.read_text().partition("}\n")[2])
+
+
+@contextlib.contextmanager
+def nodes_on(block, directory, **variables):
+    cluster = Cluster(directory)
+    try:
+        for node in cluster.nodes:
+            configure(node, block)
+            node.more_environment = {"TMPDIR": str(directory), **variables}
+            node.start()
+        cluster.initialize()
+        unseal_all(cluster)
+        mount = {"type": "kv", "options": {"version": "2"}}
+        wait_until(
+            lambda: cluster.leader().request("POST", "sys/mounts/secret", mount, cluster.token)[0] == 204, "mount"
+        )
+        yield cluster
+    finally:
+        cluster.stop()
+    for node in cluster.nodes:
+        assert "Traceback" not in node.log.read_text()
+        assert "hunter2" not in node.log.read_text()
+
+
+def unseal_all(cluster):
+    for node in cluster.nodes:
+        wait_until(lambda node=node: node.request("GET", "sys/init")[1].get("initialized"), "it has loaded the state")
+        cluster.unseal(node)
+
+
+def write_through_all(cluster, value):
+    for node in cluster.nodes:
+        wait_until(lambda node=node: cluster.write(node, "key", value=value)[0] == 200, f"{node.name} writes")
+
+
+def wait_for_fault(cluster, text):
+    """Wait until every node reports a fault, and return the last report."""
+
+    def report(node):
+        status, body = node.request("GET", "sys/health?standbyok=true")
+        return status == 503 and text in json.dumps(body) and json.dumps(body)
+
+    return [wait_until(lambda node=node: report(node), f"{node.name} reports {text}") for node in cluster.nodes][-1]
+
+
+def guard(etcd):
+    etcd.add_user("vault", "hunter2", "/vault/")
+    etcd.enable_auth()
+
+
+@pytest.mark.parametrize(
+    ("keys", "problem"),
+    [(LOGIN | {"password": "hunter22"}, "username or the password"), (LOGIN | {"path": "/other"}, "readwrite")],
+)
+def test_a_wrong_setting_ends_a_starting_node_with_one_line(tmp_path, keys, problem):
+    node = Node(tmp_path, "a")
+    with etcd_cluster() as etcd:
+        guard(etcd)
+        configure(node, etcd.block(**keys))
+
+        done = subprocess.run(
+            conclave("server", f"-config={node.config}"), capture_output=True, text=True, timeout=60, check=False
+        )
+
+    assert done.returncode == 1
+    assert problem in done.stderr.splitlines()[-1]
+    assert "Traceback" not in done.stderr
+    assert "hunter2" not in done.stdout + done.stderr
+
+
+def test_nodes_serve_while_one_member_is_killed_or_frozen(tmp_path):
+    with etcd_cluster(3) as etcd, nodes_on(etcd.block(request_timeout="2s"), tmp_path) as cluster:
+        etcd.members[0].stop()
+        write_through_all(cluster, "killed")
+        etcd.members[0].resume()
+        etcd.members[1].freeze()
+        write_through_all(cluster, "frozen")
+
+        assert cluster.read(cluster.leader(), "key") == {"value": "frozen"}
+        assert [node.end(signal.SIGTERM) for node in cluster.nodes] == [0, 0, 0]
+
+
+def test_nodes_report_the_quota_and_resume_after_the_documented_steps(tmp_path):
+    with etcd_cluster(1, f"--quota-backend-bytes={8 << 20}") as etcd, nodes_on(etcd.block(), tmp_path) as cluster:
+        write_through_all(cluster, "before")
+        while etcd.members[0].ask("put", "of-another-program", os.urandom(60_000).hex()):
+            pass
+
+        wait_for_fault(cluster, "NOSPACE")
+        assert cluster.write(cluster.nodes[0], "rejected", value="")[0] == 503
+        etcd.ask("compact", "--physical", str(etcd.members[0].status()["header"]["revision"]))
+        etcd.ask("defrag", "--cluster")
+        etcd.ask("alarm", "disarm")
+
+        for node in cluster.nodes:
+            cluster.wait_serving(node)
+        assert cluster.read(cluster.leader(), "key") == {"value": "before"}
+        write_through_all(cluster, "after")
+
+
+def wait_until_reads_leave_the_head_alone(cluster, etcd):
+    def is_unchanged():  # Background work writes now and then, and a slow leader is challenged.
+        before, statuses = etcd.ask("get", "/vault//conclave/head", "--hex"), set()
+        for node in cluster.nodes * 5:
+            statuses.add(node.request("GET", "secret/data/key", token=cluster.token)[0])
+            time.sleep(0.2)
+        return statuses == {200} and before and etcd.ask("get", "/vault//conclave/head", "--hex") == before
+
+    wait_until(is_unchanged, "reads add no revision")
+
+
+def test_reads_add_no_revision_after_an_upgrade_node_by_node(tmp_path):
+    unpacked(HERE / "format-7.tar.xz", tmp_path)
+    with etcd_cluster() as etcd, nodes_on(etcd.block(), tmp_path, **program_of(tmp_path)) as cluster:
+        for node in cluster.nodes:
+            assert node.end(signal.SIGTERM) == 0
+            node.more_environment = {"TMPDIR": str(tmp_path)}
+            node.start()
+            unseal_all(cluster)
+            for leader in (node, cluster.nodes[-1]):  # The last one is old, and claims the head of a new one.
+                let_lead(cluster, leader)
+                write_through_all(cluster, node.name)
+
+        wait_until_reads_leave_the_head_alone(cluster, etcd)
+
+
+def test_health_and_diagnose_warn_of_a_denied_compaction_until_etcd_compacts_by_itself(tmp_path):
+    def warnings(cluster):
+        return {"store_compaction" in str(node.request("GET", "sys/health")[1]) for node in cluster.nodes}
+
+    def diagnosis(cluster):
+        command = conclave("operator", "diagnose", f"-config={cluster.nodes[0].config}")
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+
+    with etcd_cluster() as etcd:
+        etcd.add_user("vault", "hunter2", "/vault//conclave/")
+        etcd.enable_auth()
+        if etcd.members[0].ask("compact", "1", "--user=vault:hunter2") is not None:
+            pytest.skip("this etcd lets every user compact; set CONCLAVE_TEST_ETCD to a current one")
+        with nodes_on(etcd.block(**LOGIN), tmp_path) as cluster:
+            write_through_all(cluster, "value")
+            wait_until_reads_leave_the_head_alone(cluster, etcd)
+            wait_until(lambda: warnings(cluster) == {True}, "all nodes warn")
+            assert "denies compaction" in diagnosis(cluster)
+
+            etcd.stop()
+            etcd.members[0].flags.append("--auto-compaction-retention=1s")
+            etcd.resume()
+
+            wait_until(lambda: warnings(cluster) == {False}, "no node warns", 90)
+            assert "denies compaction" not in diagnosis(cluster)
+
+
+def test_a_restored_snapshot_stops_all_nodes_until_the_loss_is_accepted(tmp_path):
+    with etcd_cluster() as etcd:
+        guard(etcd)
+        with nodes_on(etcd.block(**LOGIN), tmp_path) as cluster:
+            write_through_all(cluster, "saved")
+            etcd.ask("snapshot", "save", tmp_path / "snapshot")
+            write_through_all(cluster, "lost")
+
+            etcd.stop()
+            etcd.members[0].restore(tmp_path / "snapshot")
+            etcd.resume()
+
+            report = wait_for_fault(cluster, "accept_data_loss")
+            assert cluster.nodes[0].request("GET", "secret/data/key", token=cluster.token)[0] == 503
+            assert cluster.write(cluster.nodes[1], "key", value="rejected")[0] == 503
+
+            cluster.stop()
+            for node in cluster.nodes:
+                configure(node, etcd.block(**LOGIN, accept_data_loss=re.search(r"loss = (\d+)", report)[1]))
+                node.start()
+            unseal_all(cluster)
+
+            assert cluster.read(cluster.leader(), "key") == {"value": "saved"}
+            write_through_all(cluster, "after")

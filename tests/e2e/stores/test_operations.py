@@ -1,0 +1,159 @@
+"""Seals, keys, namespaces, snapshots and the import, on each store. Nodes always start without local data."""
+
+import httpx
+import pytest
+
+from tests.e2e.importing.moves import Move
+from tests.e2e.processes.nodes import wait_until
+from tests.e2e.seals.drill import Drill
+from tests.e2e.seals.services import key_service
+from tests.e2e.stores.deployment import ONE_SHARE, StoreNode, deployed, with_storage
+from tests.support.state_damage import plant_record, records_of
+from tests.support.stores.etcd import etcd_cluster
+from tests.support.stores.postgresql import PostgresStore, storage_block
+
+pytestmark = pytest.mark.suite("stores")
+
+
+@pytest.fixture(scope="module", params=["postgresql", "etcd"])
+def new_block(request):
+    """Yield a function that returns the block of an empty store, for a name."""
+    if request.param == "etcd":
+        with etcd_cluster() as cluster:
+            yield lambda name: cluster.block(path=f"/{name}")
+    else:
+        server = PostgresStore()
+        yield lambda _name: storage_block(server.new_url())
+        server.remove()
+
+
+@pytest.fixture
+def block(new_block, tmp_path):
+    return new_block(tmp_path.name)
+
+
+def test_a_sealed_leader_hands_over_and_new_keys_open_new_nodes(tmp_path, block):
+    with deployed(tmp_path, block) as site:
+        site.set_up()
+        site.must(old := site.leader(), "PUT", "sys/seal")
+        site.must(site.leader(), "POST", "secret/a", {"v": 1})
+        site.unseal(old)
+
+        node, old_key = site.standby(), site.key
+        site.must(node, "POST", "sys/rotate")
+        site.must(node, "POST", "sys/rotate/root")
+        nonce = site.must(node, "POST", "sys/rotate/root/init", ONE_SHARE)["data"]["nonce"]
+        made = site.must(node, "POST", "sys/rotate/root/update", {"key": site.key, "nonce": nonce})
+        site.key = made["data"]["keys_base64"][0]
+
+        assert [site.read(each, "secret/a") for each in site.nodes] == [{"v": 1}] * 3
+        site.restart()
+        assert node.request("PUT", "sys/unseal", {"key": old_key})[0] == 400
+        site.unseal(*site.nodes)
+        assert [site.read(each, "secret/a") for each in site.nodes] == [{"v": 1}] * 3
+
+
+def test_an_automatic_seal_migrates_to_shares_and_back_while_nodes_are_killed(tmp_path, block):
+    with key_service("static", tmp_path) as service:
+        drill = Drill(tmp_path, service, 0, "")
+        drill.nodes = tuple(StoreNode(tmp_path, name, block) for name in "abc")
+        try:
+            drill.begin()
+            for number in (1, 2, 5):
+                drill.play_round(number)
+        finally:
+            for node in drill.nodes:
+                node.end()
+
+    assert (drill.counts["migrations"], "Traceback" in drill.logs()) == (2, False)
+
+
+def test_a_namespace_with_a_seal_opens_on_every_node_and_only_with_its_shares(tmp_path, block):
+    with deployed(tmp_path, block, "ab") as site:
+        site.set_up()
+        first, second = site.nodes
+        seal = {"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}
+        (share,) = site.must(first, "POST", "sys/namespaces/safe", seal)["data"]["key_shares"]
+        site.must(second, "POST", "sys/namespaces/safe/unseal", {"key": share})
+        site.must(first, "POST", "safe/sys/mounts/kv", {"type": "kv"})
+        site.must(second, "POST", "safe/kv/a", {"v": 1})
+
+        (killed := site.leader()).end()
+        killed.start()
+        site.unseal(killed)
+        assert [site.read(node, "safe/kv/a") for node in site.nodes] == [{"v": 1}] * 2
+        site.restart()
+        site.unseal(*site.nodes)
+
+        assert site.read(first, "sys/namespaces/safe/seal-status")["sealed"]
+        site.must(first, "POST", "sys/namespaces/safe/unseal", {"key": share})
+        assert [site.read(node, "safe/kv/a") for node in site.nodes] == [{"v": 1}] * 2
+
+
+def test_saved_and_scheduled_snapshots_restore_on_all_nodes(tmp_path, block):
+    schedule = f'snapshots {{\n path = "{tmp_path}/saved"\n interval = "1s"\n retain = 100\n}}\n'
+    with deployed(tmp_path, block, "ab") as site, httpx.Client(trust_env=False, timeout=60) as client:
+        site.nodes[0].configure(schedule + "workers = 2\n")
+        site.set_up()
+        client.headers["X-Vault-Token"] = site.token
+        site.must(site.leader(), "POST", "secret/a", {"v": 1})
+        url = f"{site.standby().address}/v1/sys/storage/raft/snapshot"
+        saved = client.get(url).raise_for_status().content
+        count = len(list(tmp_path.glob("saved/[!.]*")))
+        wait_until(lambda: len(list(tmp_path.glob("saved/[!.]*"))) >= count + 2, "the schedule saves")
+        scheduled = max(tmp_path.glob("saved/[!.]*")).read_bytes()
+
+        for content in (saved, scheduled):
+            site.must(site.leader(), "POST", "secret/a", {"v": 2})
+            assert client.post(url, content=content[:-100]).status_code == 400
+            assert site.read(site.leader(), "secret/a") == {"v": 2}
+            assert client.post(url, content=content).status_code == 204
+            assert [site.read(node, "secret/a") for node in site.nodes] == [{"v": 1}] * 2
+
+        site.restart()
+        site.unseal(*site.nodes)
+        assert [site.read(node, "secret/a") for node in site.nodes] == [{"v": 1}] * 2
+
+
+def test_the_data_of_openbao_is_imported(tmp_path, block):
+    move = Move(tmp_path, "bao")
+    node = move.target.node
+    node.config.write_text(with_storage(node.config.read_text(), block))
+    node.more_environment = {"TMPDIR": str(tmp_path)}
+    try:
+        move.source.start()
+        move.target.start()
+        move.source.write("sys/mounts/kv", type="kv")
+        move.source.write("kv/a", v="old")
+
+        move.run()
+
+        move.target.stop()
+        move.target.start()
+        assert move.target.read("kv/a") == {"v": "old"}
+    finally:
+        for server in (move.source, move.target):
+            server.stop()
+            server.http.close()
+
+
+@pytest.mark.parametrize("names", ["a", "abc"])
+def test_a_leader_with_a_damaged_cache_repairs_itself_and_stays_unsealed(tmp_path, block, names):
+    with deployed(tmp_path, block, names, "\nworkers = 2\n") as site:
+        site.set_up()
+        node, secret = site.leader(), {"v": "x" * 20_000}
+        site.must(node, "POST", "sys/rotate/root")
+        site.must(node, "POST", "secret/a", secret)
+        (state,) = (cache / "state" for cache in node.caches() if str(cache) in node.log.read_text())
+        (key,) = wait_until(lambda: [key for key, value in records_of(state).items() if len(value) > 20_000], "a flush")
+
+        plant_record(state, key, records_of(state)[key][:-1])
+
+        def is_repaired():
+            site.must(node, "POST", "secret/b", {"v": 1})  # The node sees the file again after a flush.
+            return site.read(node, "secret/a") == secret and "repaired the state" in node.log.read_text()
+
+        wait_until(is_repaired, "the repair", poll_seconds=0.2)
+        wait_until(lambda: node.health() in (200, 429), "the node serves")
+        assert [site.read(node, "secret/a") for _ in range(8)] == [secret] * 8
+        assert state.with_name("state.damaged").exists()

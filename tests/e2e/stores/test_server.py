@@ -1,0 +1,220 @@
+"""What a server does around its store: founding, outages, its cache, and what it tells operators."""
+
+import signal
+import stat
+
+import httpx
+import pytest
+
+from tests.e2e.processes.faults import SmallDisk
+from tests.e2e.processes.nodes import wait_until
+from tests.e2e.stores.deployment import ONE_SHARE, STATIC_SEAL, deployed
+from tests.support.stores.postgresql import LOGIN, PostgresStore, storage_block
+from tests.support.ui import Person, links_of, text_of
+
+pytestmark = pytest.mark.suite("stores")
+BLOCKS = """
+initialize "setup" {
+  request "mount" {
+    operation = "update"
+    path      = "sys/mounts/secret"
+    data      = { type = "kv" }
+  }
+  request "token" {
+    operation = "update"
+    path      = "auth/token/create-orphan"
+    data      = { id = "admin-token" }
+  }
+}
+"""
+RAN = "ran the initialize blocks"
+
+
+@pytest.fixture(scope="module")
+def store():
+    server = PostgresStore()
+    yield server
+    server.remove()
+
+
+@pytest.fixture
+def block(store):
+    return storage_block(store.new_url())
+
+
+@pytest.fixture
+def outage(store):
+    """Yield a function that crashes the store, and one that starts it; it runs again after the test."""
+    yield store.crash, store.resume
+    if store.ask("SELECT 1") is None:
+        store.resume()
+
+
+def error_of(response):
+    status, content = response
+    return status, " ".join(content["errors"])
+
+
+def diagnosis(node):
+    return node.run("operator", "diagnose", "-skip=listener", "-format=json").stdout
+
+
+def test_racing_inits_found_one_cluster_that_every_node_knows_at_once(tmp_path, block):
+    with deployed(tmp_path, block) as site:
+        site.start()
+
+        responses = site.at_once(lambda node: node.request("PUT", "sys/init", ONE_SHARE))
+
+        won, *lost = sorted(responses, key=lambda response: response[0])
+        assert (won[0], lost) == (200, [(400, {"errors": ["Vault is already initialized"]})] * 2)
+        site.key = won[1]["keys_base64"][0]
+        site.unseal(*site.nodes)
+
+
+def test_nodes_with_initialize_blocks_wait_for_the_store_and_one_runs_them(tmp_path, block, outage):
+    crash, resume = outage
+    with deployed(tmp_path, block, "abcd", STATIC_SEAL + BLOCKS) as site:
+        crash()
+        site.start()
+        for node in site.nodes:
+            wait_until(lambda node=node: "wait for the store" in node.log.read_text(), "it waits")
+        assert site.nodes.pop().end(signal.SIGTERM) == 0
+
+        resume()
+
+        wait_until(lambda: site.logs().count("server started") == 3, "all have started")
+        site.token = "admin-token"
+        assert site.logs().count(RAN) == 1
+        assert all("secret/" in site.read(node, "sys/mounts") for node in site.nodes)
+
+
+def test_a_failed_initialize_block_says_what_is_left_in_the_store(tmp_path, block):
+    with deployed(tmp_path, block, "a", STATIC_SEAL + BLOCKS.replace('"kv"', '"none"')) as site:
+        done = site.nodes[0].run("server")
+
+        assert (done.returncode, site.nodes[0].caches()) == (1, [])
+        assert "empty the store to start over" in done.stderr
+
+
+def test_a_node_without_its_store_does_not_say_that_it_is_new(tmp_path, block, outage):
+    crash, resume = outage
+    with deployed(tmp_path, block, "a", "ui = true\n") as site:
+        (node,) = site.nodes
+        site.set_up()
+        crash()
+        site.restart()
+
+        status, health = node.request("GET", "sys/health?uninitcode=200&sealedcode=200")
+        assert (status, "initialized" in health, "store" in health["fault"]) == (503, False, True)
+        assert node.request("GET", "sys/health?haunhealthycode=204")[0] == 204
+        requests = [("GET", "sys/init"), ("GET", "sys/seal-status"), ("PUT", "sys/init", ONE_SHARE)]
+        for request in [*requests, ("PUT", "sys/unseal", {"key": site.key})]:
+            status, message = error_of(node.request(*request))
+            assert (status, "the store" in message) == (503, True), request
+        with Person(node.address) as person:
+            assert "read the store" in text_of(person.get(""))
+        assert "cannot read the store" in diagnosis(node)
+
+        resume()
+        site.unseal(node)
+        assert "holds a cluster" in diagnosis(node)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_requests_name_the_store_during_an_outage_and_nodes_resume(tmp_path, block, outage, workers):
+    crash, resume = outage
+    with deployed(tmp_path, block, "ab", f"workers = {workers}\nui = true\n") as site:
+        site.set_up()
+        site.must(site.standby(), "POST", "secret/a", {"v": 1})
+        assert site.logs().count(f"Workers: {workers}") == 2
+
+        crash()
+
+        for request in [("POST", "secret/b", {"v": 2}), ("GET", "secret/a", None), ("GET", "sys/host-info", None)]:
+            for response in site.at_once(lambda node, request=request: node.request(*request, site.token)):
+                status, message = error_of(response)
+                assert (status, "the store" in message) == (503, True), (request, message)
+        assert [node.health() for node in site.nodes] == [503, 503]
+        with Person(site.nodes[0].address) as person:
+            assert "the store" in text_of(person.get("sys/cluster"))
+        resume()
+        for number in range(20):  # Each request has a new connection, so every worker gets some.
+            site.must(site.nodes[number % 2], "POST", "secret/a", {"v": number})
+            assert site.read(site.nodes[1 - number % 2], "secret/a") == {"v": number}
+
+
+def test_a_second_node_without_ha_enabled_says_what_to_set(tmp_path, block):
+    with deployed(tmp_path, block.replace('"true"', '"false"'), "ab") as site:
+        site.set_up()
+
+        node = wait_until(lambda: next((each for each in site.nodes if each.health() == 503), None), "one objects")
+
+        assert "set ha_enabled = true" in node.request("GET", "sys/health")[1]["fault"]
+        assert "set ha_enabled = true" in error_of(node.request("GET", "secret/a", token=site.token))[1]
+        assert "set ha_enabled = true" in node.log.read_text()
+        assert node.request("GET", "sys/leader")[1]["ha_enabled"] is False
+
+
+def test_the_cache_is_private_and_outlasts_no_node(tmp_path, block):
+    with deployed(tmp_path, block, "a") as site:
+        (node,) = site.nodes
+        site.set_up()
+        (first,) = node.caches()
+        audit = {"type": "file", "options": {"file_path": f"{first}/audit.log"}}
+        assert stat.S_IMODE(first.stat().st_mode) == 0o700
+        assert "data directory" in error_of(node.request("PUT", "sys/audit/a", audit, site.token))[1]
+
+        site.restart()
+
+        (second,) = node.caches()
+        assert (second != first, node.end(signal.SIGTERM), node.caches()) == (True, 0, [])
+
+
+def test_a_full_cache_is_reported_and_loses_nothing(tmp_path, store):
+    disk = SmallDisk(tmp_path / "disk", 8 << 20)
+    try:
+        with deployed(tmp_path, storage_block(store.new_url(), f'cache_path = "{disk.directory}"'), "a") as site:
+            (node,) = site.nodes
+            site.set_up()
+            value = {"v": "x" * 200_000}
+            written = [n for n in range(60) if node.request("POST", f"secret/{n}", value, site.token)[0] == 204]
+            wait_until(lambda: "flush" in node.request("GET", "sys/health")[1].get("fault", ""), "it reports")
+
+            site.restart()
+            wait_until(lambda: node.request("GET", "sys/health")[1].get("fault"), "the new cache is too small, too")
+            node.end()
+            node.config.write_text(node.config.read_text().replace(str(disk.directory), str(tmp_path / "large")))
+            node.start()
+            site.unseal(node)
+
+            assert len(written) > 30
+            assert all(site.read(node, f"secret/{number}") == value for number in written)
+    finally:
+        disk.close()
+
+
+def test_operators_see_the_nodes_and_no_votes(tmp_path, block):
+    with deployed(tmp_path, block, more="ui = true\n") as site:
+        site.start()
+        with Person(site.nodes[0].address) as person:
+            assert not [link for link in links_of(person.get("")) if "raft/join" in link]
+        site.stop()
+        site.set_up()
+        node, old = site.standby(), site.leader()
+        wait_until(lambda: len(site.read(node, "sys/ha-status")["nodes"]) == 3, "all are listed")
+
+        for method, path in [("PUT", "join"), ("PUT", "remove-peer"), ("GET", "autopilot/state"), ("PUT", "demote")]:
+            status, message = error_of(node.request(method, f"sys/storage/raft/{path}", None, site.token))
+            assert (status, 'do not apply to storage "postgresql"' in message) == (400, True), path
+        shown = site.read(node, "sys/config/state/sanitized")
+        assert (shown["storage"]["type"], LOGIN[1] in str(shown) + site.logs()) == ("postgresql", False)
+        metrics = httpx.get(
+            f"{node.address}/v1/sys/metrics?format=prometheus", headers={"X-Vault-Token": site.token}, trust_env=False
+        ).text
+        assert ("vault_store_available 1" in metrics, "vault_store_read_count 0\n" in metrics) == (True, False)
+        with Person(node.address) as person:
+            person.sign_in(site.token)
+            wait_until(lambda: "2 may fail without an outage" in text_of(person.get("sys/cluster")), "all are healthy")
+            assert not {"Voter", "Remove"} & set(text_of(person.get("sys/cluster")).split())
+        site.must(node, "PUT", "sys/step-down")
+        wait_until(lambda: site.leader() is not old, "another node leads")

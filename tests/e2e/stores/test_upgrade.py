@@ -1,0 +1,127 @@
+"""A rolling upgrade from the last release on each store, under load, with a rollback of one node."""
+
+import contextlib
+import itertools
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from conclave.cluster.features import PROTOCOL
+from tests.e2e.processes.nodes import wait_until
+from tests.e2e.processes.stores.nodes import StoreCluster, stops_of
+from tests.e2e.stores.deployment import with_storage
+from tests.e2e.upgrade.alarms import no_alarm
+from tests.e2e.upgrade.released import packs, program_of, unpacked
+from tests.e2e.upgrade.test_upgrade import let_lead
+from tests.support.stores.etcd import etcd_cluster
+from tests.support.stores.postgresql import PostgresStore, storage_block
+
+pytestmark = pytest.mark.suite("stores")
+PAUSE_SECONDS = 0.3
+"""Between two writes; long enough for a renewal."""
+
+
+@pytest.fixture(params=["postgresql", "etcd"])
+def block(request, monkeypatch):
+    if request.param == "etcd":
+        with etcd_cluster() as store:
+            yield store.block()
+    else:
+        monkeypatch.setattr(PostgresStore, "FSYNC", "on")  # Otherwise, the nodes warn.
+        server = PostgresStore()
+        yield storage_block(server.new_url())
+        server.remove()
+
+
+@pytest.fixture
+def cluster(tmp_path, block):
+    unpacked(packs()[-1], tmp_path)
+    cluster = StoreCluster(tmp_path)
+    for node in cluster.nodes:
+        node.config.write_text(with_storage(node.config.read_text(), block))
+        node.more_environment = {"TMPDIR": str(tmp_path), **program_of(tmp_path)}
+    try:
+        cluster.start()
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@contextlib.contextmanager
+def load(cluster):
+    """Write through the nodes in turn. Each acknowledged write must be on every node that serves, and last."""
+    is_over, written = threading.Event(), set()
+
+    def work():
+        for number, node in enumerate(itertools.cycle(cluster.nodes)):
+            if is_over.wait(PAUSE_SECONDS):
+                return
+            status, response = cluster.write(node, str(number), v=number)
+            assert status in (0, 200, 503), response
+            if status == 200:
+                written.add(str(number))
+                reads = [each.request("GET", f"secret/data/{number}", token=cluster.token) for each in cluster.nodes]
+                assert {status for status, _ in reads} <= {0, 200, 503}, reads
+
+    with ThreadPoolExecutor(1) as threads:
+        working = threads.submit(work)
+        try:
+            yield
+        finally:
+            is_over.set()
+    working.result()
+    for node in cluster.nodes:
+        assert written <= set(cluster.insist(node, "LIST", "secret/metadata")["data"]["keys"])
+
+
+def restart(cluster, node, **variables):
+    assert node.end(signal.SIGTERM) == 0
+    node.more_environment = {"TMPDIR": str(cluster.directory), **variables}
+    node.start()
+    cluster.unseal(node)
+    cluster.wait_whole()
+
+
+def log_in(node, user, password):
+    def status():
+        found = node.request("POST", f"auth/userpass/login/{user}", {"password": password})[0]
+        return found not in (429, 503) and found
+
+    return wait_until(status, f"{node.name} serves a login")
+
+
+def is_locked(cluster, user):
+    return all(log_in(node, user, "right") == 403 for node in cluster.nodes)
+
+
+def lock_out(cluster, user):
+    cluster.insist(cluster.leader(), "POST", f"auth/userpass/users/{user}", {"password": "right"})
+    nodes = itertools.cycle(cluster.nodes)
+    wait_until(lambda: log_in(next(nodes), user, "wrong") == 403, f"{user} is locked")
+    assert is_locked(cluster, user)
+
+
+def test_the_last_release_is_upgraded_node_by_node(cluster, block):
+    first, second, last = cluster.nodes
+    cluster.insist(first, "POST", "sys/auth/userpass", {"type": "userpass"})
+
+    with no_alarm(cluster.nodes), load(cluster):
+        restart(cluster, first)
+        restart(cluster, second)
+        let_lead(cluster, second)
+        lock_out(cluster, "during")
+        restart(cluster, second, **program_of(cluster.directory))
+        let_lead(cluster, second)
+        restart(cluster, second)
+        assert cluster.stored()[0].version < PROTOCOL
+
+        restart(cluster, last)
+        wait_until(lambda: cluster.stored()[0].version == PROTOCOL, "the upgrade is final")
+        wait_until(lambda: cluster.stored()[0].is_renewable == ('"etcd"' in block), "the leader renews, only on etcd")
+        lock_out(cluster, "after")
+        restart(cluster, cluster.leader())
+        assert is_locked(cluster, "after")
+
+    assert [line for node in cluster.nodes for line in stops_of(node)] == []

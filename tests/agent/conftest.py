@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.agent.stand import BAO, Agents, Server, dev_server
-from tests.e2e.processes.nodes import conclave
+from tests.support.harness import conclave
 from tests.support.outside import OutsideServer, outside_server
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from conclave.agent.upstream import Document, TlsContextCache, Upstream
 from conclave.client.settings import Settings
-from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
+from tests.support.harness import conclave, environment, free_ports, wait_until
 
 BAO = str(Path(sys.executable).with_name("bao"))
 LISTENER = {"type": "tcp", "address": "127.0.0.1:0", "tls_disable": True}

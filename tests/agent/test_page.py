@@ -15,7 +15,7 @@ from conclave.agent.metrics import COUNTERS
 from conclave.agent.templates.functions import FUNCTIONS
 from conclave.client.cloud_logins import CLOUDS, login_type
 from tests.agent.stand import Server
-from tests.e2e.processes.nodes import environment
+from tests.support.harness import environment
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 PAGE = (DOCS / "guides/clients/agent.md").read_text(encoding="utf-8")

@@ -13,7 +13,7 @@ import pytest
 from conclave.agent.upstream import Request
 from conclave.client.responses import json_object
 from tests.agent.stand import LISTENER, Agents, Server, upstream
-from tests.e2e.processes.nodes import conclave
+from tests.support.harness import conclave
 from tests.support.outside import Asked, HttpResponse, OutsideServer
 
 ASKING = {"x-vault-request": "true"}

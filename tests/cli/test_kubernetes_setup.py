@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from conclave.formats import hcl
 from conclave.kubernetes.setup.location import signs
-from tests.e2e.processes.nodes import Cluster, Node
 from tests.support.certificates import CA, issue
+from tests.support.harness import Cluster, Node
 
 ODD = "/srv/a b\"c\\d'e${HOME}$(HOME)%n#{x}: ü"
 OLD = issue("CN=old", None, CA)

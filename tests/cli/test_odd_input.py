@@ -12,7 +12,7 @@ import pytest
 
 from tests.cli.conftest import Shell
 from tests.cli.test_commands import snapshot
-from tests.e2e.processes.nodes import conclave, environment
+from tests.support.harness import conclave, environment
 
 SECRET = "hunter2"
 SNAPSHOT = snapshot()

@@ -13,7 +13,7 @@ from conclave.cli.pki import findings, health
 from conclave.client.api import Client
 from conclave.client.settings import Settings
 from tests.cli.conftest import Shell
-from tests.e2e.processes.nodes import Cluster, Node, environment
+from tests.support.harness import Cluster, Node, environment
 
 ROOT = "root/issuer/main"
 

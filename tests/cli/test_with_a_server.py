@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Shell
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
+from tests.support.harness import Cluster, Node, wait_until
 
 
 @pytest.fixture(scope="module")

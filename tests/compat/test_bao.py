@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, environment, started, wait_until
+from tests.support.harness import Cluster, Node, environment, started, wait_until
 
 BAO = Path(sysconfig.get_path("scripts")) / "bao"
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.compat.exchanges import CORPUS, DIFFERENT, differences, started
-from tests.e2e.processes.nodes import free_ports
+from tests.support.harness import free_ports
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ import hvac
 import pytest
 from hvac.exceptions import Forbidden, InvalidPath, InvalidRequest
 
-from tests.e2e.processes.nodes import Cluster, started, wait_until
+from tests.support.harness import Cluster, started, wait_until
 
 
 @pytest.fixture(scope="module")

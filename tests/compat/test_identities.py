@@ -4,7 +4,7 @@ from random import Random
 
 from tests.compat.identities import CONCLAVE, Pair, first_difference, prepared
 from tests.compat.policies import started_server
-from tests.e2e.processes.nodes import free_ports
+from tests.support.harness import free_ports
 
 OPERATIONS = 250
 

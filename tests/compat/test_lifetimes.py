@@ -3,7 +3,7 @@
 from tests.clients import client
 from tests.compat.lifetimes import compare, prepare
 from tests.compat.policies import started_server
-from tests.e2e.processes.nodes import free_ports
+from tests.support.harness import free_ports
 
 SETS = 60
 

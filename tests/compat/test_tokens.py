@@ -5,7 +5,7 @@ from random import Random
 from tests.clients import client
 from tests.compat.policies import started_server
 from tests.compat.tokens import compare, prepared
-from tests.e2e.processes.nodes import free_ports
+from tests.support.harness import free_ports
 
 SETS = 20
 

@@ -16,9 +16,9 @@ from conclave.kubernetes.injector.certificates import AutomaticCertificate, new_
 from conclave.kubernetes.injector.settings import CannotStart, Settings, read_settings
 from conclave.kubernetes.injector.webhook import BODY_BYTES_MAX
 from conclave.sdk.connectors.kubernetes_client import OwnCluster
-from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 from tests.kubernetes.api_server import NAMESPACE, ApiServer
 from tests.kubernetes.reviews import annotated_pod, patched, review_of
+from tests.support.harness import conclave, environment, free_ports, wait_until
 
 NOW = dt.datetime(2030, 1, 1, tzinfo=dt.UTC)
 ALONE = Settings({}, NAMESPACE, tls_auto="hook", tls_auto_hosts="injector.shop.svc", tls_secret="shared")

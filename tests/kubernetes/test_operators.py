@@ -13,8 +13,8 @@ import httpx
 import pytest
 from cryptography import x509
 
-from tests.e2e.processes.nodes import Cluster
 from tests.kubernetes.api_server import ADMIN, NAMESPACE, ApiServer, api_server
+from tests.support.harness import Cluster
 from tests.support.servers import PostgresServer, postgres_server
 
 POLICY = "\n".join(

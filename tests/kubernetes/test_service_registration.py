@@ -10,8 +10,8 @@ from conclave.config.reader import load
 from conclave.config.schema import KubernetesRegistration
 from conclave.server import service_registration
 from conclave.server.service_registration import ACTIVE, PodLabels
-from tests.e2e.processes.nodes import wait_until
 from tests.kubernetes.api_server import ADMIN, NAMESPACE, ApiServer
+from tests.support.harness import wait_until
 
 
 class Member:

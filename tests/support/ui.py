@@ -6,7 +6,7 @@ from html import unescape
 
 import httpx
 
-from tests.e2e.processes.nodes import Cluster, wait_until
+from tests.support.harness import Cluster, wait_until
 
 
 class Site:

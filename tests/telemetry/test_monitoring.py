@@ -9,7 +9,7 @@ import yaml
 
 from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
 from conclave.telemetry.monitoring import ALERTS, DASHBOARD
-from tests.e2e.processes.nodes import conclave
+from tests.support.harness import conclave
 
 ROOT = Path(__file__).resolve().parents[2]
 

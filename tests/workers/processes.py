@@ -6,7 +6,7 @@ import json
 import os
 from pathlib import Path
 
-from tests.e2e.processes.nodes import Cluster, wait_until
+from tests.support.harness import Cluster, wait_until
 
 
 def children(pid, name="conclave-worker"):

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from conclave.api.moving import TO_MAIN, TO_WORKER
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
+from tests.support.harness import Cluster, Node, wait_until
 from tests.workers.processes import Line, children
 
 TWO_CORES = (

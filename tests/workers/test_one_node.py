@@ -19,8 +19,8 @@ import pytest
 from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.state.store import LmdbState
-from tests.e2e.processes.nodes import Node, wait_until
 from tests.e2e.processes.test_tls import Authority, TlsNode
+from tests.support.harness import Node, wait_until
 from tests.workers.processes import children, cluster_with, is_running, lines_to, open_files
 
 

@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from conclave.sdk import PIECE_NAMES
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.workers.processes import ROUNDS, cluster_with, lines_to, revoke_in_rounds
 
 

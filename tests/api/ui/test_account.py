@@ -5,7 +5,7 @@ from html import unescape
 
 import pytest
 
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.logins import PASSWORD, code_of, new_namespace, new_userpass
 from tests.support.ui import text_of
 

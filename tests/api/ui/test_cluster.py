@@ -6,7 +6,7 @@ from html import unescape
 
 import pytest
 
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.ui import Person, links_of, running_site, text_of
 
 PAGE = "sys/cluster"

@@ -3,7 +3,7 @@
 import httpx
 import pytest
 
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.logins import (
     PASSWORD,
     Application,

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.logins import new_namespace
 from tests.support.ui import text_of
 

@@ -8,7 +8,7 @@ from html import unescape
 import pytest
 
 from conclave.api.ui.pages.setup.initialize import split_keys
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.pgp_holders import Holder
 from tests.support.ui import Person, links_of, text_of, ui_cluster
 

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from jwt.algorithms import get_default_algorithms
 
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 ALGORITHMS = get_default_algorithms()
 HEADERS = ["Link", "Location", "Replay-Nonce"]

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 
 @contextmanager

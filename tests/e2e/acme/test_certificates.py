@@ -12,8 +12,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from conclave.sdk.engine import Operation
 from tests.e2e.acme.client import Acme, b64, csr, names_of, new_key, signed
 from tests.e2e.acme.conftest import API, DAY, NAME, ROLE, Authority
-from tests.e2e.processes.nodes import wait_until
 from tests.support import loose_der
+from tests.support.harness import wait_until
 
 
 def usages(certificate: x509.Certificate) -> set[x509.ObjectIdentifier]:

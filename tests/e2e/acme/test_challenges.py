@@ -10,7 +10,7 @@ from tests.clients import rejection
 from tests.e2e.acme.client import Acme, csr, names_of
 from tests.e2e.acme.conftest import NAME, Authority
 from tests.e2e.acme.hosts import WELL_KNOWN, Hosts, alpn_context
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.outside import HttpResponse, outside_server
 
 KINDS = ["http-01", "dns-01", "tls-alpn-01"]

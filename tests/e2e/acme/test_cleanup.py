@@ -7,7 +7,7 @@ import pytest
 from conclave.engines.pki.acme import cleanup, limits, orders
 from tests.e2e.acme.client import Acme
 from tests.e2e.acme.conftest import DAY, NAME, Authority
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 
 def tidy(ca: Authority, *, after_days: int) -> list[int]:

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from tests.e2e.acme.client import Acme, Reply, b64, csr, names_of
 from tests.e2e.acme.conftest import NAME, SETUP
 from tests.e2e.acme.hosts import Hosts
-from tests.e2e.processes.nodes import Cluster, started, wait_until
+from tests.support.harness import Cluster, started, wait_until
 
 
 def send(method: str, url: str, body: Any = None) -> Reply:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.e2e.acme.hosts import Hosts, conclave_with
 from tests.e2e.acme.programs import running, shell
-from tests.e2e.processes.nodes import environment, free_ports, wait_until
+from tests.support.harness import environment, free_ports, wait_until
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 

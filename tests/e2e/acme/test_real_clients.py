@@ -15,7 +15,7 @@ from tests.e2e.acme.client import names_of
 from tests.e2e.acme.conftest import NAME, SETUP
 from tests.e2e.acme.hosts import Hosts
 from tests.e2e.acme.programs import running, shell
-from tests.e2e.processes.nodes import conclave, environment, wait_until
+from tests.support.harness import conclave, environment, wait_until
 from tests.support.outside import Asked, HttpResponse
 
 pytestmark = pytest.mark.suite("acme")

@@ -18,12 +18,12 @@ from cryptography import x509
 from tests.e2e.chart.pods import GATEWAY, Pod, make_bridge, run
 from tests.e2e.chart.release import Release
 from tests.e2e.chart.rendering import HA, POSTGRESQL, TLS
-from tests.e2e.processes.nodes import ask, wait_until
 from tests.kubernetes.api_server import NAMESPACE, Json, api_server
 from tests.kubernetes.proxy import proxy
 from tests.kubernetes.reviews import annotated_pod, patched, review_of
 from tests.support.certificates import issue
 from tests.support.database_servers import running
+from tests.support.harness import ask, wait_until
 from tests.support.stores.postgresql import LOGIN, PostgresStore
 
 pytestmark = pytest.mark.suite("chart")

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from conclave.server.dev_certificates import AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, certificates
-from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
+from tests.support.harness import conclave, environment, free_ports, wait_until
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 

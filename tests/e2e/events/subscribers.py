@@ -13,7 +13,7 @@ from tests.e2e.events.deliveries import Delivery, Inbox, judge_deliveries
 from tests.e2e.events.streams import SSE, WEBSOCKET, Ended, messages
 from tests.e2e.processes.history import SHOWN_MAX
 from tests.e2e.processes.load import MOUNT, PAUSE_SECONDS, Load
-from tests.e2e.processes.nodes import WAIT_SECONDS_MAX, Node, wait_until
+from tests.support.harness import WAIT_SECONDS_MAX, Node, wait_until
 
 STAY_SECONDS: Final = (0.1, 1.0, 3.0, 8.0)
 """A subscriber stays for up to one of these: some resume often, and some see a whole fault on one connection."""

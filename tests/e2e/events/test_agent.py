@@ -10,7 +10,7 @@ import pytest
 from websockets.sync.client import connect
 
 from tests.agent.stand import Agents
-from tests.e2e.processes.nodes import conclave, free_ports, wait_until
+from tests.support.harness import conclave, free_ports, wait_until
 from tests.support.ui import running_site
 
 pytestmark = pytest.mark.suite("events")

@@ -11,7 +11,7 @@ import threading
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, conclave, environment, wait_until
+from tests.support.harness import Cluster, conclave, environment, wait_until
 
 pytestmark = pytest.mark.suite("events")
 KILLS = 3

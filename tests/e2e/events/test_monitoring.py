@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from conclave.telemetry.monitoring import ALERTS, DASHBOARD
-from tests.e2e.processes.nodes import Cluster, free_ports, wait_until
+from tests.support.harness import Cluster, free_ports, wait_until
 from tests.support.servers import free_port
 
 pytestmark = pytest.mark.suite("events")

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.e2e.processes.nodes import conclave, environment, wait_until
+from tests.support.harness import conclave, environment, wait_until
 from tests.workers.processes import Line, cluster_with, lines_to
 
 pytestmark = pytest.mark.suite("events")

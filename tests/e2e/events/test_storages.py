@@ -8,8 +8,8 @@ import pytest
 
 from tests.e2e.events.streams import SSE, WEBSOCKET, messages
 from tests.e2e.processes.chaos import running
-from tests.e2e.processes.nodes import WAIT_SECONDS_MAX, Node, conclave, environment, wait_until
 from tests.e2e.stores.deployment import deployed
+from tests.support.harness import WAIT_SECONDS_MAX, Node, conclave, environment, wait_until
 from tests.support.stores.etcd import EtcdCluster
 from tests.support.stores.postgresql import PostgresStore, storage_block
 

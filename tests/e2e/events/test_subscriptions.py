@@ -10,8 +10,8 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from conclave.client.events import FrameReader
-from tests.e2e.processes.nodes import Cluster, conclave, environment, wait_until
 from tests.e2e.processes.test_tls import Authority, TlsNode
+from tests.support.harness import Cluster, conclave, environment, wait_until
 from tests.support.subscriptions import ROUTE, rule
 
 pytestmark = pytest.mark.suite("events")

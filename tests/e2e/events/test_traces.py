@@ -12,9 +12,9 @@ import sys
 import pytest
 from cryptography import x509
 
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
 from tests.support.certificates import issue
 from tests.support.collector import collecting
+from tests.support.harness import Cluster, Node, wait_until
 from tests.support.radius_server import radius_server
 from tests.support.servers import PostgresServer, free_port
 from tests.support.slapd import ADMIN, PEOPLE, slapd_server

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from standardwebhooks import Webhook
 
-from tests.e2e.processes.nodes import Cluster, environment, free_ports, wait_until
 from tests.e2e.stores.deployment import deployed
+from tests.support.harness import Cluster, environment, free_ports, wait_until
 from tests.support.receivers import receiving
 from tests.support.stores.postgresql import PostgresStore, storage_block
 

@@ -7,7 +7,7 @@ from contextlib import redirect_stdout
 import pytest
 
 from conclave.cli.main import main
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 ENGINES = ("database", "kubernetes", "pki", "rabbitmq", "ssh", "totp", "transit")
 METHODS = ("approle", "cert", "jwt", "kubernetes", "userpass")

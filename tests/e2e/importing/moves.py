@@ -10,7 +10,7 @@ from pathlib import Path
 
 import httpx
 
-from tests.e2e.processes.nodes import Node, conclave, wait_until
+from tests.support.harness import Node, conclave, wait_until
 
 PRODUCTS = os.environ.get("IMPORT_SOURCES", "bao").split()
 """The programs that write the snapshots: "bao", "vault" or both."""

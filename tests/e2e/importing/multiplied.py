@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.e2e.importing.moves import Server
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.vault_snapshots import write_snapshot
 
 SECRET = {"username": "app", "password": "0123456789abcdef0123456789abcdef", "host": "db.example.com"}

@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from tests.e2e.importing.multiplied import SECRET, Original, secret_name, token_text
-from tests.e2e.processes.nodes import Cluster, Node, conclave, wait_until
+from tests.support.harness import Cluster, Node, conclave, wait_until
 
 pytestmark = pytest.mark.suite("import")
 SEED = int(os.environ.get("IMPORT_SEED") or random.SystemRandom().randrange(1 << 32))

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from tests.e2e.importing.moves import started_move
-from tests.e2e.processes.nodes import conclave
+from tests.support.harness import conclave
 
 SEAL = 'seal "shamir" { shares = 3 threshold = 2 }'
 TREE = {"team/": True, "team/app/": False, "team/app/inner/": True, "shut/": True, "lost/": True}

@@ -14,7 +14,7 @@ from conclave.core.routing.mounts import engine_key_of
 from conclave.migration.remote import Remote
 from tests.e2e.importing.copy_source import copy_from, fill
 from tests.e2e.importing.moves import PRODUCTS, started_move
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 pytestmark = pytest.mark.suite("import")
 READER = 'path "*" { capabilities = ["read", "list"] }\n'

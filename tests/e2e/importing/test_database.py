@@ -8,7 +8,7 @@ import pytest
 
 from tests.e2e.importing.accounts import RAW, renew, revoke, store, stored
 from tests.e2e.importing.moves import PRODUCTS, started_move
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.servers import postgres_server
 
 pytestmark = pytest.mark.suite("import")

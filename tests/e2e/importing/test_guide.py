@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.importing.moves import Server
-from tests.e2e.processes.nodes import environment, wait_until
+from tests.support.harness import environment, wait_until
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/guides/operate/migration.md"
 SECTIONS = dict(re.findall(r"^## (.*?)\n(.*?)(?=^## |\Z)", PAGE.read_text("utf-8"), re.DOTALL | re.MULTILINE))

@@ -15,7 +15,7 @@ from conclave.cli.main import main
 from conclave.client.errors import ServerError
 from conclave.migration.remote import Remote
 from tests.e2e.importing.moves import Server
-from tests.e2e.processes.nodes import conclave, environment, wait_until
+from tests.support.harness import conclave, environment, wait_until
 
 pytestmark = pytest.mark.suite("import")
 NUMBERS = '{"big":123456789012345678901234567890,"fine":0.10000000000000000000001,"huge":1e300,"zeros":1.50}'

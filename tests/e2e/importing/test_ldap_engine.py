@@ -7,7 +7,7 @@ import pytest
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, connected
 from tests.e2e.importing.accounts import differences, renew, revoke
 from tests.e2e.importing.moves import started_move
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.slapd import ADMIN, PEOPLE, slapd_server
 
 pytestmark = pytest.mark.suite("import")

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.e2e.importing.accounts import differences, renew, revoke
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.rabbitmq import ADMIN, rabbitmq_server
 
 pytestmark = pytest.mark.suite("import")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 APP = """# Applications.
 path "secret/data/*" { capabilities = ["read"] }

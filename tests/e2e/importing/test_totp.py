@@ -1,6 +1,6 @@
 import pytest
 
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 KEYS = {"plain": {}, "long": {"algorithm": "SHA512", "digits": 8, "period": 60, "skew": 0, "key_size": 21}}
 

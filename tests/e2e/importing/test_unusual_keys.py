@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding
 
 from tests.e2e.importing.moves import PRODUCTS, Move, started_move
 from tests.e2e.importing.test_keys import CONVERGENT, HI, crl_of, differences, new_root, opened, sealed
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 from tests.support.vault_snapshots import write_snapshot
 
 pytestmark = pytest.mark.suite("import")

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from conclave.sdk.connectors.kubernetes_client import POD_DIRECTORY
 from conclave.server import dev_certificates
-from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 from tests.kubernetes.api_server import Json
+from tests.support.harness import conclave, environment, free_ports, wait_until
 
 SERVICES = "10.96.0.0/16"
 """`tests/e2e/kubernetes/run` makes these addresses local."""

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane, running
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 NODE, IMAGE = "node", "docker.io/library/busybox:local"
 _CONTAINERD = f"""\

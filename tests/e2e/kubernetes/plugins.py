@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.e2e.kubernetes.control_plane import ISSUER, running
 from tests.e2e.kubernetes.vaults import Vault
-from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
+from tests.support.harness import conclave, environment, free_ports, wait_until
 
 SIGNER_MOUNT, KMS_MOUNT, KMS_KEY = "kubernetes-signer", "transit", "kubernetes"
 _CONFIG = """\

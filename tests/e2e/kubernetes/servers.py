@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane
 from tests.e2e.kubernetes.releases import Release
-from tests.e2e.processes.nodes import ask, free_ports, wait_until
+from tests.support.harness import ask, free_ports, wait_until
 
 
 class Server:

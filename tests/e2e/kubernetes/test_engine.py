@@ -11,8 +11,8 @@ from conclave.engines.kubernetes.cluster import MARK, Cluster, LeasedObjects
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane
 from tests.e2e.kubernetes.servers import Server, server_of_the_chart
-from tests.e2e.processes.nodes import wait_until
 from tests.kubernetes.rights import documented
+from tests.support.harness import wait_until
 
 pytestmark = pytest.mark.suite("kubernetes")
 RULES = '{"rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}]}'

@@ -13,9 +13,9 @@ import pytest
 from conclave.kubernetes.injector.certificates import new_pair
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, Rejected
 from tests.e2e.kubernetes.releases import CHARTS, Release
-from tests.e2e.processes.nodes import free_ports, wait_until
 from tests.kubernetes.proxy import proxy
 from tests.kubernetes.reviews import annotated_pod
+from tests.support.harness import free_ports, wait_until
 
 pytestmark = pytest.mark.suite("kubernetes")
 NAME = "vault-agent-injector"

@@ -16,7 +16,7 @@ import yaml
 from conclave.kubernetes.plugins import kms
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane
 from tests.e2e.kubernetes.plugins import Plugin
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 pytestmark = pytest.mark.suite("kubernetes")
 PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/operate/kubernetes-secret-encryption.md").read_text()

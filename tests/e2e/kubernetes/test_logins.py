@@ -7,8 +7,8 @@ import pytest
 
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane
 from tests.e2e.kubernetes.servers import Server, server_of_the_chart
-from tests.e2e.processes.nodes import free_ports, wait_until
 from tests.kubernetes.rights import documented
+from tests.support.harness import free_ports, wait_until
 
 pytestmark = pytest.mark.suite("kubernetes")
 BLUE = {"bound_service_account_namespaces": "", "bound_service_account_namespace_selector": "matchlabels: {team: blue}"}

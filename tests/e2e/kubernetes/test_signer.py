@@ -10,7 +10,7 @@ from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane, R
 from tests.e2e.kubernetes.kubelet import create_pod, events_of, output_of, started_kubelet
 from tests.e2e.kubernetes.plugins import SIGNER_MOUNT, Plugin, started_signer
 from tests.e2e.kubernetes.vaults import Vault
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 pytestmark = pytest.mark.suite("kubernetes")
 DEFAULT_ACCOUNT = "system:serviceaccount:default:default"

@@ -15,7 +15,7 @@ import pytest
 
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane, Rejected
 from tests.e2e.kubernetes.plugins import Plugin
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 pytestmark = pytest.mark.suite("kubernetes")
 PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/operate/kubernetes-signer.md").read_text(encoding="utf-8")

@@ -13,7 +13,7 @@ import grpc
 from conclave.kubernetes.plugins.kms import EncryptRequest
 from tests.e2e.kubernetes.control_plane import WAIT_SECONDS_MAX, ControlPlane, decoded
 from tests.e2e.kubernetes.plugins import Plugin
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 SECRETS = "/api/v1/namespaces/default/secrets"
 ENCRYPT = "/v2.KeyManagementService/Encrypt"

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment
+from tests.support.harness import Cluster, Node, conclave, environment
 
 
 class Vault(Cluster):

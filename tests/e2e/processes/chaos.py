@@ -36,11 +36,11 @@ from tests.e2e.processes.faults import AuditDisk, SickDisk, SmallDisk, WallClock
 from tests.e2e.processes.health.watches import AlarmWatch, TokenWatch, differing_states
 from tests.e2e.processes.history import judge, judge_unfinished
 from tests.e2e.processes.load import MOUNT, ROLE, Load, Unanswered, places_of, read_everything
-from tests.e2e.processes.nodes import Cluster, Node, reserved, wait_until
 from tests.e2e.processes.prepared_watch import PreparedWatch
 from tests.e2e.processes.wires import Wires, both_ways
 from tests.e2e.processes.worker_watch import WorkerWatch, workers_of
 from tests.simulator.linearizability import Kind
+from tests.support.harness import Cluster, Node, wait_until
 
 NAMES: Final = ("a", "b", "c")
 FOURTH: Final = "d"
@@ -634,7 +634,6 @@ def running(
 def under_load(cluster: Cluster, seed: int, *, has_subscribers: bool) -> Iterator[tuple[Load, Subscribers | None]]:
     """Start a cluster, subscribers and a load on it, and end them."""
     with contextlib.ExitStack() as stack:
-        stack.enter_context(reserved(port for node in cluster.nodes for port in (node.api_port, node.cluster_port)))
         stack.callback(cluster.stop)
         cluster.start()
         for path, body in {

@@ -23,8 +23,8 @@ from tests.e2e.processes.health.clocks import CLOCK_FAULTS
 from tests.e2e.processes.health.resources import RESOURCE_FAULTS
 from tests.e2e.processes.health.states import STATE_FAULTS
 from tests.e2e.processes.load import UNREACHED, places_of
-from tests.e2e.processes.nodes import Node, wait_until
 from tests.e2e.processes.worker_faults import WORKER_FAULTS
+from tests.support.harness import Node, wait_until
 
 R = TypeVar("R", bound=Run)
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, started
+from tests.support.harness import Cluster, started
 
 
 @pytest.fixture(scope="module")

@@ -23,8 +23,8 @@ from typing import Any, Final, Self
 from msgspec import Struct
 
 from tests.e2e.processes.history import History, Moment
-from tests.e2e.processes.nodes import Node
 from tests.simulator.linearizability import UNKNOWN, Kind, Operation
+from tests.support.harness import Node
 
 CLIENTS: Final = 16
 GROUPS: Final = 2

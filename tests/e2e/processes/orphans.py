@@ -26,8 +26,8 @@ from tests.e2e.processes.ledger import GRACE_SECONDS, OUTLIVED_SECONDS_MAX, Ledg
 from tests.e2e.processes.lenders import LENDERS
 from tests.e2e.processes.lenders.base import TTLS, Away, Lender, Outage
 from tests.e2e.processes.load import places_of
-from tests.e2e.processes.nodes import Cluster, Node
 from tests.e2e.processes.wires import Wires, both_ways
+from tests.support.harness import Cluster, Node
 
 NAMES: Final = ("a", "b", "c")
 LOOK_SECONDS: Final = 0.25

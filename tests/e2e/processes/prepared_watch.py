@@ -3,7 +3,7 @@
 from collections import Counter
 from typing import Final
 
-from tests.e2e.processes.nodes import Cluster
+from tests.support.harness import Cluster
 
 METRIC: Final = "vault.core.prepared_writes"
 

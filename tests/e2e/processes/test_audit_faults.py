@@ -11,7 +11,7 @@ import pytest
 from conclave.core.audit.devices import DeviceFailed
 from conclave.core.audit.file_device import FileDevice
 from tests.e2e.processes.faults import AuditDisk
-from tests.e2e.processes.nodes import Cluster, wait_until
+from tests.support.harness import Cluster, wait_until
 
 
 @pytest.fixture

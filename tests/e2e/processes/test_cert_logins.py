@@ -6,9 +6,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.processes.test_tls import Authority, TlsNode
 from tests.support.certificates import CA, issue
+from tests.support.harness import wait_until
 
 
 def test_a_standby_forwards_the_chain_for_logins_and_renewals(tmp_path: Path) -> None:

@@ -15,8 +15,8 @@ import pytest
 
 from tests.e2e.processes.chaos import NAMES, Run, running
 from tests.e2e.processes.chaos_plans import Schedule, chaos, failover, kills
-from tests.e2e.processes.nodes import WAIT_SECONDS_MAX, wait_until
 from tests.e2e.processes.worker_faults import freeze_node, freeze_worker, kill_worker
+from tests.support.harness import WAIT_SECONDS_MAX, wait_until
 
 ROOT = Path(__file__).parents[3]
 

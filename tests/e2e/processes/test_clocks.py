@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tests.e2e.processes.faults import WallClock
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
 from tests.support.clocks import DECADE, HOUR
+from tests.support.harness import Cluster, Node, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 

@@ -4,7 +4,7 @@ import signal
 import stat
 import time
 
-from tests.e2e.processes.nodes import Cluster, wait_until
+from tests.support.harness import Cluster, wait_until
 
 CANARIES = ("canary-mount", "canary-name", "canary-value", "canary-policy")
 

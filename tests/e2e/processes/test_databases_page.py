@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 from tests.agent.stand import dev_server
-from tests.e2e.processes.nodes import conclave, environment
+from tests.support.harness import conclave, environment
 from tests.support.servers import postgres_server
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides/secrets/databases.md"

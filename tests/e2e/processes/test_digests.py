@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from conclave.core.background.comparison import OUTVOTED, TIED
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, started, wait_until
+from tests.support.harness import Cluster, Node, conclave, environment, started, wait_until
 from tests.support.state_damage import Damage, PageKind, damage_page, plant_record, records_of
 
 LARGE = "x" * 20_000

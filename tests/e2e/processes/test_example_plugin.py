@@ -11,7 +11,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
+from tests.support.harness import Cluster, Node, wait_until
 from tests.support.source import ROOT
 
 EXAMPLE = ROOT / "examples" / "plugin"

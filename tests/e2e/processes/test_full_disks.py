@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.processes.faults import SmallDisk
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
+from tests.support.harness import Cluster, Node, wait_until
 
 DISK_BYTES = 96 << 20
 VALUE = "x" * 200_000

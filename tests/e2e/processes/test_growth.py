@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.e2e.processes.chaos import VERSIONS_MAX
 from tests.e2e.processes.history import judge
 from tests.e2e.processes.load import MOUNT, Load, places_of, read_everything
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
+from tests.support.harness import Cluster, Node, wait_until
 
 SETTLING_WRITES = 200
 """So many writes after clients were told to use other nodes, nobody waits for a response of the nodes before."""

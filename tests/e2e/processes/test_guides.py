@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.agent.stand import dev_server
-from tests.e2e.processes.nodes import conclave, environment
+from tests.support.harness import conclave, environment
 
 GUIDES = Path(__file__).resolve().parents[3] / "docs" / "guides"
 EXPECTED = {

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.e2e.processes.nodes import environment, started
+from tests.support.harness import environment, started
 
 ROOT = Path(__file__).resolve().parents[3]
 APP = (

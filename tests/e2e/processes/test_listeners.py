@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Node, free_ports, wait_until
 from tests.e2e.processes.test_tls import Authority, TlsNode
+from tests.support.harness import Node, free_ports, wait_until
 
 HEALTH = b"GET /v1/sys/health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 PLAIN = "tls_disable     = true"

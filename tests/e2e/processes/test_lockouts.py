@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.e2e.processes.nodes import started, wait_until
+from tests.support.harness import started, wait_until
 
 LOGINS = {
     "userpass": lambda password: ("auth/userpass/login/bob", {"password": password}),

@@ -10,8 +10,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from tests.e2e.processes.nodes import conclave, environment, free_ports, wait_until
 from tests.support.certificates import CA, LOOPBACK, issue
+from tests.support.harness import conclave, environment, free_ports, wait_until
 from tests.support.identity_provider import IdentityProvider
 from tests.support.kubernetes_cluster import Cluster
 from tests.support.outside import Asked, HttpResponse, outside_server

@@ -8,7 +8,7 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from tests.e2e.processes.nodes import Cluster, Node, started, wait_until
+from tests.support.harness import Cluster, Node, started, wait_until
 
 REQUESTS_OF_A_NODE: Final = 1000
 JUNK_OF_A_PORT: Final = 100

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
+from tests.support.harness import Cluster, Node, wait_until
 
 
 @pytest.fixture

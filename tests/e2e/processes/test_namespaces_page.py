@@ -4,7 +4,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from tests.e2e.processes.nodes import environment, started
+from tests.support.harness import environment, started
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides/auth/namespaces.md"
 

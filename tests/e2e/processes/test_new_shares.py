@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
+from tests.support.harness import Cluster, Node, conclave, environment, wait_until
 
 INIT, UPDATE = "sys/rotate/root/init", "sys/rotate/root/update"
 

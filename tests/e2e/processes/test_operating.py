@@ -6,7 +6,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from tests.e2e.processes.nodes import Cluster, Node, conclave, free_ports, started, wait_until
+from tests.support.harness import Cluster, Node, conclave, free_ports, started, wait_until
 
 MOVED_SECONDS_MAX = 15.0
 """Several times what it takes on a quiet machine."""

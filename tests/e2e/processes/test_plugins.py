@@ -8,8 +8,8 @@ import urllib.request
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, ask, conclave, environment, wait_until
 from tests.plugins.packages import PACKAGE, SEAL, install
+from tests.support.harness import Cluster, ask, conclave, environment, wait_until
 
 LIBRARIES = {
     "aiomysql",

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import environment, free_ports, wait_until
+from tests.support.harness import environment, free_ports, wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
 PORT_ON_THE_PAGE = "127.0.0.1:8200"

@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, ROOT_KEY_KEY, SEAL_CONFIG_KEY
-from tests.e2e.processes.nodes import Cluster, Node, conclave, started, wait_until
+from tests.support.harness import Cluster, Node, conclave, started, wait_until
 from tests.support.state_damage import Damage, PageKind, damage_page, plant_record, records_of
 
 LARGE = "x" * 20_000

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import conclave as conclave_package
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, free_ports, wait_until
+from tests.support.harness import Cluster, Node, conclave, environment, free_ports, wait_until
 
 
 @pytest.fixture

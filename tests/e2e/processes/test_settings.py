@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
+from tests.support.harness import Cluster, Node, conclave, environment, wait_until
 
 
 @pytest.fixture

@@ -27,7 +27,7 @@ from typing import Protocol, TypeAlias
 
 import pytest
 
-from tests.e2e.processes.nodes import environment, free_ports, wait_until
+from tests.support.harness import environment, free_ports, wait_until
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = ROOT / "docs" / "tutorials/setup.md"

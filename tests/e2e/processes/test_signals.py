@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Node, conclave, wait_until
+from tests.support.harness import Node, conclave, wait_until
 
 OPERATORS = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 

@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from tests.e2e.processes.nodes import Cluster, wait_until
+from tests.support.harness import Cluster, wait_until
 
 
 def statuses(cluster: Cluster, path: str, fields: dict[str, Any]) -> list[int]:

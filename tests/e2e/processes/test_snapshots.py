@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
+from tests.support.harness import Cluster, Node, conclave, environment, wait_until
 
 PATH = "/v1/sys/storage/raft/snapshot"
 KEYS = 120

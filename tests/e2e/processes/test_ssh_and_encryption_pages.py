@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, environment
+from tests.support.harness import Cluster, Node, environment
 from tests.support.servers import postgres_server
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"

@@ -17,7 +17,7 @@ from conclave.config.reader import load
 from conclave.server.dev_certificates import _usage
 from conclave.server.diagnose.results import Status
 from conclave.server.diagnose.running_node import conditions
-from tests.e2e.processes.nodes import WAIT_SECONDS_MAX, Node, ask, wait_until
+from tests.support.harness import WAIT_SECONDS_MAX, Node, ask, wait_until
 
 
 class Authority:

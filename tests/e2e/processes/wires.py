@@ -25,7 +25,7 @@ from typing import Any, Final, Self
 import uvloop
 from msgspec import Struct
 
-from tests.e2e.processes.nodes import Node
+from tests.support.harness import Node
 
 CHUNK_BYTES: Final = 64 * 1024
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Final
 
 from tests.e2e.processes.chaos import Run
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.processes.worker_watch import has_state, workers_of
+from tests.support.harness import wait_until
 from tests.workers.processes import children
 
 

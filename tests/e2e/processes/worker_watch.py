@@ -8,7 +8,7 @@ from typing import Final
 from conclave.storage.environment import LMDB_FILE
 from conclave.workers.pool.supervisor import SHARING_WORKERS_MAX
 from tests.e2e.processes.load import Load, Tally
-from tests.e2e.processes.nodes import Node, wait_until
+from tests.support.harness import Node, wait_until
 from tests.workers.processes import children, open_files
 
 SHARE_MIN: Final = 0.2

@@ -8,8 +8,8 @@ import hvac
 import pytest
 
 from tests.e2e.importing.moves import started_move
-from tests.e2e.processes.nodes import conclave, environment
 from tests.e2e.providers.pairs import Pair, masked
+from tests.support.harness import conclave, environment
 from tests.support.providers.aws_front import Key, sign
 from tests.support.providers.aws_logins import ACTION, SERVER_ID, login_body
 from tests.support.providers.moto import ACCOUNT, VERSIONS, allow, moto_server, texts

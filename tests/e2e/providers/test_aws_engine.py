@@ -7,9 +7,9 @@ import pytest
 
 from tests.e2e.importing.accounts import differences, renew, revoke
 from tests.e2e.importing.moves import started_move
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.providers.pairs import started_pair
 from tests.engines.aws.world import key_of
+from tests.support.harness import wait_until
 from tests.support.providers.moto import allow, moto_server
 
 pytestmark = pytest.mark.suite("providers")

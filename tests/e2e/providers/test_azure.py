@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from tests.agent.stand import dev_server
-from tests.e2e.processes.nodes import conclave, environment
+from tests.support.harness import conclave, environment
 from tests.support.providers.azure import (
     AUDIENCE,
     CLIENT,

@@ -5,10 +5,10 @@ import base64
 import httpx
 import pytest
 
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.providers.pairs import masked, started_pair
 from tests.support.certificates import CA, issue
 from tests.support.database_servers import running
+from tests.support.harness import wait_until
 from tests.support.outside import outside_server
 from tests.support.providers.services import MANAGEMENT_TOKEN, ConsulServer, NomadServer
 

@@ -13,8 +13,8 @@ from google.auth.transport.requests import Request
 from google.oauth2.service_account import Credentials
 
 from tests.agent.stand import dev_server
-from tests.e2e.processes.nodes import conclave, environment
 from tests.engines.gcp.world import KEYS, ROLESET
+from tests.support.harness import conclave, environment
 from tests.support.providers.google_cloud import SCOPE, email_of, google_cloud
 from tests.support.ui import Person, text_of
 

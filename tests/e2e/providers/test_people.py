@@ -11,7 +11,7 @@ import pytest
 
 from conclave.core.node.forwarding import HOLD_SECONDS_MAX
 from tests.e2e.importing.moves import started_move
-from tests.e2e.processes.nodes import conclave, environment, started
+from tests.support.harness import conclave, environment, started
 from tests.support.providers.github import ACME, OTHER, TOKEN, github_server, team
 from tests.support.providers.okta import API_TOKEN, PASSWORD, PUSH, USER, okta_server
 

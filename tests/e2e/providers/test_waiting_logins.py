@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.e2e.processes.nodes import started, wait_until
+from tests.support.harness import started, wait_until
 from tests.support.providers.okta import PASSWORD, PUSH, USER, okta_server
 
 pytestmark = pytest.mark.suite("providers")

@@ -13,9 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.seals.forked import ForkedNode
 from tests.e2e.seals.services import Service, key_service
+from tests.support.harness import wait_until
 
 OPEN_SECONDS_MAX = 90.0
 POLL_SECONDS = 0.1

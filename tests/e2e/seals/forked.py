@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from conclave.cli.main import main
-from tests.e2e.processes.nodes import Node, wait_until
+from tests.support.harness import Node, wait_until
 
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(["tests.e2e.seals.preloaded"])

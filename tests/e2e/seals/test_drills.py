@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import environment, wait_until
 from tests.e2e.seals.drill import COMPLETE, drilled
 from tests.e2e.seals.forked import ForkedNode
 from tests.e2e.seals.services import SERVICES, key_service
+from tests.support.harness import environment, wait_until
 
 
 def test_a_cluster_survives_kills_during_migrations_in_both_directions(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from typing_extensions import override
 
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
 from tests.e2e.processes.test_tls import Authority, TlsNode
+from tests.support.harness import Cluster, Node, wait_until
 
 AUDIT = 'audit "file" "file" {\n  options {\n    file_path = "/proc/self/cwd/audit.log"\n  }\n}\n'
 """All nodes have the same path, so each gets its own working directory."""

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Node, wait_until
 from tests.e2e.soak.clients import LARGE, LARGE_PATH, idle_clients_mb
 from tests.e2e.soak.nodes import TlsCluster, pids_of
+from tests.support.harness import Node, wait_until
 
 
 @pytest.fixture(scope="module", params=[pytest.param("1", marks=pytest.mark.long), "2"])

@@ -5,8 +5,8 @@ import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.e2e.processes.nodes import conclave, environment, wait_until
 from tests.e2e.seals.forked import ForkedNode
+from tests.support.harness import conclave, environment, wait_until
 
 STATIC_SEAL = f'seal "static" {{\n current_key_id = "one"\n current_key = "{"ab" * 32}"\n}}\n'
 ONE_SHARE = {"secret_shares": 1, "secret_threshold": 1}

@@ -5,7 +5,7 @@ import pytest
 from bench.harness.nodes import ONE_WORKER
 from bench.stores import new_nodes
 from bench.stores.servers import STORES
-from tests.e2e.processes.nodes import free_ports
+from tests.support.harness import free_ports
 
 pytestmark = pytest.mark.suite("stores")
 

@@ -3,9 +3,9 @@
 import pytest
 
 from conclave.core.background.comparison import OUTVOTED
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.stores.deployment import deployed
 from tests.e2e.stores.test_operations import block, new_block
+from tests.support.harness import wait_until
 from tests.support.state_damage import plant_record, records_of
 
 pytestmark = pytest.mark.suite("stores")

@@ -10,9 +10,9 @@ import time
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, conclave, wait_until
 from tests.e2e.upgrade.released import HERE, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
+from tests.support.harness import Cluster, Node, conclave, wait_until
 from tests.support.stores.etcd import etcd_cluster
 
 pytestmark = pytest.mark.suite("stores")

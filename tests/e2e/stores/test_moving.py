@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, free_ports, wait_until
 from tests.e2e.upgrade.released import SNAPSHOT, packs, unpacked
 from tests.e2e.upgrade.test_upgrade import differing
+from tests.support.harness import Cluster, Node, conclave, environment, free_ports, wait_until
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, connection_url, storage_block
 

@@ -4,10 +4,10 @@ import httpx
 import pytest
 
 from tests.e2e.importing.moves import Move
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.seals.drill import Drill
 from tests.e2e.seals.services import key_service
 from tests.e2e.stores.deployment import ONE_SHARE, StoreNode, deployed, with_storage
+from tests.support.harness import wait_until
 from tests.support.state_damage import plant_record, records_of
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, storage_block

@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from tests.e2e.processes.nodes import Cluster, Node, conclave, wait_until
 from tests.support.database_servers import PgBouncer, running
+from tests.support.harness import Cluster, Node, conclave, wait_until
 from tests.support.stores.postgresql import LOGIN, PostgresStore, ReplicatedPostgres, connection_url, storage_block
 
 pytestmark = pytest.mark.suite("stores")

@@ -7,8 +7,8 @@ import httpx
 import pytest
 
 from tests.e2e.processes.faults import SmallDisk
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.stores.deployment import ONE_SHARE, STATIC_SEAL, deployed
+from tests.support.harness import wait_until
 from tests.support.stores.postgresql import LOGIN, PostgresStore, storage_block
 from tests.support.ui import Person, links_of, text_of
 

@@ -9,12 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.processes.stores.nodes import StoreCluster, stops_of
 from tests.e2e.stores.deployment import with_storage
 from tests.e2e.upgrade.alarms import no_alarm
 from tests.e2e.upgrade.released import packs, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
+from tests.support.harness import wait_until
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, storage_block
 

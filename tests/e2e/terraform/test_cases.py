@@ -12,10 +12,10 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tests.agent.stand import dev_server
-from tests.e2e.processes.nodes import conclave, started
 from tests.e2e.terraform.workspace import Workspace
 from tests.support.certificates import CA, issue
 from tests.support.database_servers import running
+from tests.support.harness import conclave, started
 from tests.support.providers import azure
 from tests.support.providers.google_cloud import google_cloud
 from tests.support.providers.moto import moto_server

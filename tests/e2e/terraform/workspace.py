@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.processes.nodes import environment
+from tests.support.harness import environment
 
 PROVIDER = """
 provider "vault" {

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.processes.nodes import conclave, environment, wait_until
 from tests.e2e.ui.browser import confirm, faults_of, sign_in
+from tests.support.harness import conclave, environment, wait_until
 from tests.support.pgp_holders import Holder
 from tests.support.ui import running_site, ui_cluster
 

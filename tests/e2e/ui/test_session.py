@@ -3,8 +3,8 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.ui.browser import confirm, faults_of, sign_in
+from tests.support.harness import wait_until
 from tests.support.logins import HTML, PASSWORD, form_page, identity_provider, new_namespace, new_oidc, new_userpass
 from tests.support.outside import outside_server
 from tests.support.ui import running_site

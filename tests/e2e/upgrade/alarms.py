@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from conclave.cluster.health import Check
-from tests.e2e.processes.nodes import Node, wait_until
+from tests.support.harness import Node, wait_until
 
 POLL_SECONDS: Final = 0.1
 LOGGED: Final = re.compile(

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 import msgspec
 
-from tests.e2e.processes.nodes import Cluster
 from tests.e2e.upgrade import contents, contents_6, contents_7
 from tests.e2e.upgrade.released import HERE, PROGRAM, QUESTIONS, SNAPSHOT, Pack, ask, cluster_in, extract
+from tests.support.harness import Cluster
 
 PACKAGES: Final = ("conclave", "api", "cli", "cluster", "core", "engines", "methods", "storage", "system")
 CONTENTS: Final = {1: contents.fill, 6: contents_6.fill, 7: contents_7.fill}

@@ -11,9 +11,9 @@ from urllib.parse import quote
 import msgspec
 from msgspec import Struct
 
-from tests.e2e.processes.nodes import Cluster, Node
 from tests.e2e.upgrade.contents import LIFE, Question
 from tests.e2e.upgrade.contents_6 import NOWHERE
+from tests.support.harness import Cluster, Node
 
 HERE: Final = Path(__file__).parent
 NAMES: Final = ("a", "b", "c")

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
 from tests.e2e.upgrade.released import ask, cluster_in, packs, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead, restore
+from tests.support.harness import Cluster, Node, wait_until
 from tests.support.servers import PostgresServer, postgres_server
 
 ROLE = {

@@ -3,10 +3,10 @@
 import signal
 from pathlib import Path
 
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.processes.test_new_shares import INIT, new_share
 from tests.e2e.upgrade.released import cluster_in, packs, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
+from tests.support.harness import wait_until
 
 ONE = {"secret_shares": 1, "secret_threshold": 1}
 

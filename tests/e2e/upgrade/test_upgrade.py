@@ -12,9 +12,9 @@ import pytest
 
 from tests.e2e.processes.chaos import VERSIONS_MAX, NodeRuntime, Run
 from tests.e2e.processes.load import MOUNT, Load, places_of
-from tests.e2e.processes.nodes import Cluster, Node, conclave, environment, wait_until
 from tests.e2e.upgrade.alarms import no_alarm
 from tests.e2e.upgrade.released import SNAPSHOT, Pack, ask, cluster_in, differences, packs, program_of, unpacked
+from tests.support.harness import Cluster, Node, conclave, environment, wait_until
 
 CLIENTS = 4
 """Enough to notice a gap; more would make a history that takes long to judge."""

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.processes.nodes import Node, conclave, environment, wait_until
+from tests.support.harness import Node, conclave, environment, wait_until
 
 PROGRAMS = {"vault-at-conclave": (["vault"], conclave()), "conclave-at-vault": (conclave(), ["vault"])}
 """The commands of client and server."""

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from tests.agent.stand import Agents
-from tests.e2e.processes.nodes import ask, free_ports, wait_until
 from tests.e2e.vault.pairs import Pair
+from tests.support.harness import ask, free_ports, wait_until
 
 pytestmark = pytest.mark.suite("vault")
 POLICY = 'path "secret/data/*" { capabilities = ["read"] }'

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.vault.pairs import Pair
+from tests.support.harness import wait_until
 
 pytestmark = pytest.mark.suite("vault")
 READER = 'path "secret/data/*" { capabilities = ["read", "subscribe"] \n subscribe_event_types = ["*"] }'

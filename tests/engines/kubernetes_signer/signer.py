@@ -6,7 +6,7 @@ import jwt
 
 from conclave.sdk.key_pairs import url_base64
 from tests.clients import rejection
-from tests.e2e.processes.nodes import wait_until
+from tests.support.harness import wait_until
 
 ISSUER = "https://kubernetes.default.svc"
 MOUNT = "kubernetes-signer"

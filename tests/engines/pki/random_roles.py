@@ -14,11 +14,11 @@ from msgspec import Struct, field
 
 from conclave.sdk.errors import InvalidRequest
 from tests.compat.policies import Server, started_server
-from tests.e2e.processes.nodes import free_ports
 from tests.engines.pki.cases import Case, case
 from tests.engines.pki.judge import Fact, facts, forbidden
 from tests.engines.pki.world import Mount, authority
 from tests.support.fakes import data_of
+from tests.support.harness import free_ports
 
 Result: TypeAlias = set[Fact] | str
 """The content of a certificate, or the message of a rejection."""

@@ -16,7 +16,7 @@ from conclave.agent.metrics import Metrics
 from conclave.kubernetes.plugins import key_status, kms
 from conclave.kubernetes.plugins.transit_key import TransitKey
 from tests.agent.stand import dev_server
-from tests.e2e.processes.nodes import conclave, environment, wait_until
+from tests.support.harness import conclave, environment, wait_until
 
 SEED = bytes(range(32))
 

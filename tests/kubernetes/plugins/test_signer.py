@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import load_der_public_key
 
 from conclave.kubernetes.plugins import signer as protocol
 from tests.agent.stand import LISTENER, Agents, dev_server
-from tests.e2e.processes.nodes import conclave, free_ports, wait_until
+from tests.support.harness import conclave, free_ports, wait_until
 
 REFERENCE = Path(__file__).resolve().parents[3] / "docs/reference/kubernetes-plugins.md"
 POLICY = """

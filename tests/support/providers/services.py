@@ -10,7 +10,7 @@ import signal
 import httpx
 import pymongo
 
-from tests.e2e.processes.nodes import free_ports, wait_until
+from tests.support.harness import free_ports, wait_until
 from tests.support.servers import Server
 
 MANAGEMENT_TOKEN = "11111111-2222-4333-8444-555555555555"

@@ -8,7 +8,7 @@ from html import unescape
 
 import pytest
 
-from tests.e2e.processes.nodes import conclave, environment
+from tests.support.harness import conclave, environment
 from tests.support.ui import text_of
 from tests.support.ui_kv import VALUE, OpenEditor, Stored, policy
 

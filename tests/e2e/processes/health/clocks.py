@@ -11,7 +11,7 @@ from conclave.cluster.health import Check
 from tests.e2e.processes.chaos import Run
 from tests.e2e.processes.health.conditions import give_key, observe_without, wait_resumed, wait_unhealthy
 from tests.e2e.processes.load import MOUNT
-from tests.e2e.processes.nodes import Node
+from tests.support.harness import Node
 
 HOUR: Final = 3600
 OFFSET_SECONDS: Final = (range(60, HOUR), range(HOUR, 24 * HOUR), range(24 * HOUR, 1000 * 24 * HOUR))

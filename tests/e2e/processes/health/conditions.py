@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from conclave.cluster.health import Check
 from tests.e2e.processes.chaos import UNHEALTHY, Run
-from tests.e2e.processes.nodes import Node, wait_until
+from tests.support.harness import Node, wait_until
 
 SECONDS_MAX: Final = 120.0
 """Times are not judged: several runs may share the cores."""

@@ -19,8 +19,8 @@ from tests.e2e.processes.health.conditions import (
     wait_unhealthy,
 )
 from tests.e2e.processes.load import places_of
-from tests.e2e.processes.nodes import Node
 from tests.e2e.processes.worker_watch import workers_of
+from tests.support.harness import Node
 
 DEVICE_PATH: Final = "sys/audit/chaos"
 LOW_FILES: Final = 200

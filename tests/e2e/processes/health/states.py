@@ -10,7 +10,7 @@ from conclave.cluster.health import Check
 from conclave.storage.environment import LMDB_FILE
 from tests.e2e.processes.chaos import Run
 from tests.e2e.processes.health.conditions import eventually, give_key, wait_resumed, wait_unhealthy
-from tests.e2e.processes.nodes import Node, wait_until
+from tests.support.harness import Node, wait_until
 from tests.support.state_damage import Damage, PageKind, damage_page, damage_pages, plant_record, records_of
 
 MARKED_PATH: Final = "cubbyhole/marked"

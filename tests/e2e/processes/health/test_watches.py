@@ -6,7 +6,7 @@ from pathlib import Path
 from conclave.cluster.health import Check
 from conclave.storage.state.store import Applied, LmdbState
 from tests.e2e.processes.health.watches import AlarmWatch, differing_states
-from tests.e2e.processes.nodes import Node
+from tests.support.harness import Node
 
 
 def test_a_fault_explains_only_its_own_alarm_while_it_lasts(tmp_path: Path) -> None:

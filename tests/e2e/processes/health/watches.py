@@ -8,7 +8,7 @@ from typing import Final
 
 from conclave.cluster.health import Check
 from tests.e2e.processes.history import SHOWN_MAX
-from tests.e2e.processes.nodes import WAIT_SECONDS_MAX, Cluster, Node, wait_until
+from tests.support.harness import WAIT_SECONDS_MAX, Cluster, Node, wait_until
 from tests.support.state_damage import records_of
 
 ALARMS: Final = {

@@ -9,8 +9,8 @@ from typing import ClassVar, Final
 
 from typing_extensions import override
 
-from tests.e2e.processes.nodes import wait_until
 from tests.e2e.processes.wires import End, Way, Wires, both_ways
+from tests.support.harness import wait_until
 from tests.support.servers import Server
 from tests.support.stores.etcd import EtcdCluster
 from tests.support.stores.postgresql import ReplicatedPostgres, connection_url, storage_block

@@ -14,8 +14,8 @@ from conclave.cluster.external.stores.store import StoreError
 from conclave.config.reader import load
 from conclave.config.schema import ExternalStorage
 from conclave.server.external_storage import open_store
-from tests.e2e.processes.nodes import Cluster, Node, wait_until
 from tests.e2e.processes.stores.members import Members
+from tests.support.harness import Cluster, Node, wait_until
 
 PLANTED: Final = {"fencing": Path(__file__).with_name("unfenced.py")}
 """The scripts that run a server with a planted fault."""

@@ -25,10 +25,10 @@ from tests.e2e.processes.chaos_plans import MACHINE_FAULTS, Schedule, chaos
 from tests.e2e.processes.health.states import CACHE_FAULTS
 from tests.e2e.processes.history import SHOWN_MAX
 from tests.e2e.processes.load import Load
-from tests.e2e.processes.nodes import Node, wait_until
 from tests.e2e.processes.stores.members import STORES, Members, PostgreSql
 from tests.e2e.processes.stores.nodes import StoreCluster, StoreNode, stops_of
 from tests.e2e.processes.wires import Way, Wires, both_ways
+from tests.support.harness import Node, wait_until
 
 HARM_SECONDS_RANGE: Final = (0.5, StoreTiming().call_seconds + 1.5)
 """Some harms end before the calls to the store time out, and some after."""

@@ -2,25 +2,20 @@
 
 import contextlib
 import http.client
-import itertools
 import json
 import os
-import random
 import signal
-import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from tests.support.harness.ports import free_ports
+
 WAIT_SECONDS_MAX = 30.0
 POLL_SECONDS = 0.01
-PORT_MIN, PORTS_MIN = 25_000, 4_000
-"""Where the ports begin that are told, and how many there are at least; below are those of benchmarks."""
-WORKERS_MAX = 8
-"""How many workers of pytest are told different ones."""
 RAFT_STORAGE = """\
 storage "raft" {{
   path    = "{directory}/data-{name}"
@@ -43,45 +38,6 @@ unsafe_allow_api_audit_creation = true
 def conclave(*arguments: str) -> list[str]:
     """Return the command that runs ours, with every warning an error."""
     return [sys.executable, "-W", "error", "-m", "conclave", *arguments]
-
-
-def free_ports(count: int) -> list[int]:
-    """Return ports that nobody uses at this moment, nor is likely to before they are.
-
-    None of those that the system gives to outgoing connections, none that this process was told before, and none that
-    another worker of pytest, or a run with another PORT_SET (0 to 7), would be told.
-    """
-    found: list[int] = []
-    while len(found) < count:
-        port = next(_PORTS)
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            found.append(port)
-    return found
-
-
-@contextlib.contextmanager
-def reserved(ports: Iterable[int]) -> Iterator[None]:
-    """Keep `free_ports` of other processes from choosing ports. A server can still listen on them."""
-    with contextlib.ExitStack() as stack:
-        for port in ports:
-            holder = stack.enter_context(socket.socket())
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.bind(("127.0.0.1", port))
-        yield
-
-
-def _own_ports() -> Iterator[int]:
-    outgoing = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
-    worker = (
-        int(os.environ.get("PYTEST_XDIST_WORKER", os.environ.get("PORT_SET", "0")).removeprefix("gw")) % WORKERS_MAX
-    )
-    mine = list(range(PORT_MIN + worker, max(outgoing, PORT_MIN + PORTS_MIN), WORKERS_MAX))
-    begin = random.SystemRandom().randrange(len(mine))  # a run before this one may have left ports behind
-    return itertools.cycle(mine[begin:] + mine[:begin])
-
-
-_PORTS = _own_ports()
 
 
 def wait_until(

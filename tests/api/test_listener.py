@@ -11,7 +11,7 @@ from conclave.api.listener import Listeners, ListenerSettings
 from conclave.api.restrictions import Rules
 from conclave.api.sockets.tls import TlsSettings
 from tests.api.conftest import READ_SECONDS_MAX, Served, serve
-from tests.e2e.processes.test_tls import Authority
+from tests.support.harness import Authority
 
 
 def tls_of(authority: Authority) -> TlsSettings:

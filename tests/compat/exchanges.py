@@ -13,31 +13,20 @@ import gzip
 import json
 import re
 import socket
-import subprocess
 import sys
 import sysconfig
 import tempfile
-import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-START_SECONDS_MAX: Final = 40.0
+from tests.support.harness import Cluster, wait_until
+
 RESPONSE_SECONDS_MAX: Final = 5.0
 QUIET_SECONDS: Final = 0.3
 """A connection on which nothing comes for so long behind a response goes on."""
 
 _CONFIG: Final = """
-disable_mlock = true
-storage "inmem" {{}}
-listener "tcp" {{
-  address         = "127.0.0.1:{port}"
-  cluster_address = "127.0.0.1:{cluster_port}"
-  tls_disable     = true
-}}
-api_addr = "http://127.0.0.1:{port}"
 audit "file" "log" {{
   options {{
     file_path = "{directory}/audit.log"
@@ -235,52 +224,17 @@ class Server:
                 yield f"{request['operation']} {request['path']} {json.dumps(request.get('data'), sort_keys=True)}"
 
 
-def _call(port: int, method: str, path: str, body: dict[str, Any] | None = None) -> Any:
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(f"http://127.0.0.1:{port}/v1/{path}", data=data, method=method)
-    with urllib.request.urlopen(request, timeout=RESPONSE_SECONDS_MAX) as response:
-        return json.load(response)
-
-
 @contextlib.contextmanager
-def started(program: str, port: int, cluster_port: int) -> Iterator[Server]:
+def started(name: str) -> Iterator[Server]:
     """Yield a running, unsealed server that keeps nothing."""
-    with tempfile.TemporaryDirectory() as directory:
-        config = Path(directory, "server.hcl")
-        config.write_text(_CONFIG.format(port=port, cluster_port=cluster_port, directory=directory), encoding="utf-8")
-        command = [f"{sysconfig.get_path('scripts')}/{program}", "server", f"-config={config}"]
-        with Path(directory, "server.log").open("wb") as log:
-            process = subprocess.Popen(command, env={"HOME": directory}, stdout=log, stderr=log)
-        try:
-            _wait(port, "sys/init")
-            keys = _call(port, "PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})
-            _call(port, "PUT", "sys/unseal", {"key": keys["keys"][0]})
-            _wait(port, "sys/health")
-            server = Server(port, Path(directory, "audit.log"), keys["root_token"])
-            _wait_for_log(server, Path(directory, "audit.log"))
-            yield server
-        finally:
-            process.terminate()
-            process.wait()
-
-
-def _wait(port: int, path: str) -> None:
-    deadline = time.monotonic() + START_SECONDS_MAX
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            _call(port, "GET", path)
-            return
-        time.sleep(0.05)
-    raise TimeoutError(f"{path} did not answer within {START_SECONDS_MAX} s")
-
-
-def _wait_for_log(server: Server, log: Path) -> None:
-    deadline = time.monotonic() + START_SECONDS_MAX
-    while time.monotonic() < deadline:
-        if log.exists() and server.send(read()).recorded:
-            return
-        time.sleep(0.05)
-    raise TimeoutError("nothing is written to the audit log")
+    program = [f"{sysconfig.get_path('scripts')}/{name}"]
+    with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), "a", program=program) as cluster:
+        cluster.configure(storage='storage "inmem" {}', more_config=_CONFIG.format(directory=directory))
+        cluster.form()
+        log = Path(directory, "audit.log")
+        server = Server(cluster.nodes[0].api_port, log, cluster.token)
+        wait_until(lambda: log.exists() and server.send(read()).recorded, "the audit log is written")
+        yield server
 
 
 def differences(there: Server, here: Server) -> Iterator[str]:
@@ -294,9 +248,8 @@ def differences(there: Server, here: Server) -> Iterator[str]:
 def main() -> int:
     """Compare; 1 if there was a difference."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--port", type=int, default=21320, help="the first of four")
-    port = parser.parse_args().port
-    with started("bao", port, port + 1) as there, started("conclave", port + 2, port + 3) as here:
+    parser.parse_args()
+    with started("bao") as there, started("conclave") as here:
         found = list(differences(there, here))
     sys.stdout.write("".join(found) + f"{len(CORPUS)} requests, {len(found)} differences without a reason\n")
     return 1 if found else 0

@@ -17,6 +17,7 @@ import sys
 import sysconfig
 import tempfile
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final
@@ -24,11 +25,13 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tests.compat.masks import ABSENT, Masks, differences
-from tests.compat.stand import HttpResponse, Stand, started
+from tests.support.harness import DEFAULT_WORKERS, Cluster, HttpResponse, Node, conclave, wait_until
+from tests.support.harness.clients import exchange
 
 HERE: Final = Path(__file__).parent
 LISTED: Final = HERE / "differences.md"
-PORT: Final = 27050
+CONFIG: Final = 'ui = false\nenable_unauthenticated_access = ["rekey", "generate-root"]'
+LISTENER: Final = "disable_unauthed_rekey_endpoints = false\ndisable_unauthed_generate_root_endpoints = false"
 HEADERS: Final = (
     "content-type",
     "cache-control",
@@ -136,35 +139,42 @@ def parse_listed(document: str) -> list[Listed]:
 class Player:
     """Plays steps on one cluster, and remembers what they saved."""
 
-    def __init__(self, stand: Stand) -> None:
-        self._stand = stand
-        self._known: dict[str, str] = {"leader": stand.address("a"), "none": "", "root": ""}
-        self.masks = Masks(_addresses(stand))
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._nodes = dict(zip("abc", cluster.nodes, strict=True))
+        self._known: dict[str, str] = {"leader": cluster.nodes[0].address, "none": "", "root": ""}
+        self.masks = Masks(_addresses(self._nodes))
 
     def play(self, step: Step) -> HttpResponse | None:
         """Return the response; None for a wait."""
         if step.method == "wait":
-            what, _, path = step.path.partition(" ")
-            self._stand.wait(what, step.node, path, self._known["root"])
+            wait_until(lambda: self._holds(step), f"{step.node}: {step.path}", poll_seconds=0.05)
             return None
         headers = {name: self._fill(value) for name, value in step.headers}
         token = self._known.get(step.token) if step.token in self._known else self._fill(step.token)
         if token:
             headers["X-Vault-Token"] = token
-        path = self._fill(step.path)
-        response = self._stand.ask(
-            step.method,
-            self._stand.leader() if step.node == "l" else step.node,
-            path if path.startswith("/") else f"/v1/{path}",
-            headers,
-            None if step.body is None else self._fill(step.body).encode(),
-        )
+        node = self._cluster.leader() if step.node == "l" else self._nodes[step.node]
+        body = None if step.body is None else self._fill(step.body).encode()
+        response = exchange(node.connection(), step.method, self._fill(step.path), body, **headers)
         for name, where in step.saves:
             self._known[name] = self._value(response, where)
         if "cluster_id" in (known := response.json() or {}):
             far = json.dumps({"cluster": known["cluster_id"], "value": "9999999"}, separators=(",", ":"))
             self._known["far_index"] = base64.b64encode(far.encode()).decode()
         return response
+
+    def _holds(self, step: Step) -> bool:
+        self._cluster.token = self._known["root"]
+        match step.path.split():
+            case ["leader"]:
+                return any(node.health() == 200 for node in self._cluster.nodes)
+            case ["voters"]:
+                return self._cluster.voters() == len(self._nodes)
+            case ["answer", path]:
+                return self._nodes[step.node].request("GET", path, token=self._cluster.token)[0] == 200
+            case _:
+                return self._nodes[step.node].health() == {"active": 200, "standby": 429}[step.path]
 
     def _fill(self, text: str) -> str:
         return _PLACE.sub(lambda place: self._known[place[1]], text)
@@ -182,11 +192,11 @@ class Player:
         return str(value or "")
 
 
-def _addresses(stand: Stand) -> dict[str, str]:
+def _addresses(nodes: dict[str, Node]) -> dict[str, str]:
     named = {}
-    for node, port in stand.ports.items():
-        named[f"127.0.0.1:{port}"] = f"<api {node}>"
-        named[f"127.0.0.1:{port + 1}"] = f"<cluster {node}>"
+    for name, node in nodes.items():
+        named[f"127.0.0.1:{node.api_port}"] = f"<api {name}>"
+        named[f"127.0.0.1:{node.cluster_port}"] = f"<cluster {name}>"
     return named
 
 
@@ -250,24 +260,29 @@ def replay(
     return found
 
 
+@contextmanager
+def _player(*program: str | Path) -> Iterator[Player]:
+    with (
+        tempfile.TemporaryDirectory(prefix="replay-") as directory,
+        Cluster(Path(directory), ("a1", "b1", "c1"), program=program, workers=DEFAULT_WORKERS) as cluster,
+    ):
+        cluster.configure(more_config=CONFIG, more_listener=LISTENER, working_directory=cluster.directory)
+        cluster.start_nodes()
+        yield Player(cluster)
+
+
 def main() -> int:
     """Start the clusters, and compare; 1 if something differs that is not listed."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--port", type=int, default=PORT, help="the first of eighteen loopback ports")
     parser.add_argument("--vault", default="vault", help="the path of Vault's program")
     parser.add_argument("--all", action="store_true", help="show listed differences too")
     parser.add_argument("--steps", action="store_true", help="show each request with both statuses")
     arguments = parser.parse_args()
     bao = Path(sysconfig.get_path("scripts")) / "bao"
     listed = parse_listed(LISTED.read_text(encoding="utf-8"))
-    with (
-        tempfile.TemporaryDirectory(prefix="replay-") as directory,
-        started([bao, "server"], Path(directory) / "openbao", arguments.port) as openbao,
-        started([arguments.vault, "server"], Path(directory) / "vault", arguments.port + 12) as vault,
-        started([sys.executable, "-m", "conclave", "server"], Path(directory) / "ours", arguments.port + 6) as ours,
-    ):
-        peers = {"Vault": Player(vault), "OpenBao": Player(openbao)}
-        found = replay(peers, Player(ours), listed, shows_all=arguments.all, shows_steps=arguments.steps)
+    with _player(bao) as openbao, _player(arguments.vault) as vault, _player(*conclave()) as ours:
+        peers = {"Vault": vault, "OpenBao": openbao}
+        found = replay(peers, ours, listed, shows_all=arguments.all, shows_steps=arguments.steps)
     return 1 if found else 0
 
 

@@ -3,13 +3,11 @@
 import pytest
 
 from tests.compat.exchanges import CORPUS, DIFFERENT, differences, started
-from tests.support.harness import free_ports
 
 
 @pytest.mark.long
 def test_both_servers_read_each_request_in_the_same_way() -> None:
-    ports = free_ports(4)
-    with started("bao", *ports[:2]) as real, started("conclave", *ports[2:]) as own:
+    with started("bao") as real, started("conclave") as own:
         assert not list(differences(real, own))
 
 

@@ -18,9 +18,9 @@ from random import Random
 from typing import Any, Final
 
 from tests.compat.masks import Masks, differences
-from tests.compat.stand import HttpResponse, Stand, started
+from tests.support.harness import Cluster, HttpResponse, started, wait_until
+from tests.support.harness.clients import exchange
 
-MOUNT: Final = "random"
 MERGE_PATCH: Final = {"Content-Type": "application/merge-patch+json"}
 _NAMES: Final = ("a", "b", "d/a", "d/b")
 _MASKS: Final = Masks({})
@@ -90,28 +90,16 @@ _OPERATIONS: Final[tuple[Callable[[Random, str], Ask], ...]] = (
 )
 
 
-class Side:
-    """One of the two: a cluster of which one node is used."""
-
-    def __init__(self, stand: Stand) -> None:
-        self._stand = stand
-        made = stand.ask("PUT", "a", "/v1/sys/init", body=b'{"secret_shares":1,"secret_threshold":1}').json()
-        self._token: str = made["root_token"]
-        stand.ask("PUT", "a", "/v1/sys/unseal", body=json.dumps({"key": made["keys"][0]}).encode())
-        stand.wait("active", "a", "", self._token)
-        self.ask("POST", f"sys/mounts/{MOUNT}", {"type": "kv", "options": {"version": "2"}})
-        stand.wait("answer", "a", f"{MOUNT}/config", self._token)
-
-    def ask(self, method: str, path: str, body: Any) -> HttpResponse:
-        headers = {"X-Vault-Token": self._token} | (MERGE_PATCH if method == "PATCH" else {})
-        return self._stand.ask(method, "a", f"/v1/{path}", headers, None if body is None else json.dumps(body).encode())
+def _ask(side: Cluster, method: str, path: str, body: Any = None) -> HttpResponse:
+    headers = MERGE_PATCH if method == "PATCH" else {}
+    return exchange(side.nodes[0].connection(), method, f"secret/{path}", body, side.token, **headers)
 
 
-def compare(theirs: Side, ours: Side, random: Random, operations: int) -> bool:
+def compare(theirs: Cluster, ours: Cluster, random: Random, operations: int) -> bool:
     """Play operations until one is answered differently; return whether none was."""
     for number in range(operations):
         method, path, body = random.choice(_OPERATIONS)(random, random.choice(_NAMES))
-        responses = [side.ask(method, f"{MOUNT}/{path}", body) for side in (theirs, ours)]
+        responses = [_ask(side, method, path, body) for side in (theirs, ours)]
         there, here = ({"status": each.status, "body": _MASKS.neutral(each.json())} for each in responses)
         found = list(differences(there, here))
         if found:
@@ -127,15 +115,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--operations", type=int, default=3000)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--port", type=int, default=21330, help="the first of twelve loopback ports")
     arguments = parser.parse_args()
     bao = Path(sysconfig.get_path("scripts")) / "bao"
     with (
         tempfile.TemporaryDirectory(prefix="versions-") as directory,
-        started([bao, "server"], Path(directory) / "theirs", arguments.port) as theirs,
-        started([sys.executable, "-m", "conclave", "server"], Path(directory) / "ours", arguments.port + 6) as ours,
+        started(Path(directory), ["theirs"], program=[bao]) as theirs,
+        started(Path(directory), ["ours"]) as ours,
     ):
-        is_same = compare(Side(theirs), Side(ours), Random(arguments.seed), arguments.operations)
+        wait_until(lambda: _ask(theirs, "GET", "config").status == 200, "the mount is ready")
+        is_same = compare(theirs, ours, Random(arguments.seed), arguments.operations)
     return 0 if is_same else 1
 
 

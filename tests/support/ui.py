@@ -6,7 +6,7 @@ from html import unescape
 
 import httpx
 
-from tests.support.harness import Cluster, wait_until
+from tests.support.harness import Cluster
 
 
 class Site:
@@ -61,26 +61,14 @@ class Site:
 @contextmanager
 def running_site(directory, node_count=1, more_config=""):
     """Yield the site of an unsealed cluster with kv-v2 at secret/. A traceback in a node's log fails the last test."""
-    cluster = ui_cluster(directory, node_count, more_config)
-    try:
+    with ui_cluster(directory, node_count, more_config) as cluster:
         cluster.start()
-        wait_until(cluster.leader, "a node leads")
         yield Site(cluster)
-    finally:
-        for node in cluster.alive():
-            node.end()
-    for node in cluster.nodes:
-        log = node.log.read_text()
-        assert "Traceback" not in log, log[log.find("Traceback") :][:5000]
 
 
 def ui_cluster(directory, node_count=1, more_config=""):
     """Return a cluster with `ui = true` that has not been started."""
-    cluster = Cluster(directory)
-    del cluster.nodes[node_count:]
-    for node in cluster.nodes:
-        node.config.write_text(f"{node.config.read_text()}ui = true\n{more_config}\n")
-    return cluster
+    return Cluster(directory, "abc"[:node_count], more_config=f"ui = true\n{more_config}")
 
 
 class Person(httpx.Client):

@@ -6,7 +6,7 @@ import json
 import os
 from pathlib import Path
 
-from tests.support.harness import Cluster, wait_until
+from tests.support.harness import wait_until
 
 
 def children(pid, name="conclave-worker"):
@@ -92,20 +92,6 @@ def lines_to(node, token, count):
 
         wait_until(has_all, "every process has a connection")
         yield sorted(by_pid.values(), key=lambda line: line.pid != node.process.pid)
-
-
-@contextlib.contextmanager
-def cluster_with(directory, *, workers, nodes=1):
-    """Yield a running cluster."""
-    cluster = Cluster(directory)
-    del cluster.nodes[nodes:]
-    for node in cluster.nodes:
-        node.config.write_text(node.config.read_text() + f"workers = {workers}\n")
-    try:
-        cluster.start()
-        yield cluster
-    finally:
-        cluster.stop()
 
 
 def is_running(pid):

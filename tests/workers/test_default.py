@@ -24,8 +24,7 @@ def program_after(*statements):
 
 
 def test_a_connection_follows_its_requests_between_the_processes(tmp_path):
-    cluster = Cluster(tmp_path)
-    del cluster.nodes[1:]
+    cluster = Cluster(tmp_path, "a")
     (node,) = cluster.nodes
     node.program, node.more_environment = program_after(TWO_CORES), {"VAULT_WORKERS": ""}
     with contextlib.ExitStack() as stack:

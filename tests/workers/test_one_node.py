@@ -19,14 +19,13 @@ import pytest
 from conclave.storage.barrier.keyring import unwrap_keyring
 from conclave.storage.barrier.seal import KEYRING_KEY, ROOT_KEY_KEY, unwrap_root_key
 from conclave.storage.state.store import LmdbState
-from tests.e2e.processes.test_tls import Authority, TlsNode
-from tests.support.harness import Node, wait_until
-from tests.workers.processes import children, cluster_with, is_running, lines_to, open_files
+from tests.support.harness import Authority, Node, started, wait_until
+from tests.workers.processes import children, is_running, lines_to, open_files
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    with cluster_with(tmp_path, workers=3) as running:
+    with started(tmp_path, "a", workers=3) as running:
         yield running
         assert "Traceback" not in running.nodes[0].log.read_text()
 
@@ -212,7 +211,7 @@ def test_the_template_outlasts_a_lack_of_descriptors(cluster, node, lines):
 def test_workers_follow_the_rules_for_proxies(tmp_path):
     node = Node(tmp_path, "a", more_environment={"VAULT_WORKERS": "4"})
     rules = 'x_forwarded_for_authorized_addrs = "127.0.0.2"\nx_forwarded_for_reject_not_present = false\n'
-    node.config.write_text(node.config.read_text().replace("tls_disable", rules + "tls_disable"))
+    node.configure(more_listener=rules)
 
     def status_from(source):
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.api_port, 30, (source, 0))) as connection:
@@ -256,7 +255,7 @@ def keys_in(directory, unseal_key):
 
 def test_a_reloaded_certificate_is_shown_by_all_workers(tmp_path):
     authority = Authority(tmp_path)
-    node = TlsNode(tmp_path, "a", authority)
+    node = Node(tmp_path, "a", tls=authority)
     node.more_environment = {"VAULT_WORKERS": "4"}
     try:
         node.start()

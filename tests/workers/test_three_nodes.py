@@ -6,13 +6,13 @@ import signal
 import pytest
 
 from conclave.sdk import PIECE_NAMES
-from tests.support.harness import wait_until
-from tests.workers.processes import ROUNDS, cluster_with, lines_to, revoke_in_rounds
+from tests.support.harness import started, wait_until
+from tests.workers.processes import ROUNDS, lines_to, revoke_in_rounds
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with cluster_with(tmp_path_factory.mktemp("workers"), workers=2, nodes=3) as running:
+    with started(tmp_path_factory.mktemp("workers"), workers=2) as running:
         yield running
 
 

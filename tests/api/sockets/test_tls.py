@@ -7,7 +7,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from conclave.api.sockets.tls import TlsSettings, new_context, read_files
-from tests.e2e.processes.test_tls import Authority
+from tests.support.harness import Authority
 
 
 @pytest.fixture(scope="module")

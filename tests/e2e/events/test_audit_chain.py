@@ -21,10 +21,7 @@ DEVICE = '\naudit "file" "file" {{\n  options {{\n    file_path = "{file}"\n    
 @contextlib.contextmanager
 def audited(directory, size, settings=""):
     """Yield a cluster whose nodes all append to audit.log."""
-    cluster = Cluster(directory)
-    del cluster.nodes[size:]
-    for node in cluster.nodes:
-        node.config.write_text(settings + node.config.read_text() + DEVICE.format(file=directory / "audit.log"))
+    cluster = Cluster(directory, "abc"[:size], more_config=settings + DEVICE.format(file=directory / "audit.log"))
     try:
         cluster.start()
         wait_until(lambda: cluster.write(cluster.leader(), "x", k="v")[0] == 200, "kv accepts writes")

@@ -26,7 +26,7 @@ QUERIES = {
 }
 PLACEHOLDER = " or on () 0 * "
 """After this, a query has its value for a cluster that does not use a capability."""
-OPEN_METRICS = "tls_disable     = true\n  telemetry { unauthenticated_metrics_access = true }"
+OPEN_METRICS = "telemetry { unauthenticated_metrics_access = true }"
 
 
 class Prometheus:
@@ -66,9 +66,7 @@ def write(cluster, path, **body):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     cluster = Cluster(tmp_path_factory.mktemp("monitoring"))
-    for node in cluster.nodes:
-        text = node.config.read_text().replace("tls_disable     = true", OPEN_METRICS)
-        node.config.write_text(text + 'webhooks { allowed_addresses = ["127.0.0.1"] }\n')
+    cluster.configure(more_listener=OPEN_METRICS, more_config='webhooks { allowed_addresses = ["127.0.0.1"] }\n')
     try:
         cluster.start()
         yield cluster

@@ -7,15 +7,15 @@ import subprocess
 
 import pytest
 
-from tests.support.harness import conclave, environment, wait_until
-from tests.workers.processes import Line, cluster_with, lines_to
+from tests.support.harness import conclave, environment, started, wait_until
+from tests.workers.processes import Line, lines_to
 
 pytestmark = pytest.mark.suite("events")
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with cluster_with(tmp_path_factory.mktemp("reports"), workers=2, nodes=3) as running:
+    with started(tmp_path_factory.mktemp("reports"), workers=2) as running:
         yield running
 
 

@@ -8,8 +8,7 @@ import pytest
 
 from tests.e2e.events.streams import SSE, WEBSOCKET, messages
 from tests.e2e.processes.chaos import running
-from tests.e2e.stores.deployment import deployed
-from tests.support.harness import WAIT_SECONDS_MAX, Node, conclave, environment, wait_until
+from tests.support.harness import WAIT_SECONDS_MAX, Cluster, Node, conclave, environment, wait_until
 from tests.support.stores.etcd import EtcdCluster
 from tests.support.stores.postgresql import PostgresStore, storage_block
 
@@ -29,7 +28,7 @@ def site(request, tmp_path):
             stack.callback(etcd.remove)
             etcd.resume()
             block, names = etcd.block(), "ab"
-        yield stack.enter_context(deployed(tmp_path, block, names))
+        yield stack.enter_context(Cluster(tmp_path, names, storage=block, is_forked=True))
 
 
 def received(protocol, node, token, count, cursor="", then=lambda: None):
@@ -52,12 +51,12 @@ def received(protocol, node, token, count, cursor="", then=lambda: None):
 def test_a_cursor_outlasts_all_nodes(site):
     def write(*names):
         for name in names:
-            site.must(site.nodes[0], "POST", f"kv/data/{name}", {"data": {"v": 1}})
+            site.insist(site.nodes[0], "POST", f"kv/data/{name}", {"data": {"v": 1}})
 
-    site.set_up()
-    site.must(site.nodes[0], "POST", "sys/mounts/kv", {"type": "kv-v2"})
+    site.start(kv_version=1)
+    site.insist(site.nodes[0], "POST", "sys/mounts/kv", {"type": "kv-v2"})
     first, cursor = received(SSE, site.nodes[-1], site.token, 2, then=lambda: write("a", "b", "c"))
-    site.restart()
+    site.restart_nodes()
     for node in site.nodes:
         wait_until(lambda node=node: node.status().get("initialized"), f"{node.name} has loaded its state")
     site.unseal(*site.nodes)

@@ -10,8 +10,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from conclave.client.events import FrameReader
-from tests.e2e.processes.test_tls import Authority, TlsNode
-from tests.support.harness import Cluster, conclave, environment, wait_until
+from tests.support.harness import Authority, conclave, environment, started, wait_until
 from tests.support.subscriptions import ROUTE, rule
 
 pytestmark = pytest.mark.suite("events")
@@ -19,17 +18,9 @@ pytestmark = pytest.mark.suite("events")
 
 @pytest.fixture
 def cluster(tmp_path):
-    cluster, node = Cluster(tmp_path), TlsNode(tmp_path, "a", Authority(tmp_path))
-    node.config.write_text(node.config.read_text() + "workers = 2\n")
-    node.program = ["sh", "-c", 'ulimit -Sn 256 && exec "$@"', "-", *node.program]
-    cluster.nodes = [node]
-    node.start()
-    try:
-        cluster.initialize()
-        assert node.request("POST", "sys/mounts/secret", {"type": "kv-v2"}, cluster.token)[0] == 204
+    program = ["sh", "-c", 'ulimit -Sn 256 && exec "$@"', "-", *conclave()]
+    with started(tmp_path, "a", program=program, tls=Authority(tmp_path), workers=2) as cluster:
         yield cluster
-    finally:
-        cluster.stop()
 
 
 def subscribers(cluster):
@@ -41,9 +32,7 @@ def subscribers(cluster):
 def following(cluster, program, token):
     node = cluster.nodes[0]
     address = f"https://127.0.0.1:{node.api_port}"
-    variables = environment(
-        cluster.directory, VAULT_ADDR=address, VAULT_TOKEN=token, VAULT_CACERT=str(node.authority.file)
-    )
+    variables = environment(cluster.directory, VAULT_ADDR=address, VAULT_TOKEN=token, VAULT_CACERT=str(node.tls.file))
     command = [*program, "events", "subscribe", "-filter=data_path != secret/data/other", "kv*"]
     with subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:

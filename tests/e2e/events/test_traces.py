@@ -27,7 +27,7 @@ QUICK = {"OTEL_BSP_SCHEDULE_DELAY": "20"}
 
 
 def configure(node, text, **variables):
-    node.config.write_text(node.config.read_text() + text + "\n")
+    node.configure(more_config=text + "\n")
     node.more_environment = {**QUICK, **variables}
 
 

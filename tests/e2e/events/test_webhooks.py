@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from standardwebhooks import Webhook
 
-from tests.e2e.stores.deployment import deployed
 from tests.support.harness import Cluster, environment, free_ports, wait_until
 from tests.support.receivers import receiving
 from tests.support.stores.postgresql import PostgresStore, storage_block
@@ -34,7 +33,7 @@ def cluster(tmp_path_factory):
         status, response = cluster.nodes[1].request("PUT", HOOK, {"url": "http://127.0.0.1:1"}, cluster.token)
         assert (status, "allowed_addresses" in response["errors"][0]) == (400, True)
         for node in cluster.nodes:
-            node.config.write_text(node.config.read_text() + blocks("hcl")[0])
+            node.configure(more_config=blocks("hcl")[0])
             node.send(signal.SIGHUP)
         wait_until(lambda: all("reloaded" in node.log.read_text() for node in cluster.nodes), "the nodes reload")
         yield cluster
@@ -134,15 +133,18 @@ def test_waiting_events_outlast_all_nodes_on_an_external_store(tmp_path, request
     postgres = PostgresStore()
     request.addfinalizer(postgres.remove)
     block = storage_block(postgres.new_url())
-    with receiving() as receiver, deployed(tmp_path, block, "ab", blocks("hcl")[0]) as site:
-        site.set_up()
-        site.must(site.standby(), "PUT", HOOK, {"url": receiver.url, "paths": "secret/*"})
+    with (
+        receiving() as receiver,
+        Cluster(tmp_path, "ab", more_config=blocks("hcl")[0], storage=block, is_forked=True) as site,
+    ):
+        site.start(kv_version=1)
+        site.insist(site.standbys()[0], "PUT", HOOK, {"url": receiver.url, "paths": "secret/*"})
         receiver.is_responding.clear()
         for name in "abc":
-            site.must(site.standby(), "PUT", f"secret/{name}", {"value": "v"})
+            site.insist(site.standbys()[0], "PUT", f"secret/{name}", {"value": "v"})
         wait_until(lambda: receiver.requests, "a delivery is in progress")
 
-        site.restart()
+        site.restart_nodes()
         receiver.is_responding.set()
         for node in site.nodes:
             wait_until(lambda node=node: node.status().get("initialized"), f"{node.name} has loaded its state")

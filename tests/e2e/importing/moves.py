@@ -22,11 +22,8 @@ class Server:
     def __init__(self, directory, program="", more_config=""):
         found = program and shutil.which(program, path=f"{Path(sys.executable).parent}:{os.environ['PATH']}")
         assert found or not program, f"{program} is not on PATH"
-        self.node = Node(directory, program or "target", program=[found] if found else ())
-        self.node.data.mkdir()
-        mlock = "disable_mlock = true\n" if program == "vault" else ""
-        multiplier = self.node.config.read_text().replace("  node_id", "  performance_multiplier = 1\n  node_id")
-        self.node.config.write_text(multiplier + mlock + more_config)
+        self.node = Node(directory, program or "target", program=[found] if found else conclave())
+        self.node.configure(more_raft="performance_multiplier = 1", more_config=more_config)
         self.address, self.shares, self.token = self.node.address, [], ""
         self.http = httpx.Client(base_url=f"{self.address}/v1/", trust_env=False, timeout=60)
 
@@ -41,8 +38,7 @@ class Server:
         wait_until(lambda: self.node.health() == 200, "the server is active")
 
     def stop(self):
-        if self.node.process is not None:
-            self.node.end()
+        self.node.end()
 
     def send(self, method, path, body=None, token=None, **headers):
         """Return the response to a request, with the root token unless another is given; "" for none."""

@@ -37,9 +37,8 @@ def take_over_address(move):
     source, target = move.source, move.target
     source.stop()
     target.stop()
-    config = target.node.config
-    config.write_text(config.read_text().replace(f":{target.node.api_port}", f":{source.node.api_port}"))
-    target.node.api_port, target.http.base_url = source.node.api_port, source.http.base_url
+    target.node.configure(api_port=source.node.api_port)
+    target.http.base_url = source.http.base_url
     target.start()
 
 

@@ -52,9 +52,7 @@ def importing(tmp_path_factory):
 
 @pytest.fixture(scope="module", params=["1", "2"], ids=["one worker", "two workers"])
 def prepared(request, tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
-    for node in cluster.nodes:
-        node.more_environment = {"VAULT_WORKERS": request.param}
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"), workers=request.param)
     try:
         cluster.start()
         assert cluster.write(cluster.leader(), "own", kept="yes")[0] == 200

@@ -143,7 +143,7 @@ def start_servers(stack, directory, product):
     for server in (move.source, move.target):
         server.tls_port = free_port()
         listener = LISTENER.format(port=server.tls_port, cluster_port=free_port(), file=file)
-        server.node.config.write_text(server.node.config.read_text() + listener)
+        server.node.configure(more_config=server.node.more_config + listener)
         stack.enter_context(closing(server.http))
         stack.callback(server.stop)
         server.start()

@@ -25,8 +25,7 @@ from tests.e2e.processes.faults import libfaketime
 from tests.e2e.processes.lenders import LENDERS
 from tests.e2e.processes.orphans import lending
 from tests.e2e.processes.stores.members import STORES
-from tests.e2e.processes.stores.nodes import PLANTED
-from tests.e2e.processes.stores.run import FAILOVERS, STORE_FAULTS, running_on, store_chaos
+from tests.e2e.processes.stores.run import FAILOVERS, PLANTED, STORE_FAULTS, running_on, store_chaos
 
 
 def main() -> int:

@@ -614,11 +614,8 @@ def running(
             around.small_disks[name] = SmallDisk(directory / f"data-{name}")
             stack.callback(around.small_disks[name].close)
         cluster = Cluster(directory)
-        ports = wires.ports if wires is not None else {}
-        cluster.nodes = [
-            Node(directory, name, known_port=ports.get(name, 0), more_environment=around.environment(name))
-            for name in NAMES
-        ]
+        for node in cluster.nodes:
+            node.more_environment = around.environment(node.name)
         if has_small_disks:
             around.mount_audit_disks(cluster.nodes, stack)
         if wires is not None:

@@ -272,7 +272,6 @@ def lending(directory: Path, seed: int, kind: str = "postgresql") -> Iterator[Or
     """Yield a cluster that lends accounts of one of the `LENDERS`, and end both."""
     with LENDERS[kind]() as lender, Wires(NAMES) as wires, contextlib.ExitStack() as stack:
         cluster = Cluster(directory)
-        cluster.nodes = [Node(directory, name, known_port=wires.ports[name]) for name in NAMES]
         wires.connect(cluster.nodes)
         stack.callback(cluster.stop)
         cluster.start()

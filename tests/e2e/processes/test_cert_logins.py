@@ -6,9 +6,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.processes.test_tls import Authority, TlsNode
 from tests.support.certificates import CA, issue
-from tests.support.harness import wait_until
+from tests.support.harness import Authority, Node, ask, started
 
 
 def test_a_standby_forwards_the_chain_for_logins_and_renewals(tmp_path: Path) -> None:
@@ -17,32 +16,18 @@ def test_a_standby_forwards_the_chain_for_logins_and_renewals(tmp_path: Path) ->
     own = (issue("CN=web", team).save(tmp_path / "web.pem", team),) * 2
     strange = (issue("CN=web", None).save(tmp_path / "strange.pem"),) * 2
     large = {"text": "x" * 900_000}
-    authority = Authority(tmp_path)
-    leader, standby = TlsNode(tmp_path, "a", authority), TlsNode(tmp_path, "b", authority)
-    standby.joins(leader)
-    try:
-        leader.start()
-        made = leader.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})[1]
-        leader.request("PUT", "sys/unseal", {"key": made["keys"][0]})
-        standby.start()
-        wait_until(standby.knows_whom_to_join, "the standby has found the leader")
-        standby.request("PUT", "sys/unseal", {"key": made["keys"][0]})
-        wait_until(lambda: standby.request("GET", "sys/health")[0] == 429, "the standby serves")
-        enabling = "PUT", "sys/auth/cert", {"type": "cert"}, made["root_token"]
-        wait_until(lambda: standby.request(*enabling)[0] == 204, "the method is enabled")
-        standby.request("PUT", "auth/cert/certs/staff", {"certificate": root.pem}, made["root_token"])
+    with started(tmp_path, "ab", tls=Authority(tmp_path)) as cluster:
+        (standby,) = cluster.standbys()
+        cluster.insist(standby, "PUT", "sys/auth/cert", {"type": "cert"})
+        cluster.insist(standby, "PUT", "auth/cert/certs/staff", {"certificate": root.pem})
 
-        token = standby.request("PUT", "auth/cert/login", client=own)[1]["auth"]["client_token"]
+        token = ask(standby.connection(client=own), "PUT", "auth/cert/login")[1]["auth"]["client_token"]
 
         for client, status in ((own, 200), (strange, 400), (None, 400)):
-            assert standby.request("PUT", "auth/cert/login", client=client)[0] == status
-            assert standby.request("PUT", "auth/token/renew-self", token=token, client=client)[0] == status
-            assert standby.request("PUT", "cubbyhole/large", large, token, client=client)[0] == 204
-            assert standby.request("GET", "cubbyhole/large", token=token, client=client)[1]["data"] == large
-    finally:
-        for node in (leader, standby):
-            if node.process is not None:
-                node.end()
+            assert ask(standby.connection(client=client), "PUT", "auth/cert/login")[0] == status
+            assert ask(standby.connection(client=client), "PUT", "auth/token/renew-self", token=token)[0] == status
+            assert ask(standby.connection(client=client), "PUT", "cubbyhole/large", large, token)[0] == 204
+            assert ask(standby.connection(client=client), "GET", "cubbyhole/large", token=token)[1]["data"] == large
 
 
 def test_a_client_that_connected_before_the_method_was_enabled_can_log_in(tmp_path: Path) -> None:
@@ -52,7 +37,7 @@ def test_a_client_that_connected_before_the_method_was_enabled_can_log_in(tmp_pa
             response.read()
             return response.status, response.will_close
 
-    own, node = issue("CN=web", None), TlsNode(tmp_path, "a", Authority(tmp_path))
+    own, node = issue("CN=web", None), Node(tmp_path, "a", tls=Authority(tmp_path))
     context = node.context()
     context.load_cert_chain(own.save(tmp_path / "web.pem"))
     try:

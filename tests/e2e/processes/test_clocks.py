@@ -28,12 +28,12 @@ KEY = ec.generate_private_key(ec.SECP256R1())
 class Site(Cluster):
     """A cluster with a clock for each node, JWT logins, certificates and audit files."""
 
-    def __init__(self, directory: Path) -> None:
-        super().__init__(directory)
+    def __init__(self, directory: Path, storage: str = "") -> None:
+        super().__init__(directory, storage=storage, workers=2)
         self.clocks = {node: WallClock(directory / f"clock-{node.name}") for node in self.nodes}
         self.audit = directory / "audit.log"
         for node, clock in self.clocks.items():
-            node.more_environment = {**clock.environment, "VAULT_WORKERS": "2"}
+            node.more_environment = clock.environment
 
     def set_up(self) -> None:
         self.start()
@@ -50,20 +50,14 @@ class Site(Cluster):
             self.post(self.nodes[0], path, body)
 
     def post(self, node: Node, path: str, body: Any = None) -> Any:
-        def attempt() -> Any:
-            status, response = node.request("POST", path, body, self.token)
-            assert status in (200, 204, 503), response
-            return status != 503 and [response]
-
-        return wait_until(attempt, f"{node.name} serves {path}")[0]
+        return self.insist(node, "POST", path, body)
 
     def restart(self, wrong: dict[Node, int]) -> None:
         """Kill some nodes, start them with these clocks, and unseal them in this order."""
         for node, seconds in wrong.items():
             node.end()
             self.clocks[node].jump(seconds)
-        for node in wrong:
-            node.start()
+        self.start_nodes(wrong)
         for node in wrong:
             self.post(node, "sys/unseal", {"key": self.key})
 
@@ -107,9 +101,7 @@ def test_a_clock_that_is_ahead_for_a_moment_leaves_the_backups(site: Site, tmp_p
     history = [directory / f"conclave-{now - dt.timedelta(hours=age):%Y%m%dT%H%M%SZ}.snap" for age in range(23)]
     for file in history:
         file.touch()
-    node.config.write_text(
-        node.config.read_text() + f'snapshots {{\n path = "{directory}"\n interval = "1h"\n retain = 24\n}}\n'
-    )
+    node.configure(more_config=f'snapshots {{\n path = "{directory}"\n interval = "1h"\n retain = 24\n}}\n')
     site.start()
 
     site.clocks[node].jump(2 * HOUR)

@@ -106,8 +106,7 @@ def test_everything_is_there_after_all_nodes_were_killed(cluster: Cluster) -> No
 
     for node in cluster.nodes:
         node.end(signal.SIGKILL)
-    for node in cluster.nodes:
-        node.start()
+    cluster.start_nodes()
     for node in cluster.nodes:
         cluster.unseal(node)
 

@@ -67,7 +67,7 @@ def test_its_own_tests_and_those_of_the_guide_pass(installed, tmp_path):
 
 def test_a_server_that_names_it_uses_all_four_plugins_also_after_a_restart(single, tmp_path):
     (node,), file = single.nodes, tmp_path / "app.db"
-    node.config.write_text(node.config.read_text() + NAMED + 'seal "passphrase" { passphrase = "correct horse" }\n')
+    node.configure(more_config=NAMED + 'seal "passphrase" { passphrase = "correct horse" }\n')
     node.start()
     root = node.request("PUT", "sys/init", {"recovery_shares": 1, "recovery_threshold": 1})[1]["root_token"]
     single.leader()

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.processes.faults import SmallDisk
-from tests.support.harness import Cluster, Node, wait_until
+from tests.support.harness import Cluster, wait_until
 
 DISK_BYTES = 96 << 20
 VALUE = "x" * 200_000
@@ -19,8 +19,7 @@ def small(tmp_path: Path) -> Iterator[Cluster]:
     with contextlib.ExitStack() as stack:
         disk = SmallDisk(tmp_path / "disk", DISK_BYTES)
         stack.callback(disk.close)
-        cluster = Cluster(disk.directory)
-        cluster.nodes = [Node(disk.directory, "a")]
+        cluster = Cluster(disk.directory, "a")
         cluster.nodes[0].log = tmp_path / "a.log"
         stack.callback(cluster.stop)
         with cluster.nodes[0].config.open("a") as config:

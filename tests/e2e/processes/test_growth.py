@@ -43,8 +43,7 @@ def wait_moved(load: Load) -> None:
 
 
 def test_no_request_fails_while_members_come_and_go(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path)
-    cluster.nodes = [Node(tmp_path, "a")]
+    cluster = Cluster(tmp_path, "a")
     with contextlib.ExitStack() as stack:
         stack.callback(cluster.stop)
         cluster.start()

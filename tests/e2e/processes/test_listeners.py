@@ -11,17 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.processes.test_tls import Authority, TlsNode
-from tests.support.harness import Node, free_ports, wait_until
+from tests.support.harness import Authority, Node, free_ports, wait_until
 
 HEALTH = b"GET /v1/sys/health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
-PLAIN = "tls_disable     = true"
 
 
 def listens(node: Node, **keys: str) -> None:
     """Give a node's listener more keys, each value as HCL."""
     lines = "\n".join(f"  {key} = {value}" for key, value in keys.items())
-    node.config.write_text(node.config.read_text().replace(PLAIN, f"{PLAIN}\n{lines}"))
+    node.configure(more_listener=lines)
 
 
 def respond_to_to(port: int, sent: bytes) -> bytes:
@@ -46,8 +44,8 @@ def starts_with_response(node: Node, sent: bytes, wanted: bytes) -> None:
         except ConnectionRefusedError:
             return False
 
-    node._responds = responds  # type: ignore[method-assign]  # it rejects what others are asked
-    node.start()
+    node.launch()
+    wait_until(responds, "it responds")
 
 
 def ask(node: Node, path: str, headers: dict[str, str]) -> http.client.HTTPResponse:
@@ -76,8 +74,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
     """A node that is not started yet."""
     made = Node(tmp_path, "a")
     yield made
-    if made.process is not None:
-        made.end()
+    made.end()
 
 
 def test_a_token_is_bound_to_the_address_that_a_proxy_names(node: Node) -> None:
@@ -131,7 +128,7 @@ def test_only_authorized_balancers_may_connect(node: Node) -> None:
 
 
 def test_plain_http_at_a_tls_port_is_answered_with_a_sentence(tmp_path: Path) -> None:
-    node = TlsNode(tmp_path, "a", Authority(tmp_path))
+    node = Node(tmp_path, "a", tls=Authority(tmp_path))
     try:
         node.start()
 
@@ -145,7 +142,7 @@ def test_plain_http_at_a_tls_port_is_answered_with_a_sentence(tmp_path: Path) ->
 
 def test_a_balancer_names_the_client_ahead_of_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    node = TlsNode(tmp_path, "a", authority, proxy_protocol_behavior="use_always")
+    node = Node(tmp_path, "a", tls=authority, more_listener='proxy_protocol_behavior = "use_always"')
     try:
         node.start()
         with socket.create_connection(("127.0.0.1", node.api_port), 20) as connection:
@@ -160,7 +157,7 @@ def test_a_balancer_names_the_client_ahead_of_tls(tmp_path: Path) -> None:
 
 def test_a_renewal_that_is_half_done_leaves_the_certificate_before_in_use(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    node = TlsNode(tmp_path, "a", authority)
+    node = Node(tmp_path, "a", tls=authority)
     try:
         node.start()
         before = node.serial_number()
@@ -194,7 +191,7 @@ def test_every_interface_is_served_in_both_families(node: Node) -> None:
 def test_a_socket_in_the_file_system_is_served_besides_tcp(node: Node, tmp_path: Path) -> None:
     path = tmp_path / "vault.sock"
     block = f'listener "unix" {{\n  address = "{path}"\n  socket_mode = "0600"\n}}\n'
-    node.config.write_text(node.config.read_text() + block)
+    node.configure(more_config=block)
     node.start()
 
     with socket.socket(socket.AF_UNIX) as connection:
@@ -212,7 +209,7 @@ def test_answers_have_the_configured_headers(node: Node) -> None:
         custom_response_headers='{\n "default" = { "X-Frame-Options" = ["DENY"], "Cache-Control" = ["private"] }\n'
         ' "501" = { "X-Frame-Options" = ["SAMEORIGIN"] }\n }',
     )
-    node.config.write_text(node.config.read_text() + "enable_response_header_raft_node_id = true\n")
+    node.configure(more_config="enable_response_header_raft_node_id = true\n")
     node.start()
 
     health, status = (dict(ask(node, path, {}).getheaders()) for path in ("sys/health", "sys/seal-status"))
@@ -236,7 +233,7 @@ def test_metrics_may_have_a_listener_of_their_own(node: Node) -> None:
     listens(node, telemetry="{ disallow_metrics = true }")
     telemetry = "telemetry { metrics_only = true, unauthenticated_metrics_access = true }"
     block = f'listener "tcp" {{\n  address = "127.0.0.1:{port}"\n  tls_disable = true\n  {telemetry}\n}}\n'
-    node.config.write_text(node.config.read_text() + block)
+    node.configure(more_config=block)
     node.start()
     metrics = HEALTH.replace(b"health", b"metrics?format=prometheus")
 
@@ -280,7 +277,7 @@ def test_a_request_that_does_not_arrive_ends_when_it_was_configured_to(node: Nod
 def test_a_server_that_cannot_use_its_certificate_names_the_file(
     tmp_path: Path, change: tuple[str, str], problem: str
 ) -> None:
-    node = TlsNode(tmp_path, "a", Authority(tmp_path))
+    node = Node(tmp_path, "a", tls=Authority(tmp_path))
     node.config.write_text(node.config.read_text().replace(*change))
 
     with pytest.raises(AssertionError):
@@ -291,7 +288,7 @@ def test_a_server_that_cannot_use_its_certificate_names_the_file(
 
 
 def test_old_tls_is_rejected_where_the_configuration_wants_the_newest(tmp_path: Path) -> None:
-    node = TlsNode(tmp_path, "a", Authority(tmp_path), tls_min_version="tls13")
+    node = Node(tmp_path, "a", tls=Authority(tmp_path), more_listener='tls_min_version = "tls13"')
     context = node.context()
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     try:

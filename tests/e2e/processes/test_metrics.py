@@ -5,13 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness import Cluster, Node, wait_until
+from tests.support.harness import Cluster, wait_until
 
 
 @pytest.fixture
 def single(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path)
-    cluster.nodes = [Node(tmp_path, "a")]
+    cluster = Cluster(tmp_path, "a")
     cluster.nodes[0].start()
     cluster.initialize()
     yield cluster

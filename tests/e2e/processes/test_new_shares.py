@@ -51,8 +51,7 @@ def test_old_shares_open_the_backup_of_their_time_and_none_of_later(cluster: Clu
     assert [cluster.read(node, "x") for node in cluster.nodes] == [{"kind": "after"}] * 3
     second = save(tmp_path, cluster, "second.snap")
 
-    thief = Cluster(tmp_path)
-    thief.nodes = thief.nodes[:1]
+    thief = Cluster(tmp_path, "a")
     (node,) = thief.nodes
     try:
         node.start()
@@ -107,8 +106,7 @@ def test_a_leader_killed_while_shares_change_leaves_a_vault_that_can_be_opened(c
         cluster.unseal(dead)
     for node in cluster.nodes:
         node.end(signal.SIGKILL)
-    for node in cluster.nodes:
-        node.start()
+    cluster.start_nodes()
     for node in cluster.nodes:
         cluster.unseal(node)
     assert [cluster.write(node, "x", kind="after")[0] for node in cluster.nodes] == [200, 200, 200]

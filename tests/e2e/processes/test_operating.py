@@ -33,10 +33,8 @@ def change(cluster: Cluster, node: Node, operation: str, name: str) -> None:
 
 def move(node: Node, host: str) -> None:
     """Give a stopped node another cluster port, under this name of the machine."""
-    old, (new,) = node.cluster_port, free_ports(1)
-    text = node.config.read_text().replace(f"127.0.0.1:{old}", f"127.0.0.1:{new}")
-    node.config.write_text(text.replace(f'"https://127.0.0.1:{new}"', f'"https://{host}:{new}"'))
-    node.cluster_port = new
+    (port,) = free_ports(1)
+    node.configure(cluster_port=port, known_address=f"{host}:{port}")
 
 
 def move_all(cluster: Cluster, *, with_retry_join: bool) -> None:
@@ -44,12 +42,8 @@ def move_all(cluster: Cluster, *, with_retry_join: bool) -> None:
     for node in cluster.nodes:
         node.end()
         move(node, "127.0.0.1")
-        old, (node.api_port,) = node.api_port, free_ports(1)
-        node.config.write_text(node.config.read_text().replace(f"127.0.0.1:{old}", f"127.0.0.1:{node.api_port}"))
-    if with_retry_join:
-        blocks = "".join(f'  retry_join {{ leader_api_addr = "{node.address}" }}\n' for node in cluster.nodes)
-        for node in cluster.nodes:
-            node.config.write_text(node.config.read_text().replace("node_id", f"{blocks}  node_id", 1))
+        (node.api_port,) = free_ports(1)
+    cluster.configure(retry_join=cluster.nodes if with_retry_join else ())
 
 
 def wait_serving(cluster: Cluster, node: Node) -> None:
@@ -81,8 +75,7 @@ def join_anew(cluster: Cluster, node: Node, through: Node) -> None:
 def lose_quorum(cluster: Cluster) -> Node:
     """Kill every node, and return the one that survives: the leader, who knows everything."""
     survivor = cluster.leader()
-    for node in cluster.nodes:
-        node.end()
+    cluster.stop()
     return survivor
 
 
@@ -112,8 +105,7 @@ def test_all_nodes_that_come_back_under_other_addresses_find_each_other_by_retry
             assert cluster.write(cluster.nodes[0], f"kept-{number}", value=number)[0] == 200
 
         move_all(cluster, with_retry_join=True)
-        for node in cluster.nodes:
-            node.start()
+        cluster.start_nodes()
         for node in cluster.nodes:
             cluster.unseal(node)
 
@@ -128,8 +120,7 @@ def test_all_nodes_that_come_back_under_other_addresses_find_each_other_by_joini
     with started(tmp_path) as cluster:
         assert cluster.write(cluster.nodes[0], "kept", value=1)[0] == 200
         move_all(cluster, with_retry_join=False)
-        for node in cluster.nodes:
-            node.start()
+        cluster.start_nodes()
         first, *others = cluster.nodes
 
         for node in others:  # the third is told of the second by the first

@@ -63,7 +63,7 @@ def nodes(tmp_path, site):
 
 
 def configure(node, text):
-    node.config.write_text(node.config.read_text() + text)
+    node.configure(more_config=node.more_config + text)
 
 
 def restart(cluster, node, **variables):

@@ -49,8 +49,7 @@ def damage_while_running(cluster: Cluster, node: Node) -> None:
 
 @contextlib.contextmanager
 def single_node(directory: Path) -> Iterator[tuple[Cluster, Node]]:
-    cluster = Cluster(directory)
-    del cluster.nodes[1:]
+    cluster = Cluster(directory, "a")
     try:
         cluster.start()
         yield cluster, cluster.nodes[0]

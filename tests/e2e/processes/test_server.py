@@ -19,8 +19,7 @@ from tests.support.harness import Cluster, Node, conclave, environment, free_por
 def node(tmp_path: Path) -> Iterator[Node]:
     made = Node(tmp_path, "a")
     yield made
-    if made.process is not None:
-        made.end()
+    made.end()
 
 
 def rejected(*arguments: str) -> str:
@@ -100,8 +99,7 @@ def test_a_cluster_address_that_was_taken_meanwhile_is_told_and_can_be_had_later
 
 def test_a_node_that_could_not_listen_when_it_was_to_join_joins_later(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(tmp_path)
-        cluster.nodes = [Node(tmp_path, name) for name in ("a", "b")]
+        cluster = Cluster(tmp_path, "ab")
         first, second = cluster.nodes
         for each in cluster.nodes:
             stack.callback(each.end)
@@ -121,7 +119,7 @@ def test_a_node_that_could_not_listen_when_it_was_to_join_joins_later(tmp_path: 
 def test_a_data_directory_in_use_is_named(node: Node, tmp_path: Path) -> None:
     node.start()
     other = Node(tmp_path, "b")
-    other.config.write_text(other.config.read_text().replace(str(other.data), str(node.data)))
+    other.configure(data=node.data)
 
     said = rejected(f"-config={other.config}")
 
@@ -147,7 +145,7 @@ def test_certificates_that_are_not_there_are_named(node: Node, tmp_path: Path) -
 
 
 def test_unknown_keys_are_warned_of_and_do_not_stop_it(node: Node) -> None:
-    node.config.write_text(node.config.read_text() + '\nflavour = "mint"\n')
+    node.configure(more_config='flavour = "mint"\n')
 
     node.start()
 
@@ -155,9 +153,9 @@ def test_unknown_keys_are_warned_of_and_do_not_stop_it(node: Node) -> None:
 
 
 def test_sighup_reads_the_log_level_anew(node: Node) -> None:
-    node.config.write_text(node.config.read_text() + '\nlog_level = "error"\n')
+    node.configure(more_config='log_level = "error"\n')
     node.start()
-    node.config.write_text(node.config.read_text().replace('"error"', '"info"'))
+    node.configure(more_config='log_level = "info"')
 
     node.send(signal.SIGHUP)
 
@@ -198,7 +196,7 @@ def test_a_corrupt_log_is_rejected_with_what_to_do(node: Node) -> None:
 
 def test_the_pid_file_lives_as_long_as_the_process(node: Node, tmp_path: Path) -> None:
     file = tmp_path / "pid"
-    node.config.write_text(node.config.read_text() + f'\npid_file = "{file}"\n')
+    node.configure(more_config=f'pid_file = "{file}"\n')
 
     node.start()
     assert node.process is not None
@@ -234,7 +232,7 @@ def test_a_data_directory_of_another_node_is_rejected(node: Node) -> None:
     node.start()
     node.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1})
     node.end(signal.SIGTERM)
-    node.config.write_text(node.config.read_text().replace('node_id = "a"', 'node_id = "z"'))
+    node.configure(name="z")
 
     assert "belongs to node_id 'a'" in rejected(f"-config={node.config}")
 
@@ -263,7 +261,7 @@ def test_development_mode_is_ready_at_once(tmp_path: Path, prefix: str) -> None:
 
 def test_it_serves_without_standard_streams(node: Node, tmp_path: Path) -> None:
     file = tmp_path / "conclave.log"
-    node.config.write_text(node.config.read_text() + f'\nlog_file = "{file}"\n')
+    node.configure(more_config=f'log_file = "{file}"\n')
     command = shlex.join(conclave("server", f"-config={node.config}"))
 
     node.process = subprocess.Popen(["sh", "-c", f"exec {command} <&- >&- 2>&-"])

@@ -14,8 +14,7 @@ from tests.support.harness import Cluster, Node, conclave, environment, wait_unt
 
 @pytest.fixture
 def single(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path)
-    cluster.nodes = [Node(tmp_path, "a")]
+    cluster = Cluster(tmp_path, "a")
     cluster.nodes[0].start()
     cluster.initialize()
     yield cluster

@@ -17,8 +17,7 @@ OPERATORS = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 def node(tmp_path: Path) -> Iterator[Node]:
     made = Node(tmp_path, "a")
     yield made
-    if made.process is not None:
-        made.end()
+    made.end()
 
 
 def test_signals_that_come_while_it_starts_are_obeyed_once_it_serves(node: Node) -> None:
@@ -73,7 +72,7 @@ def test_systemd_hears_when_it_serves_reloads_and_stops(node: Node, tmp_path: Pa
 
 def test_a_log_file_that_was_moved_away_is_begun_again_at_sighup(node: Node, tmp_path: Path) -> None:
     file = tmp_path / "conclave.log"
-    node.config.write_text(node.config.read_text() + f'\nlog_file = "{file}"\n')
+    node.configure(more_config=f'log_file = "{file}"\n')
     node.start()
     file.rename(tmp_path / "conclave.log.1")
 

@@ -55,8 +55,7 @@ def test_a_restored_state_is_on_every_node_and_survives_their_restart(cluster: C
         assert kinds(cluster, node) == {"before"}
     for node in cluster.nodes:
         node.end(signal.SIGKILL)
-    for node in cluster.nodes:
-        node.start()
+    cluster.start_nodes()
     for node in cluster.nodes:
         cluster.unseal(node)
     cluster.leader()

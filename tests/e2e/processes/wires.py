@@ -78,12 +78,14 @@ class Wires:
             pass
         assert self._process.returncode == 0, "the relays have failed"
 
-    def connect(self, nodes: Iterable[Node]) -> None:
-        """Say where what comes for a node is to go. Until then nobody can connect."""
+    def connect(self, nodes: list[Node]) -> None:
+        """Let nodes advertise their relays, and route these to them. Call it before they start."""
+        for node in nodes:
+            node.configure(known_address=f"127.0.0.1:{self.ports[node.name]}")
         self.route({node.name: End(node.cluster_port, f"-config={node.config}") for node in nodes})
 
     def route(self, ends: Mapping[str, End]) -> None:
-        """Do the same for any servers."""
+        """Route the relays to any servers. Until then, nobody can connect."""
         self._tell("route", {name: (end.port, end.argument) for name, end in ends.items()})
 
     def cut(self, *ways: Way) -> None:

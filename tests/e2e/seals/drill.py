@@ -13,16 +13,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.seals.forked import ForkedNode
 from tests.e2e.seals.services import Service, key_service
-from tests.support.harness import wait_until
+from tests.support.harness import Cluster, Node, wait_until
 
 OPEN_SECONDS_MAX = 90.0
 POLL_SECONDS = 0.1
 COMPLETE = "seal migration complete"
 
 
-class Drill:
+class Drill(Cluster):
     """A cluster, its key service, and its operator.
 
     Attributes:
@@ -30,27 +29,26 @@ class Drill:
         counts: what has happened so far.
     """
 
-    def __init__(self, directory: Path, service: Service, seed: int, names: str) -> None:
+    def __init__(self, directory: Path, service: Service, seed: int, names: str, storage: str) -> None:
+        super().__init__(directory, names, storage=storage, **service.node_settings)
         self.service = service
         self.type = service.type
-        self.nodes = tuple(ForkedNode(directory, name, service.environment) for name in names)
         self.counts: Counter[str] = Counter()
         self.shares: list[str] = []
-        self.token = ""
         self._random = random.Random(seed)
         self._written: list[str] = []
 
     def begin(self) -> None:
         """Initialise one node; the others join by themselves."""
-        for node in self.nodes:
-            node.configure(self.service.block(), self.nodes)
+        self.configure(seal=self.service.block(), retry_join=self.nodes)
         self.nodes[0].start()
         made = self.must("PUT", "sys/init", {"recovery_shares": 3, "recovery_threshold": 2})
         self.shares, self.token = made["recovery_keys"], made["root_token"]
         self.must("POST", "sys/mounts/secret", {"type": "kv"})
         self.restart(self.nodes[1:])
         self.check()
-        self._wait(self._all_vote, "all nodes vote")
+        self._wait(lambda: self.voters() == len(self.nodes), "all nodes vote")
+        self.configure(retry_join=())
 
     def play_round(self, number: int) -> None:
         """Kill nodes once: in turn during a change of the root key, and during a migration to key shares or back."""
@@ -64,15 +62,15 @@ class Drill:
             self.migrate(self.service.type, self.service.block(), is_rolling=is_rolling)
         else:
             self.migrate("shamir", self.service.block(disabled="true"), is_rolling=is_rolling)
-            self.configure("")
+            self.configure(seal="")
 
     def migrate(self, seal_type: str, blocks: str, *, is_rolling: bool = False) -> None:
         """Migrate with a restart of all nodes, or node by node with the leader last."""
         self.type = seal_type
-        self.configure(blocks)
+        self.configure(seal=blocks)
         before = self.logs().count(COMPLETE)
         if is_rolling:
-            leader = self._wait(lambda: next((node for node in self.nodes if node.health() == 200), None), "one leads")
+            leader = self.leader()
             for node in self.nodes:
                 if node is not leader:
                     self.restart([node])
@@ -112,24 +110,16 @@ class Drill:
             assert self._read(node, "secret?list=true") == {"keys": self._written}
             assert self._read(node, f"secret/{name}") == {"v": name}
 
-    def configure(self, blocks: str) -> None:
-        for node in self.nodes:
-            node.configure(blocks)
-
-    def restart(self, nodes: Sequence[ForkedNode]) -> None:
+    def restart(self, nodes: Sequence[Node]) -> None:
         for node in nodes:
             node.end()
         self.service.after_kill()
-        for node in nodes:
-            node.start()
+        self.start_nodes(nodes)
 
     def must(self, method: str, path: str, body: Any = None) -> Any:
         status, response = self.nodes[0].request(method, path, body, self.token)
         assert status in (200, 204), response
         return response
-
-    def logs(self) -> str:
-        return "".join(node.log.read_text() for node in self.nodes)
 
     def _kill_during(self, work: Callable[[], object]) -> None:
         victims = self._random.sample(self.nodes, self._random.choice((1, 1, 1, 2, 3)))
@@ -151,40 +141,26 @@ class Drill:
             is_done &= [status.get(key) for key in ("sealed", "migration", "type")] == [False, False, self.type]
         return is_done
 
-    def _ask(self, node: ForkedNode, method: str, path: str, body: Any = None) -> tuple[int, Any]:
+    def _ask(self, node: Node, method: str, path: str, body: Any = None) -> tuple[int, Any]:
         status, response = node.request(method, path, body, self.token)
         assert status in (0, 200, 204, 503), response
         if status == 503:
             self._operate()  # with key shares, a node that has missed a new root key needs them again
         return status, response
 
-    def _read(self, node: ForkedNode, path: str) -> Any:
+    def _read(self, node: Node, path: str) -> Any:
         return self._wait(lambda: (self._ask(node, "GET", path)[1] or {}).get("data"), f"{node.name} reads {path}")
-
-    def _all_vote(self) -> bool:
-        servers = self._read(self.nodes[0], "sys/storage/raft/configuration")["config"]["servers"]
-        return [server["voter"] for server in servers] == [True] * len(self.nodes)
 
     @staticmethod
     def _wait(condition: Callable[[], Any], what: str) -> Any:
-        def slowly() -> Any:
-            if not (value := condition()):
-                time.sleep(POLL_SECONDS)
-            return value
-
-        return wait_until(slowly, what, OPEN_SECONDS_MAX)
+        return wait_until(condition, what, OPEN_SECONDS_MAX, POLL_SECONDS)
 
 
 @contextlib.contextmanager
-def drilled(kind: str, directory: Path, seed: int = 0, names: str = "abc") -> Iterator[Drill]:
+def drilled(kind: str, directory: Path, seed: int = 0, names: str = "abc", storage: str = "") -> Iterator[Drill]:
     """Yield a running cluster with an automatic seal; afterwards, check its logs."""
-    with key_service(kind, directory) as service:
-        drill = Drill(directory, service, seed, names)
-        try:
-            drill.begin()
-            yield drill
-        finally:
-            for node in drill.nodes:
-                node.end()
+    with key_service(kind, directory) as service, Drill(directory, service, seed, names, storage) as drill:
+        drill.begin()
+        yield drill
     logs = drill.logs()
-    assert [text for text in ("Traceback", *service.secrets, *drill.shares) if text in logs] == []
+    assert [text for text in (*service.secrets, *drill.shares) if text in logs] == []

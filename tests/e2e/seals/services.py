@@ -12,6 +12,7 @@ import ssl
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 from urllib.parse import parse_qs
 
 import jwt
@@ -21,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from jwt.utils import base64url_decode, base64url_encode, to_base64url_uint
 
 from conclave.server import dev_certificates
-from tests.e2e.seals.forked import ForkedNode
+from tests.support.harness import Node
 from tests.support.outside import Asked, HttpResponse, OutsideServer
 
 SECRET = "credential-of-the-seal"
@@ -42,6 +43,11 @@ class Service:
     def __init__(self, directory: Path, stack: contextlib.ExitStack) -> None:
         self.directory, self.stack = directory, stack
         self.environment = {"HOME": str(directory), "AWS_EC2_METADATA_DISABLED": "true", "NO_GCE_CHECK": "true"}
+        self.node_settings: dict[str, Any] = {
+            "is_forked": True,
+            "more_environment": self.environment,
+            "more_config": 'log_level = "debug"',
+        }
         self.secrets = {SECRET}
         self.is_down = False
         self.keys = self.start()
@@ -98,8 +104,7 @@ class Transit(Service):
     type = "transit"
 
     def start(self) -> dict[str, str]:
-        self.node = ForkedNode(self.directory, "keys", self.environment)
-        self.node.configure(Static(self.directory, self.stack).block())
+        self.node = Node(self.directory, "keys", seal=Static(self.directory, self.stack).block(), **self.node_settings)
         self.stack.callback(self.node.end)
         self.node.start()
         self.root = self.node.request("PUT", "sys/init", {})[1]["root_token"]

@@ -7,9 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.seals.drill import COMPLETE, drilled
-from tests.e2e.seals.forked import ForkedNode
 from tests.e2e.seals.services import SERVICES, key_service
-from tests.support.harness import environment, wait_until
+from tests.support.harness import Node, environment, wait_until
 
 
 def test_a_cluster_survives_kills_during_migrations_in_both_directions(tmp_path: Path) -> None:
@@ -30,11 +29,11 @@ def test_a_node_waits_for_its_key_service_and_then_opens(kind: str, tmp_path: Pa
 
 def test_raft_join_needs_the_seal_of_the_cluster_and_no_shares(tmp_path: Path) -> None:
     with drilled("static", tmp_path, names="a") as drill:
-        node = ForkedNode(tmp_path, "b", drill.service.environment)
+        node = Node(tmp_path, "b", **drill.service.node_settings)
         drill.nodes += (node,)
 
         def join(seal: str) -> str:
-            node.configure(seal)
+            node.configure(seal=seal)
             drill.restart([node])
             return str(node.request("PUT", "sys/storage/raft/join", {"leader_api_addr": drill.nodes[0].address}))
 
@@ -48,8 +47,7 @@ def test_raft_join_needs_the_seal_of_the_cluster_and_no_shares(tmp_path: Path) -
 @pytest.mark.parametrize("program", ["conclave", "bao"])
 def test_the_command_line_handles_recovery_keys(program: str, tmp_path: Path) -> None:
     with key_service("static", tmp_path) as service:
-        node = ForkedNode(tmp_path, "a", service.environment)
-        node.configure(service.block())
+        node = Node(tmp_path, "a", seal=service.block(), **service.node_settings)
         service.stack.callback(node.end)
         node.start()
         variables = environment(tmp_path, VAULT_ADDR=node.address)
@@ -72,7 +70,7 @@ def test_a_vault_does_not_migrate_to_its_own_transit_engine(tmp_path: Path) -> N
         node = drill.nodes[0]
         drill.must("POST", "sys/mounts/transit", {"type": "transit"})
         own = f'address = "{node.address}"\ntoken = "{drill.token}"\nmount_path = "transit"\nkey_name = "unseal"'
-        drill.configure(drill.service.block(disabled="true") + f'seal "transit" {{\n{own}\n}}')
+        drill.configure(seal=drill.service.block(disabled="true") + f'seal "transit" {{\n{own}\n}}')
         drill.restart([node])
 
         for share in drill.shares[:2]:
@@ -80,6 +78,6 @@ def test_a_vault_does_not_migrate_to_its_own_transit_engine(tmp_path: Path) -> N
         wait_until(lambda: COMPLETE in drill.logs() or "is this cluster itself" in drill.logs(), "the leader decides")
 
         assert COMPLETE not in drill.logs()
-        drill.configure(drill.service.block())
+        drill.configure(seal=drill.service.block())
         drill.restart([node])
         drill.check()

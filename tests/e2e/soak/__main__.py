@@ -20,8 +20,9 @@ import uvloop
 
 from conclave.server.process import raise_open_files_limit
 from tests.e2e.soak.clients import idle_clients_mb
-from tests.e2e.soak.nodes import TlsCluster, Usage, usage_of
+from tests.e2e.soak.usage import Usage, declare_audit, usage_of
 from tests.e2e.soak.workload import Workload, set_up
+from tests.support.harness import DEFAULT_WORKERS, Authority, Cluster
 
 GROWTH_MAX = 0.05
 UNAVAILABLE_SHARE_MAX = 0.01
@@ -38,8 +39,8 @@ def main() -> int:
     minutes = parser.parse_args().minutes
     raise_open_files_limit()
     with tempfile.TemporaryDirectory(prefix="conclave-soak-") as directory:
-        cluster = TlsCluster(Path(directory))
-        cluster.declare_audit()
+        cluster = Cluster(Path(directory), tls=Authority(Path(directory)), workers=DEFAULT_WORKERS)
+        declare_audit(cluster)
         try:
             cluster.start()
             set_up(cluster)
@@ -51,15 +52,15 @@ def main() -> int:
     return int(not all(has_passed for has_passed, _ in results))
 
 
-async def _soak(cluster: TlsCluster, minutes: float) -> list[tuple[bool, str]]:
+async def _soak(cluster: Cluster, minutes: float) -> list[tuple[bool, str]]:
     counts: Counter[str] = Counter()
     first_term = _term(cluster)
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(Workload(node, cluster.token, counts).run()) for node in cluster.members]
+        tasks = [group.create_task(Workload(node, cluster.token, counts).run()) for node in cluster.nodes]
         samples = await _sample(cluster, minutes)
         for task in tasks:
             task.cancel()
-    added_mb = await idle_clients_mb(cluster.members[0], cluster.token, IDLE_CLIENTS)
+    added_mb = await idle_clients_mb(cluster.nodes[0], cluster.token, IDLE_CLIENTS)
     unavailable, elections = counts["unavailable"], _term(cluster) - first_term
     return [
         *(result for name, series in samples.items() for result in _growth(name, series)),
@@ -69,12 +70,12 @@ async def _soak(cluster: TlsCluster, minutes: float) -> list[tuple[bool, str]]:
     ]
 
 
-def _term(cluster: TlsCluster) -> int:
+def _term(cluster: Cluster) -> int:
     gauges = cluster.leader().request("GET", "sys/metrics", token=cluster.token)[1]["Gauges"]
     return next(int(each["Value"]) for each in gauges if each["Name"].endswith("stats.term"))
 
 
-async def _sample(cluster: TlsCluster, minutes: float) -> dict[str, list[Usage]]:
+async def _sample(cluster: Cluster, minutes: float) -> dict[str, list[Usage]]:
     samples: dict[str, list[Usage]] = {node.name: [] for node in cluster.nodes}
     began = time.monotonic()
     while (minute := (time.monotonic() - began) / 60) < minutes:

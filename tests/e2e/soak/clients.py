@@ -6,8 +6,8 @@ import json
 import re
 from typing import Any, NamedTuple, Self
 
-from tests.e2e.processes.test_tls import TlsNode
-from tests.e2e.soak.nodes import usage_of
+from tests.e2e.soak.usage import usage_of
+from tests.support.harness import Node
 
 RESPONSE_SECONDS_MAX = 60
 LARGE = {"value": "0123456789" * 50_000}
@@ -16,7 +16,7 @@ EVENTS = "Accept: text/event-stream\r\n"
 WEBSOCKET = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
 WEBSOCKET += "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
 
-_context_of = functools.cache(TlsNode.context)
+_context_of = functools.cache(Node.context)
 
 
 class Reply(NamedTuple):
@@ -30,7 +30,7 @@ class Client:
 
     reader: asyncio.StreamReader
 
-    def __init__(self, node: TlsNode, token: str) -> None:
+    def __init__(self, node: Node, token: str) -> None:
         self._node, self._token = node, token
         self._writer: asyncio.StreamWriter | None = None
 
@@ -62,7 +62,7 @@ class Client:
         self.close()
 
 
-async def idle_clients_mb(node: TlsNode, token: str, count: int, path: str = LARGE_PATH, body: Any = None) -> float:
+async def idle_clients_mb(node: Node, token: str, count: int, path: str = LARGE_PATH, body: Any = None) -> float:
     """Return the memory that clients add which send one request, eight at a time, and then idle."""
     clients, before = [Client(node, token) for _ in range(count)], usage_of(node)
 

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.soak.clients import LARGE, LARGE_PATH, idle_clients_mb
-from tests.e2e.soak.nodes import TlsCluster, pids_of
-from tests.support.harness import Node, wait_until
+from tests.support.harness import Authority, Cluster, Node, wait_until
 
 
 @pytest.fixture(scope="module", params=[pytest.param("1", marks=pytest.mark.long), "2"])
-def single(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsCluster]:
-    cluster = TlsCluster(tmp_path_factory.mktemp("single"), "a", workers=request.param)
+def single(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    directory = tmp_path_factory.mktemp("single")
+    cluster = Cluster(directory, "a", tls=Authority(directory), workers=request.param)
     try:
         cluster.start()
         assert cluster.write(cluster.nodes[0], "large", **LARGE)[0] == 200
@@ -46,15 +46,15 @@ def wait_for_health(node: Node, status: int, *conditions: str) -> None:
 
 
 @pytest.mark.parametrize(("path", "body"), [(LARGE_PATH, None), ("sys/tools/hash", {"input": LARGE["value"]})])
-def test_idle_clients_do_not_keep_the_size_of_their_messages(single: TlsCluster, path: str, body: object) -> None:
-    asyncio.run(idle_clients_mb(single.members[0], single.token, 16, path, body))
+def test_idle_clients_do_not_keep_the_size_of_their_messages(single: Cluster, path: str, body: object) -> None:
+    asyncio.run(idle_clients_mb(single.nodes[0], single.token, 16, path, body))
 
-    assert asyncio.run(idle_clients_mb(single.members[0], single.token, 100, path, body)) < 25
+    assert asyncio.run(idle_clients_mb(single.nodes[0], single.token, 100, path, body)) < 25
 
 
-def test_idle_connections_on_both_ports_leave_descriptors_for_the_log(single: TlsCluster) -> None:
+def test_idle_connections_on_both_ports_leave_descriptors_for_the_log(single: Cluster) -> None:
     node = single.nodes[0]
-    with limited(pids_of(node), 200), contextlib.ExitStack() as held:
+    with limited(node.pids(), 200), contextlib.ExitStack() as held:
         for port in [node.api_port] * 420 + [node.cluster_port] * 120:
             held.enter_context(socket.create_connection(("127.0.0.1", port)))
 
@@ -67,9 +67,9 @@ def test_idle_connections_on_both_ports_leave_descriptors_for_the_log(single: Tl
 
 
 @pytest.mark.long
-def test_a_node_without_descriptors_says_so_and_resumes(single: TlsCluster) -> None:
+def test_a_node_without_descriptors_says_so_and_resumes(single: Cluster) -> None:
     node = single.nodes[0]
-    main = pids_of(node)[0]
+    main = node.pids()[0]
     wait_for_health(node, 200)
 
     with limited([main], next(n for n in range(1000) if not Path(f"/proc/{main}/fd/{n}").is_symlink())):

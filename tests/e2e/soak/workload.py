@@ -9,9 +9,9 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from tests.e2e.processes.test_tls import TlsNode
 from tests.e2e.soak.clients import EVENTS, LARGE, LARGE_PATH, RESPONSE_SECONDS_MAX, WEBSOCKET, Client
-from tests.e2e.soak.nodes import TlsCluster, audit_file
+from tests.e2e.soak.usage import audit_file
+from tests.support.harness import Cluster, Node
 
 SECRETS = 20
 SUBSCRIBERS = 10
@@ -34,7 +34,7 @@ class Interrupted(Exception):
     """The cluster was unavailable, as during an election."""
 
 
-def set_up(cluster: TlsCluster) -> None:
+def set_up(cluster: Cluster) -> None:
     for path, body in _SET_UP.items():
         status, response = cluster.leader().request("POST", path, body, cluster.token)
         assert status in (200, 204), (path, response)
@@ -47,7 +47,7 @@ class Workload:
         counts: of "requests", of the "unavailable" among them, and of "wrong" responses.
     """
 
-    def __init__(self, node: TlsNode, token: str, counts: Counter[str]) -> None:
+    def __init__(self, node: Node, token: str, counts: Counter[str]) -> None:
         self._node, self._token, self._counts = node, token, counts
 
     async def run(self) -> None:

@@ -3,16 +3,9 @@
 import pytest
 
 from tests.e2e.processes import test_clocks
-from tests.e2e.stores.deployment import with_storage
 from tests.support.stores.postgresql import PostgresStore, storage_block
 
 pytestmark = pytest.mark.suite("stores")
-
-
-class StoreSite(test_clocks.Site):
-    def _gather(self):
-        for node in self.nodes[1:]:
-            self.unseal(node)
 
 
 @pytest.fixture(scope="module")
@@ -24,10 +17,7 @@ def store():
 
 @pytest.fixture
 def site(tmp_path, store):
-    made, block = StoreSite(tmp_path), storage_block(store.new_url())
-    for node in made.nodes:
-        node.config.write_text(with_storage(node.config.read_text(), block))
-        node.more_environment = {**node.more_environment, "TMPDIR": str(tmp_path)}
+    made = test_clocks.Site(tmp_path, storage_block(store.new_url()))
     yield made
     made.stop()
 

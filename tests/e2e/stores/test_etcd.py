@@ -5,50 +5,25 @@ import json
 import os
 import re
 import signal
-import subprocess
 import time
 
 import pytest
 
 from tests.e2e.upgrade.released import HERE, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
-from tests.support.harness import Cluster, Node, conclave, wait_until
+from tests.support.harness import Cluster, Node, wait_until
 from tests.support.stores.etcd import etcd_cluster
 
 pytestmark = pytest.mark.suite("stores")
 LOGIN = {"username": "vault", "password": "hunter2"}
 
 
-def configure(node, block):
-    node.config.write_text(block + node.config.read_text().partition("}\n")[2])
-
-
 @contextlib.contextmanager
 def nodes_on(block, directory, **variables):
-    cluster = Cluster(directory)
-    try:
-        for node in cluster.nodes:
-            configure(node, block)
-            node.more_environment = {"TMPDIR": str(directory), **variables}
-            node.start()
-        cluster.initialize()
-        unseal_all(cluster)
-        mount = {"type": "kv", "options": {"version": "2"}}
-        wait_until(
-            lambda: cluster.leader().request("POST", "sys/mounts/secret", mount, cluster.token)[0] == 204, "mount"
-        )
+    with Cluster(directory, storage=block, more_environment=variables, is_forked=not variables) as cluster:
+        cluster.start()
         yield cluster
-    finally:
-        cluster.stop()
-    for node in cluster.nodes:
-        assert "Traceback" not in node.log.read_text()
-        assert "hunter2" not in node.log.read_text()
-
-
-def unseal_all(cluster):
-    for node in cluster.nodes:
-        wait_until(lambda node=node: node.request("GET", "sys/init")[1].get("initialized"), "it has loaded the state")
-        cluster.unseal(node)
+    assert "hunter2" not in cluster.logs()
 
 
 def write_through_all(cluster, value):
@@ -76,14 +51,10 @@ def guard(etcd):
     [(LOGIN | {"password": "hunter22"}, "username or the password"), (LOGIN | {"path": "/other"}, "readwrite")],
 )
 def test_a_wrong_setting_ends_a_starting_node_with_one_line(tmp_path, keys, problem):
-    node = Node(tmp_path, "a")
     with etcd_cluster() as etcd:
         guard(etcd)
-        configure(node, etcd.block(**keys))
 
-        done = subprocess.run(
-            conclave("server", f"-config={node.config}"), capture_output=True, text=True, timeout=60, check=False
-        )
+        done = Node(tmp_path, "a", storage=etcd.block(**keys)).run("server")
 
     assert done.returncode == 1
     assert problem in done.stderr.splitlines()[-1]
@@ -137,9 +108,9 @@ def test_reads_add_no_revision_after_an_upgrade_node_by_node(tmp_path):
     with etcd_cluster() as etcd, nodes_on(etcd.block(), tmp_path, **program_of(tmp_path)) as cluster:
         for node in cluster.nodes:
             assert node.end(signal.SIGTERM) == 0
-            node.more_environment = {"TMPDIR": str(tmp_path)}
+            node.more_environment = {}
             node.start()
-            unseal_all(cluster)
+            cluster.unseal(*cluster.nodes)
             for leader in (node, cluster.nodes[-1]):  # The last one is old, and claims the head of a new one.
                 let_lead(cluster, leader)
                 write_through_all(cluster, node.name)
@@ -152,8 +123,7 @@ def test_health_and_diagnose_warn_of_a_denied_compaction_until_etcd_compacts_by_
         return {"store_compaction" in str(node.request("GET", "sys/health")[1]) for node in cluster.nodes}
 
     def diagnosis(cluster):
-        command = conclave("operator", "diagnose", f"-config={cluster.nodes[0].config}")
-        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+        return cluster.nodes[0].run("operator", "diagnose").stdout
 
     with etcd_cluster() as etcd:
         etcd.add_user("vault", "hunter2", "/vault//conclave/")
@@ -190,11 +160,9 @@ def test_a_restored_snapshot_stops_all_nodes_until_the_loss_is_accepted(tmp_path
             assert cluster.nodes[0].request("GET", "secret/data/key", token=cluster.token)[0] == 503
             assert cluster.write(cluster.nodes[1], "key", value="rejected")[0] == 503
 
-            cluster.stop()
-            for node in cluster.nodes:
-                configure(node, etcd.block(**LOGIN, accept_data_loss=re.search(r"loss = (\d+)", report)[1]))
-                node.start()
-            unseal_all(cluster)
+            cluster.configure(storage=etcd.block(**LOGIN, accept_data_loss=re.search(r"loss = (\d+)", report)[1]))
+            cluster.restart_nodes()
+            cluster.unseal(*cluster.nodes)
 
             assert cluster.read(cluster.leader(), "key") == {"value": "saved"}
             write_through_all(cluster, "after")

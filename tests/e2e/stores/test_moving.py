@@ -42,11 +42,10 @@ class Site:
 
     def __init__(self, directory, request):
         self.directory, self.fixture = directory, request.getfixturevalue
-        self.cluster = Cluster(directory)
-        self.cluster.nodes = []
+        self.cluster = Cluster(directory, "")
         self.temporary = directory / "tmp"
         self.temporary.mkdir()
-        self.more = "workers = 1\n"
+        self.more = ""
 
     def storage(self, kind):
         """Return the block of an empty storage."""
@@ -57,8 +56,7 @@ class Site:
         return f'storage "{kind}" {{\n  path = "{self.directory}/data{next(NUMBERS)}"\n}}\n'
 
     def configured(self, storage):
-        node = Node(self.directory, f"n{next(NUMBERS)}", more_environment={"TMPDIR": str(self.directory)})
-        node.config.write_text(storage + node.config.read_text().partition("}\n")[2] + self.more)
+        node = Node(self.directory, f"n{next(NUMBERS)}", storage=storage, more_config=self.more, is_forked=True)
         self.cluster.nodes.append(node)
         return node
 

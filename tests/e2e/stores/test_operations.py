@@ -4,10 +4,8 @@ import httpx
 import pytest
 
 from tests.e2e.importing.moves import Move
-from tests.e2e.seals.drill import Drill
-from tests.e2e.seals.services import key_service
-from tests.e2e.stores.deployment import ONE_SHARE, StoreNode, deployed, with_storage
-from tests.support.harness import wait_until
+from tests.e2e.seals.drill import drilled
+from tests.support.harness import ONE_SHARE, Cluster, wait_until
 from tests.support.state_damage import plant_record, records_of
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, storage_block
@@ -33,93 +31,87 @@ def block(new_block, tmp_path):
 
 
 def test_a_sealed_leader_hands_over_and_new_keys_open_new_nodes(tmp_path, block):
-    with deployed(tmp_path, block) as site:
-        site.set_up()
-        site.must(old := site.leader(), "PUT", "sys/seal")
-        site.must(site.leader(), "POST", "secret/a", {"v": 1})
+    with Cluster(tmp_path, storage=block, is_forked=True) as site:
+        site.start(kv_version=1)
+        site.insist(old := site.leader(), "PUT", "sys/seal")
+        site.insist(site.leader(), "POST", "secret/a", {"v": 1})
         site.unseal(old)
 
-        node, old_key = site.standby(), site.key
-        site.must(node, "POST", "sys/rotate")
-        site.must(node, "POST", "sys/rotate/root")
-        nonce = site.must(node, "POST", "sys/rotate/root/init", ONE_SHARE)["data"]["nonce"]
-        made = site.must(node, "POST", "sys/rotate/root/update", {"key": site.key, "nonce": nonce})
+        node, old_key = site.standbys()[0], site.key
+        site.insist(node, "POST", "sys/rotate")
+        site.insist(node, "POST", "sys/rotate/root")
+        nonce = site.insist(node, "POST", "sys/rotate/root/init", ONE_SHARE)["data"]["nonce"]
+        made = site.insist(node, "POST", "sys/rotate/root/update", {"key": site.key, "nonce": nonce})
         site.key = made["data"]["keys_base64"][0]
 
-        assert [site.read(each, "secret/a") for each in site.nodes] == [{"v": 1}] * 3
-        site.restart()
+        assert [site.get(each, "secret/a") for each in site.nodes] == [{"v": 1}] * 3
+        site.restart_nodes()
         assert node.request("PUT", "sys/unseal", {"key": old_key})[0] == 400
         site.unseal(*site.nodes)
-        assert [site.read(each, "secret/a") for each in site.nodes] == [{"v": 1}] * 3
+        assert [site.get(each, "secret/a") for each in site.nodes] == [{"v": 1}] * 3
 
 
 def test_an_automatic_seal_migrates_to_shares_and_back_while_nodes_are_killed(tmp_path, block):
-    with key_service("static", tmp_path) as service:
-        drill = Drill(tmp_path, service, 0, "")
-        drill.nodes = tuple(StoreNode(tmp_path, name, block) for name in "abc")
-        try:
-            drill.begin()
-            for number in (1, 2, 5):
-                drill.play_round(number)
-        finally:
-            for node in drill.nodes:
-                node.end()
+    with drilled("static", tmp_path, storage=block) as drill:
+        for number in (1, 2, 5):
+            drill.play_round(number)
 
-    assert (drill.counts["migrations"], "Traceback" in drill.logs()) == (2, False)
+    assert drill.counts["migrations"] == 2
 
 
 def test_a_namespace_with_a_seal_opens_on_every_node_and_only_with_its_shares(tmp_path, block):
-    with deployed(tmp_path, block, "ab") as site:
-        site.set_up()
+    with Cluster(tmp_path, "ab", storage=block, is_forked=True) as site:
+        site.start(kv_version=1)
         first, second = site.nodes
         seal = {"seal": 'seal "shamir" { shares = 1 threshold = 1 }'}
-        (share,) = site.must(first, "POST", "sys/namespaces/safe", seal)["data"]["key_shares"]
-        site.must(second, "POST", "sys/namespaces/safe/unseal", {"key": share})
-        site.must(first, "POST", "safe/sys/mounts/kv", {"type": "kv"})
-        site.must(second, "POST", "safe/kv/a", {"v": 1})
+        (share,) = site.insist(first, "POST", "sys/namespaces/safe", seal)["data"]["key_shares"]
+        site.insist(second, "POST", "sys/namespaces/safe/unseal", {"key": share})
+        site.insist(first, "POST", "safe/sys/mounts/kv", {"type": "kv"})
+        site.insist(second, "POST", "safe/kv/a", {"v": 1})
 
         (killed := site.leader()).end()
         killed.start()
         site.unseal(killed)
-        assert [site.read(node, "safe/kv/a") for node in site.nodes] == [{"v": 1}] * 2
-        site.restart()
+        assert [site.get(node, "safe/kv/a") for node in site.nodes] == [{"v": 1}] * 2
+        site.restart_nodes()
         site.unseal(*site.nodes)
 
-        assert site.read(first, "sys/namespaces/safe/seal-status")["sealed"]
-        site.must(first, "POST", "sys/namespaces/safe/unseal", {"key": share})
-        assert [site.read(node, "safe/kv/a") for node in site.nodes] == [{"v": 1}] * 2
+        assert site.get(first, "sys/namespaces/safe/seal-status")["sealed"]
+        site.insist(first, "POST", "sys/namespaces/safe/unseal", {"key": share})
+        assert [site.get(node, "safe/kv/a") for node in site.nodes] == [{"v": 1}] * 2
 
 
 def test_saved_and_scheduled_snapshots_restore_on_all_nodes(tmp_path, block):
     schedule = f'snapshots {{\n path = "{tmp_path}/saved"\n interval = "1s"\n retain = 100\n}}\n'
-    with deployed(tmp_path, block, "ab") as site, httpx.Client(trust_env=False, timeout=60) as client:
-        site.nodes[0].configure(schedule + "workers = 2\n")
-        site.set_up()
+    with (
+        Cluster(tmp_path, "ab", storage=block, is_forked=True) as site,
+        httpx.Client(trust_env=False, timeout=60) as client,
+    ):
+        site.nodes[0].configure(more_config=schedule, workers=2)
+        site.start(kv_version=1)
         client.headers["X-Vault-Token"] = site.token
-        site.must(site.leader(), "POST", "secret/a", {"v": 1})
-        url = f"{site.standby().address}/v1/sys/storage/raft/snapshot"
+        site.insist(site.leader(), "POST", "secret/a", {"v": 1})
+        url = f"{site.standbys()[0].address}/v1/sys/storage/raft/snapshot"
         saved = client.get(url).raise_for_status().content
         count = len(list(tmp_path.glob("saved/[!.]*")))
         wait_until(lambda: len(list(tmp_path.glob("saved/[!.]*"))) >= count + 2, "the schedule saves")
         scheduled = max(tmp_path.glob("saved/[!.]*")).read_bytes()
 
         for content in (saved, scheduled):
-            site.must(site.leader(), "POST", "secret/a", {"v": 2})
+            site.insist(site.leader(), "POST", "secret/a", {"v": 2})
             assert client.post(url, content=content[:-100]).status_code == 400
-            assert site.read(site.leader(), "secret/a") == {"v": 2}
+            assert site.get(site.leader(), "secret/a") == {"v": 2}
             assert client.post(url, content=content).status_code == 204
-            assert [site.read(node, "secret/a") for node in site.nodes] == [{"v": 1}] * 2
+            assert [site.get(node, "secret/a") for node in site.nodes] == [{"v": 1}] * 2
 
-        site.restart()
+        site.restart_nodes()
         site.unseal(*site.nodes)
-        assert [site.read(node, "secret/a") for node in site.nodes] == [{"v": 1}] * 2
+        assert [site.get(node, "secret/a") for node in site.nodes] == [{"v": 1}] * 2
 
 
 def test_the_data_of_openbao_is_imported(tmp_path, block):
     move = Move(tmp_path, "bao")
-    node = move.target.node
-    node.config.write_text(with_storage(node.config.read_text(), block))
-    node.more_environment = {"TMPDIR": str(tmp_path)}
+    move.target.node.configure(storage=block)
     try:
         move.source.start()
         move.target.start()
@@ -139,21 +131,21 @@ def test_the_data_of_openbao_is_imported(tmp_path, block):
 
 @pytest.mark.parametrize("names", ["a", "abc"])
 def test_a_leader_with_a_damaged_cache_repairs_itself_and_stays_unsealed(tmp_path, block, names):
-    with deployed(tmp_path, block, names, "\nworkers = 2\n") as site:
-        site.set_up()
+    with Cluster(tmp_path, names, storage=block, workers=2, is_forked=True) as site:
+        site.start(kv_version=1)
         node, secret = site.leader(), {"v": "x" * 20_000}
-        site.must(node, "POST", "sys/rotate/root")
-        site.must(node, "POST", "secret/a", secret)
+        site.insist(node, "POST", "sys/rotate/root")
+        site.insist(node, "POST", "secret/a", secret)
         (state,) = (cache / "state" for cache in node.caches() if str(cache) in node.log.read_text())
         (key,) = wait_until(lambda: [key for key, value in records_of(state).items() if len(value) > 20_000], "a flush")
 
         plant_record(state, key, records_of(state)[key][:-1])
 
         def is_repaired():
-            site.must(node, "POST", "secret/b", {"v": 1})  # The node sees the file again after a flush.
-            return site.read(node, "secret/a") == secret and "repaired the state" in node.log.read_text()
+            site.insist(node, "POST", "secret/b", {"v": 1})  # The node sees the file again after a flush.
+            return site.get(node, "secret/a") == secret and "repaired the state" in node.log.read_text()
 
         wait_until(is_repaired, "the repair", poll_seconds=0.2)
         wait_until(lambda: node.health() in (200, 429), "the node serves")
-        assert [site.read(node, "secret/a") for _ in range(8)] == [secret] * 8
+        assert [site.get(node, "secret/a") for _ in range(8)] == [secret] * 8
         assert state.with_name("state.damaged").exists()

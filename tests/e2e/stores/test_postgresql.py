@@ -1,13 +1,11 @@
 """Three real nodes on PostgreSQL, through the procedures of its guide."""
 
-import contextlib
 import re
-import subprocess
 
 import pytest
 
 from tests.support.database_servers import PgBouncer, running
-from tests.support.harness import Cluster, Node, conclave, wait_until
+from tests.support.harness import Cluster, Node, started, wait_until
 from tests.support.stores.postgresql import LOGIN, PostgresStore, ReplicatedPostgres, connection_url, storage_block
 
 pytestmark = pytest.mark.suite("stores")
@@ -15,49 +13,12 @@ pytestmark = pytest.mark.suite("stores")
 
 @pytest.fixture(scope="module")
 def server():
-    with running(PostgresStore()) as started:
-        yield started
+    with running(PostgresStore()) as store:
+        yield store
 
 
-class StoreNode(Node):
-    def _responds(self):
-        """A node that cannot load the state has no seal status."""
-        return super()._responds() or self.health() == 503
-
-
-def configure(node, block):
-    node.config.write_text(re.sub(r"storage .*?\}\n", block, node.config.read_text(), count=1, flags=re.DOTALL))
-    node.more_environment = {"TMPDIR": str(node.directory)}
-
-
-@contextlib.contextmanager
 def cluster_on(url, directory):
-    cluster = Cluster(directory)
-    cluster.nodes = [StoreNode(directory, name) for name in "abc"]
-    try:
-        start(cluster, storage_block(url))
-        cluster.initialize()
-        unseal(cluster)
-        mount = ("POST", "sys/mounts/secret", {"type": "kv", "options": {"version": "2"}}, cluster.token)
-        wait_until(lambda: cluster.leader().request(*mount)[0] in (204, 400), "kv is mounted")
-        yield cluster
-    finally:
-        cluster.stop()
-
-
-def start(cluster, block):
-    for node in cluster.nodes:
-        configure(node, block)
-        node.start()
-
-
-def unseal(cluster):
-    def is_unsealed(node):
-        status, response = node.request("PUT", "sys/unseal", {"key": cluster.key})
-        return status == 200 and not response["sealed"]
-
-    for node in cluster.nodes:
-        wait_until(lambda node=node: is_unsealed(node), f"{node.name} is unsealed")
+    return started(directory, storage=storage_block(url), is_forked=True)
 
 
 def write(cluster, name):
@@ -92,8 +53,9 @@ def check_the_way_on(cluster, url):
     assert wait_until(lambda: lost_index(cluster.nodes[0]), "a new node stops") == index
     cluster.stop()
 
-    start(cluster, storage_block(url, f"accept_data_loss = {index}"))
-    unseal(cluster)
+    cluster.configure(storage=storage_block(url, f"accept_data_loss = {index}"))
+    cluster.start_nodes()
+    cluster.unseal(*cluster.nodes)
 
     write(cluster, "new")
     assert (statuses(cluster, "kept"), statuses(cluster, "lost")) == ({200}, {404})
@@ -155,12 +117,9 @@ def test_nodes_behind_a_pooler_stop_on_a_restored_backup(server, tmp_path):
     ],
 )
 def test_wrong_settings_end_a_starting_node_with_one_line(server, tmp_path, right, wrong, reason):
-    node = Node(tmp_path, "a")
-    configure(node, storage_block(connection_url(server.port)).replace(right, wrong))
+    node = Node(tmp_path, "a", storage=storage_block(connection_url(server.port)).replace(right, wrong))
 
-    done = subprocess.run(
-        conclave("server", f"-config={node.config}"), capture_output=True, text=True, check=False, timeout=60
-    )
+    done = node.run("server")
 
     output = done.stdout + done.stderr
     assert done.returncode == 1
@@ -171,10 +130,8 @@ def test_wrong_settings_end_a_starting_node_with_one_line(server, tmp_path, righ
 
 
 def test_a_node_waits_for_the_database_of_its_variable_and_shows_no_password(server, tmp_path):
-    cluster = Cluster(tmp_path)
-    node = StoreNode(tmp_path, "a")
-    cluster.nodes = [node]
-    configure(node, 'storage "postgresql" {}\n')
+    cluster = Cluster(tmp_path, "a", storage='storage "postgresql" {}')
+    (node,) = cluster.nodes
     node.more_environment |= {"VAULT_PG_CONNECTION_URL": server.new_url()}
     server.crash()
     try:

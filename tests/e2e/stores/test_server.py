@@ -7,8 +7,7 @@ import httpx
 import pytest
 
 from tests.e2e.processes.faults import SmallDisk
-from tests.e2e.stores.deployment import ONE_SHARE, STATIC_SEAL, deployed
-from tests.support.harness import wait_until
+from tests.support.harness import ONE_SHARE, STATIC_SEAL, Cluster, wait_until
 from tests.support.stores.postgresql import LOGIN, PostgresStore, storage_block
 from tests.support.ui import Person, links_of, text_of
 
@@ -60,8 +59,8 @@ def diagnosis(node):
 
 
 def test_racing_inits_found_one_cluster_that_every_node_knows_at_once(tmp_path, block):
-    with deployed(tmp_path, block) as site:
-        site.start()
+    with Cluster(tmp_path, storage=block, is_forked=True) as site:
+        site.start_nodes()
 
         responses = site.at_once(lambda node: node.request("PUT", "sys/init", ONE_SHARE))
 
@@ -73,9 +72,9 @@ def test_racing_inits_found_one_cluster_that_every_node_knows_at_once(tmp_path, 
 
 def test_nodes_with_initialize_blocks_wait_for_the_store_and_one_runs_them(tmp_path, block, outage):
     crash, resume = outage
-    with deployed(tmp_path, block, "abcd", STATIC_SEAL + BLOCKS) as site:
+    with Cluster(tmp_path, "abcd", storage=block, seal=STATIC_SEAL, more_config=BLOCKS, is_forked=True) as site:
         crash()
-        site.start()
+        site.start_nodes()
         for node in site.nodes:
             wait_until(lambda node=node: "wait for the store" in node.log.read_text(), "it waits")
         assert site.nodes.pop().end(signal.SIGTERM) == 0
@@ -85,11 +84,13 @@ def test_nodes_with_initialize_blocks_wait_for_the_store_and_one_runs_them(tmp_p
         wait_until(lambda: site.logs().count("server started") == 3, "all have started")
         site.token = "admin-token"
         assert site.logs().count(RAN) == 1
-        assert all("secret/" in site.read(node, "sys/mounts") for node in site.nodes)
+        assert all("secret/" in site.get(node, "sys/mounts") for node in site.nodes)
 
 
 def test_a_failed_initialize_block_says_what_is_left_in_the_store(tmp_path, block):
-    with deployed(tmp_path, block, "a", STATIC_SEAL + BLOCKS.replace('"kv"', '"none"')) as site:
+    with Cluster(
+        tmp_path, "a", storage=block, seal=STATIC_SEAL, more_config=BLOCKS.replace('"kv"', '"none"'), is_forked=True
+    ) as site:
         done = site.nodes[0].run("server")
 
         assert (done.returncode, site.nodes[0].caches()) == (1, [])
@@ -98,11 +99,11 @@ def test_a_failed_initialize_block_says_what_is_left_in_the_store(tmp_path, bloc
 
 def test_a_node_without_its_store_does_not_say_that_it_is_new(tmp_path, block, outage):
     crash, resume = outage
-    with deployed(tmp_path, block, "a", "ui = true\n") as site:
+    with Cluster(tmp_path, "a", storage=block, more_config="ui = true", is_forked=True) as site:
         (node,) = site.nodes
-        site.set_up()
+        site.start(kv_version=1)
         crash()
-        site.restart()
+        site.restart_nodes()
 
         status, health = node.request("GET", "sys/health?uninitcode=200&sealedcode=200")
         assert (status, "initialized" in health, "store" in health["fault"]) == (503, False, True)
@@ -123,9 +124,9 @@ def test_a_node_without_its_store_does_not_say_that_it_is_new(tmp_path, block, o
 @pytest.mark.parametrize("workers", [1, 2])
 def test_requests_name_the_store_during_an_outage_and_nodes_resume(tmp_path, block, outage, workers):
     crash, resume = outage
-    with deployed(tmp_path, block, "ab", f"workers = {workers}\nui = true\n") as site:
-        site.set_up()
-        site.must(site.standby(), "POST", "secret/a", {"v": 1})
+    with Cluster(tmp_path, "ab", storage=block, workers=workers, more_config="ui = true", is_forked=True) as site:
+        site.start(kv_version=1)
+        site.insist(site.standbys()[0], "POST", "secret/a", {"v": 1})
         assert site.logs().count(f"Workers: {workers}") == 2
 
         crash()
@@ -139,13 +140,13 @@ def test_requests_name_the_store_during_an_outage_and_nodes_resume(tmp_path, blo
             assert "the store" in text_of(person.get("sys/cluster"))
         resume()
         for number in range(20):  # Each request has a new connection, so every worker gets some.
-            site.must(site.nodes[number % 2], "POST", "secret/a", {"v": number})
-            assert site.read(site.nodes[1 - number % 2], "secret/a") == {"v": number}
+            site.insist(site.nodes[number % 2], "POST", "secret/a", {"v": number})
+            assert site.get(site.nodes[1 - number % 2], "secret/a") == {"v": number}
 
 
 def test_a_second_node_without_ha_enabled_says_what_to_set(tmp_path, block):
-    with deployed(tmp_path, block.replace('"true"', '"false"'), "ab") as site:
-        site.set_up()
+    with Cluster(tmp_path, "ab", storage=block.replace('"true"', '"false"'), is_forked=True) as site:
+        site.start(kv_version=1)
 
         node = wait_until(lambda: next((each for each in site.nodes if each.health() == 503), None), "one objects")
 
@@ -156,15 +157,15 @@ def test_a_second_node_without_ha_enabled_says_what_to_set(tmp_path, block):
 
 
 def test_the_cache_is_private_and_outlasts_no_node(tmp_path, block):
-    with deployed(tmp_path, block, "a") as site:
+    with Cluster(tmp_path, "a", storage=block, is_forked=True) as site:
         (node,) = site.nodes
-        site.set_up()
+        site.start(kv_version=1)
         (first,) = node.caches()
         audit = {"type": "file", "options": {"file_path": f"{first}/audit.log"}}
         assert stat.S_IMODE(first.stat().st_mode) == 0o700
         assert "data directory" in error_of(node.request("PUT", "sys/audit/a", audit, site.token))[1]
 
-        site.restart()
+        site.restart_nodes()
 
         (second,) = node.caches()
         assert (second != first, node.end(signal.SIGTERM), node.caches()) == (True, 0, [])
@@ -173,40 +174,42 @@ def test_the_cache_is_private_and_outlasts_no_node(tmp_path, block):
 def test_a_full_cache_is_reported_and_loses_nothing(tmp_path, store):
     disk = SmallDisk(tmp_path / "disk", 8 << 20)
     try:
-        with deployed(tmp_path, storage_block(store.new_url(), f'cache_path = "{disk.directory}"'), "a") as site:
+        with Cluster(
+            tmp_path, "a", storage=storage_block(store.new_url(), f'cache_path = "{disk.directory}"'), is_forked=True
+        ) as site:
             (node,) = site.nodes
-            site.set_up()
+            site.start(kv_version=1)
             value = {"v": "x" * 200_000}
             written = [n for n in range(60) if node.request("POST", f"secret/{n}", value, site.token)[0] == 204]
             wait_until(lambda: "flush" in node.request("GET", "sys/health")[1].get("fault", ""), "it reports")
 
-            site.restart()
+            site.restart_nodes()
             wait_until(lambda: node.request("GET", "sys/health")[1].get("fault"), "the new cache is too small, too")
             node.end()
-            node.config.write_text(node.config.read_text().replace(str(disk.directory), str(tmp_path / "large")))
+            node.configure(storage=node.storage.replace(str(disk.directory), str(tmp_path / "large")))
             node.start()
             site.unseal(node)
 
             assert len(written) > 30
-            assert all(site.read(node, f"secret/{number}") == value for number in written)
+            assert all(site.get(node, f"secret/{number}") == value for number in written)
     finally:
         disk.close()
 
 
 def test_operators_see_the_nodes_and_no_votes(tmp_path, block):
-    with deployed(tmp_path, block, more="ui = true\n") as site:
-        site.start()
+    with Cluster(tmp_path, storage=block, more_config='ui = true\nlog_level = "debug"', is_forked=True) as site:
+        site.start_nodes()
         with Person(site.nodes[0].address) as person:
             assert not [link for link in links_of(person.get("")) if "raft/join" in link]
         site.stop()
-        site.set_up()
-        node, old = site.standby(), site.leader()
-        wait_until(lambda: len(site.read(node, "sys/ha-status")["nodes"]) == 3, "all are listed")
+        site.start(kv_version=1)
+        node, old = site.standbys()[0], site.leader()
+        wait_until(lambda: len(site.get(node, "sys/ha-status")["nodes"]) == 3, "all are listed")
 
         for method, path in [("PUT", "join"), ("PUT", "remove-peer"), ("GET", "autopilot/state"), ("PUT", "demote")]:
             status, message = error_of(node.request(method, f"sys/storage/raft/{path}", None, site.token))
             assert (status, 'do not apply to storage "postgresql"' in message) == (400, True), path
-        shown = site.read(node, "sys/config/state/sanitized")
+        shown = site.get(node, "sys/config/state/sanitized")
         assert (shown["storage"]["type"], LOGIN[1] in str(shown) + site.logs()) == ("postgresql", False)
         metrics = httpx.get(
             f"{node.address}/v1/sys/metrics?format=prometheus", headers={"X-Vault-Token": site.token}, trust_env=False
@@ -216,5 +219,5 @@ def test_operators_see_the_nodes_and_no_votes(tmp_path, block):
             person.sign_in(site.token)
             wait_until(lambda: "2 may fail without an outage" in text_of(person.get("sys/cluster")), "all are healthy")
             assert not {"Voter", "Remove"} & set(text_of(person.get("sys/cluster")).split())
-        site.must(node, "PUT", "sys/step-down")
+        site.insist(node, "PUT", "sys/step-down")
         wait_until(lambda: site.leader() is not old, "another node leads")

@@ -9,12 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from conclave.cluster.features import PROTOCOL
-from tests.e2e.processes.stores.nodes import StoreCluster, stops_of
-from tests.e2e.stores.deployment import with_storage
+from tests.e2e.processes.stores.findings import stops_of, stored
 from tests.e2e.upgrade.alarms import no_alarm
 from tests.e2e.upgrade.released import packs, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
-from tests.support.harness import wait_until
+from tests.support.harness import started, wait_until
 from tests.support.stores.etcd import etcd_cluster
 from tests.support.stores.postgresql import PostgresStore, storage_block
 
@@ -38,15 +37,8 @@ def block(request, monkeypatch):
 @pytest.fixture
 def cluster(tmp_path, block):
     unpacked(packs()[-1], tmp_path)
-    cluster = StoreCluster(tmp_path)
-    for node in cluster.nodes:
-        node.config.write_text(with_storage(node.config.read_text(), block))
-        node.more_environment = {"TMPDIR": str(tmp_path), **program_of(tmp_path)}
-    try:
-        cluster.start()
+    with started(tmp_path, storage=block, more_environment=program_of(tmp_path)) as cluster:
         yield cluster
-    finally:
-        cluster.stop()
 
 
 @contextlib.contextmanager
@@ -78,7 +70,7 @@ def load(cluster):
 
 def restart(cluster, node, **variables):
     assert node.end(signal.SIGTERM) == 0
-    node.more_environment = {"TMPDIR": str(cluster.directory), **variables}
+    node.more_environment = variables
     node.start()
     cluster.unseal(node)
     cluster.wait_whole()
@@ -115,11 +107,11 @@ def test_the_last_release_is_upgraded_node_by_node(cluster, block):
         restart(cluster, second, **program_of(cluster.directory))
         let_lead(cluster, second)
         restart(cluster, second)
-        assert cluster.stored()[0].version < PROTOCOL
+        assert stored(cluster)[0].version < PROTOCOL
 
         restart(cluster, last)
-        wait_until(lambda: cluster.stored()[0].version == PROTOCOL, "the upgrade is final")
-        wait_until(lambda: cluster.stored()[0].is_renewable == ('"etcd"' in block), "the leader renews, only on etcd")
+        wait_until(lambda: stored(cluster)[0].version == PROTOCOL, "the upgrade is final")
+        wait_until(lambda: stored(cluster)[0].is_renewable == ('"etcd"' in block), "the leader renews, only on etcd")
         lock_out(cluster, "after")
         restart(cluster, cluster.leader())
         assert is_locked(cluster, "after")

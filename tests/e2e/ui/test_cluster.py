@@ -75,8 +75,7 @@ def test_a_hidden_tab_does_not_refresh(site, page):
 @pytest.mark.ui
 def test_three_nodes_become_a_cluster_through_the_pages(new_cluster, new_page):
     first, *others = new_cluster.nodes
-    for node in new_cluster.nodes:
-        node.start()
+    new_cluster.start_nodes()
     page, colleague = new_page(), new_page()
 
     page.goto(f"{first.address}/ui/sys/cluster")

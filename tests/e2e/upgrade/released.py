@@ -1,7 +1,5 @@
 """A release as it was packed: its program and three nodes with its data, ready to be started on free ports."""
 
-import http.client
-import json
 import tarfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -14,6 +12,7 @@ from msgspec import Struct
 from tests.e2e.upgrade.contents import LIFE, Question
 from tests.e2e.upgrade.contents_6 import NOWHERE
 from tests.support.harness import Cluster, Node
+from tests.support.harness.clients import exchange
 
 HERE: Final = Path(__file__).parent
 NAMES: Final = ("a", "b", "c")
@@ -72,31 +71,20 @@ def program_of(directory: Path) -> Mapping[str, str]:
 
 def cluster_in(directory: Path) -> Cluster:
     """Return three nodes over the directory's data, on free ports, that will find each other; none is started."""
-    cluster = Cluster(directory)
-    cluster.nodes = [Node(directory, name, more_environment=program_of(directory)) for name in NAMES]
-    blocks = "".join(f'  retry_join {{ leader_api_addr = "{node.address}" }}\n' for node in cluster.nodes)
-    for node in cluster.nodes:
-        text = node.config.read_text().replace("node_id", f"{blocks}  node_id", 1)
-        if (directory / PROGRAM / "conclave" / "system" / "webhooks").exists():
-            text += f'webhooks {{ allowed_addresses = ["{NOWHERE}"] }}\n'
-        node.config.write_text(f'{text}max_lease_ttl = "{LIFE}"\ndefault_lease_ttl = "{LIFE}"\n')
+    config = f'max_lease_ttl = "{LIFE}"\ndefault_lease_ttl = "{LIFE}"\n'
+    if (directory / PROGRAM / "conclave" / "system" / "webhooks").exists():
+        config += f'webhooks {{ allowed_addresses = ["{NOWHERE}"] }}'
+    cluster = Cluster(directory, NAMES, more_config=config, more_environment=program_of(directory))
+    cluster.configure(retry_join=cluster.nodes)
     return cluster
 
 
 def ask(node: Node, method: str, path: str, fields: Any = None, token: str = "", **headers: str) -> tuple[int, Any]:
     """Send one request and return status and answer, which is bytes if it is no JSON."""
-    connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=20)
-    try:
-        named = {
-            f"X-Vault-{name.replace('_', '-')}": value for name, value in {"token": token, **headers}.items() if value
-        }
-        connection.request(method, quote(f"/v1/{path}", "/?=&"), None if fields is None else json.dumps(fields), named)
-        response = connection.getresponse()
-        text = response.read()
-        is_json = response.getheader("Content-Type", "").startswith("application/json")
-        return response.status, (json.loads(text) if is_json else text) if text else None
-    finally:
-        connection.close()
+    named = {f"X-Vault-{name.replace('_', '-')}": value for name, value in headers.items() if value}
+    response = exchange(node.connection(), method, quote(path, "/?=&"), fields, token, **named)
+    is_json = response.headers.get("content-type", "").startswith("application/json")
+    return response.status, response.json() if is_json else response.body or None
 
 
 def differences(question: Question, status: int, response: Any) -> list[str]:

@@ -93,8 +93,7 @@ def test_certificates_and_accounts_are_issued_throughout_an_upgrade(tmp_path: Pa
     applications = Applications(cluster)
     with postgres_server() as postgres:
         try:
-            for node in cluster.nodes:
-                node.start()
+            cluster.start_nodes()
             for node in cluster.nodes:
                 cluster.unseal(node)
             connect_database(cluster, postgres)
@@ -122,7 +121,7 @@ def test_the_last_release_rejects_a_snapshot_of_this_version(tmp_path: Path) -> 
     unpacked(packs()[-1], tmp_path)
     (tmp_path / "new").mkdir()
     old, new = cluster_in(tmp_path), Cluster(tmp_path / "new")
-    old.nodes[0].config.write_text(old.nodes[0].config.read_text().replace("data-a", "data-new"))
+    old.nodes[0].configure(data=tmp_path / "data-new")
     try:
         for cluster in (old, new):
             cluster.nodes[0].start()

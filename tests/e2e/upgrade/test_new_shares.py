@@ -19,8 +19,7 @@ def test_new_shares_wait_for_the_last_member_of_the_first_release_to_be_upgraded
     for node in upgraded:
         node.more_environment = {}
     try:
-        for node in cluster.nodes:
-            node.start()
+        cluster.start_nodes()
         for node in cluster.nodes:
             cluster.unseal(node)
         let_lead(cluster, last)
@@ -43,8 +42,7 @@ def test_new_shares_wait_for_the_last_member_of_the_first_release_to_be_upgraded
         assert last.request("POST", "sys/rotate/root", token=cluster.token)[0] == 204
         for node in cluster.nodes:
             node.end(signal.SIGKILL)
-        for node in cluster.nodes:
-            node.start()
+        cluster.start_nodes()
         for node in cluster.nodes:
             cluster.unseal(node)
     finally:

@@ -148,7 +148,7 @@ def restore(node: Node, snapshot: bytes, token: str) -> tuple[int, bytes]:
 def test_a_released_snapshot_is_restored(packed: Path, tmp_path: Path) -> None:
     pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)
     node = cluster.nodes[0]
-    node.config.write_text(node.config.read_text().replace("data-a", "data-new"))
+    node.configure(data=tmp_path / "data-new")
     try:
         node.start()
         cluster.initialize()

@@ -57,10 +57,7 @@ class Pair:
 def started_pair(name: str, directory: Path) -> Iterator[Pair]:
     """Yield a pair whose server runs, and is not initialised."""
     client, server = PROGRAMS[name]
-    node = Node(directory, "a", program=server, more_environment={"HOME": str(directory)})
-    node.data.mkdir(mode=0o700)
-    config = node.config.read_text().replace("node_id", "performance_multiplier = 1\n  node_id")
-    node.config.write_text(f"{config}disable_mlock = true\n")
+    node = Node(directory, "a", program=server, more_raft="performance_multiplier = 1")
     node.start()
     try:
         yield Pair(client, node)

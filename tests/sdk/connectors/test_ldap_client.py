@@ -22,7 +22,7 @@ from conclave.sdk.connectors.ldap_client import (
     password_changes,
 )
 from conclave.sdk.errors import InvalidRequest, Unavailable
-from tests.e2e.processes.test_tls import Authority
+from tests.support.harness import Authority
 from tests.support.servers import free_port
 from tests.support.slapd import ADMIN, BASE, PEOPLE, Slapd, slapd_server
 

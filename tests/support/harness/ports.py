@@ -1,7 +1,7 @@
 """Loopback ports that no other test or benchmark on this machine is given.
 
-A process takes its ports from blocks. It owns a block while it has bound the block's first port, so the kernel decides between
-processes, and releases the blocks of one that has died. The port of a stopped server therefore stays free for its restart.
+A process takes its ports from blocks. It owns a block while it has bound the block's first port, so the kernel decides
+between processes, and releases the blocks of one that has died. The port of a stopped server stays free for its restart.
 """
 
 import itertools

@@ -11,6 +11,7 @@ No fault loses data that the store has acknowledged. So beside the rules of `cha
 import contextlib
 import random
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -25,10 +26,10 @@ from tests.e2e.processes.chaos_plans import MACHINE_FAULTS, Schedule, chaos
 from tests.e2e.processes.health.states import CACHE_FAULTS
 from tests.e2e.processes.history import SHOWN_MAX
 from tests.e2e.processes.load import Load
+from tests.e2e.processes.stores.findings import stops_of, stored
 from tests.e2e.processes.stores.members import STORES, Members, PostgreSql
-from tests.e2e.processes.stores.nodes import StoreCluster, StoreNode, stops_of
 from tests.e2e.processes.wires import Way, Wires, both_ways
-from tests.support.harness import Node, wait_until
+from tests.support.harness import Cluster, Node, conclave, wait_until
 
 HARM_SECONDS_RANGE: Final = (0.5, StoreTiming().call_seconds + 1.5)
 """Some harms end before the calls to the store time out, and some after."""
@@ -36,15 +37,15 @@ FAULT_BALLAST_BYTES: Final = 1 << 20
 """Written before each fault, so that checkpoints are due often."""
 TRIMMED_SECONDS_MAX: Final = 120.0
 """A checkpoint and its trimming take two rounds of five seconds, and begin again in a new term."""
+PLANTED: Final = {"fencing": Path(__file__).with_name("unfenced.py")}
+"""The scripts that run a server with a planted fault."""
 
 
 class StoreRun(Run):
     """A cluster on a store, under load."""
 
-    cluster: StoreCluster
-
     def __init__(
-        self, cluster: StoreCluster, load: Load, members: Members, runtime: NodeRuntime, chooser: random.Random
+        self, cluster: Cluster, load: Load, members: Members, runtime: NodeRuntime, chooser: random.Random
     ) -> None:
         super().__init__(cluster, load, members.wires, runtime, chooser)
         self.members = members
@@ -151,11 +152,11 @@ class StoreRun(Run):
         with self.fault("fall behind", node):
             self.the_wires.cut(*self._to_store(node), *self._to_peers(node))
             self.wait_accepted(time.monotonic())
-            before, _ = self.cluster.stored()
+            before, _ = stored(self.cluster)
             due_bytes = max(LOG_BYTES_MIN, before.checkpoint.size_bytes)
 
             def is_trimmed() -> bool:
-                head, _ = self.cluster.stored()
+                head, _ = stored(self.cluster)
                 if head.checkpoint.index <= before.index and head.log_bytes < due_bytes:
                     self.write_ballast(other, due_bytes)
                 return head.trimmed_index > before.index
@@ -275,7 +276,7 @@ class StoreRun(Run):
         wait_until(lambda: self.cluster.write(node, "recovered", by=node.name)[0] == 200, f"{node.name} takes a write")
 
     def _judge_compaction(self) -> None:
-        head, oldest_index = self.cluster.stored()
+        head, oldest_index = stored(self.cluster)
         written = sum(node.log.read_text().count("wrote a checkpoint") for node in self.cluster.nodes)
         self.notes.append(
             f"{head.term.number} terms, {written} checkpoints; {head.trimmed_index} of {head.index} entries are trimmed"
@@ -347,8 +348,11 @@ def running_on(
     kind = STORES[store]
     with Wires([*NAMES, *kind.relays()]) as wires, (members := kind(wires)).start(), contextlib.ExitStack() as stack:
         runtime = NodeRuntime.create(directory, has_clocks=has_clocks, workers=workers)
-        cluster = StoreCluster(directory)
-        cluster.nodes = [StoreNode(directory, name, members, runtime.environment(name), plant) for name in NAMES]
+        program = (sys.executable, "-W", "error", PLANTED[plant]) if plant else conclave()
+        cluster = Cluster(directory, program=program)
+        for node in cluster.nodes:
+            storage = members.block(node_id=node.name, cache_path=node.data)
+            node.configure(storage=storage, more_environment=runtime.environment(node.name))
         if has_small_disks:
             runtime.mount_audit_disks(cluster.nodes, stack)
         wires.connect(cluster.nodes)

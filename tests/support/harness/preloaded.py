@@ -4,7 +4,7 @@ import gc
 import importlib
 
 for _name in (
-    "tests.e2e.seals.forked",
+    "conclave.cli.main",
     "conclave.server.main",
     "conclave.cli.commands.server",
     "httpx",

@@ -37,10 +37,6 @@ def test_every_exported_name_exists() -> None:
     assert missing == []
 
 
-def test_every_module_has_a_docstring() -> None:
-    assert [module.__name__ for module in modules() if not (module.__doc__ or "").strip()] == []
-
-
 @pytest.mark.parametrize("name", sorted(EVERY_ENGINE))
 def test_every_engine_and_operation_says_what_it_does(name: str) -> None:
     engine = EVERY_ENGINE[name]

@@ -65,7 +65,7 @@ nav:
           - SSH without permanent keys: guides/secrets/ssh.md
           - Automatic certificates with ACME: guides/secrets/acme.md
           - One-time codes: guides/secrets/totp.md
-          - Mounts, plugins and usage: guides/secrets/mounts.md
+          - Mounts: guides/secrets/mounts.md
       - Auth:
           - Auth methods: guides/auth/methods.md
           - Tokens and leases: guides/auth/tokens.md
@@ -82,37 +82,44 @@ nav:
           - Identity: guides/auth/identity.md
           - Namespaces: guides/auth/namespaces.md
       - Operate:
-          - Choose a storage: guides/operate/storage.md
-          - Health, signals and logs: guides/operate/health.md
-          - Clocks: guides/operate/clocks.md
-          - Dashboard and alerts: guides/operate/monitoring.md
-          - Traces: guides/operate/traces.md
-          - Restarts and upgrades: guides/operate/upgrades.md
-          - Cluster members: guides/operate/members.md
-          - Run on PostgreSQL: guides/operate/postgresql.md
-          - Audit: guides/operate/audit.md
-          - Verify the audit log: guides/operate/audit-chain.md
-          - Backups: guides/operate/backups.md
-          - Integrity: guides/operate/integrity.md
-          - Repair a damaged state: guides/operate/repair.md
-          - Run on etcd: guides/operate/etcd.md
-          - Change the storage: guides/operate/changing-storage.md
-          - Keys: guides/operate/keys.md
-          - Automatic unseal: guides/operate/auto-unseal.md
-          - Use all cores: guides/operate/workers.md
-          - Stale and expiring secrets: guides/operate/reports.md
-          - Quotas: guides/operate/quotas.md
-          - Webhooks: guides/operate/webhooks.md
-          - Run on Kubernetes: guides/operate/kubernetes.md
-          - Encrypt Kubernetes Secrets: guides/operate/kubernetes-secret-encryption.md
-          - Sign Kubernetes' tokens: guides/operate/kubernetes-signer.md
-          - Move from Vault or OpenBao: guides/operate/migration.md
-          - When something goes wrong: guides/operate/troubleshooting.md
+          - The cluster:
+              - When something goes wrong: guides/operate/troubleshooting.md
+              - Restarts and upgrades: guides/operate/upgrades.md
+              - Cluster members: guides/operate/members.md
+              - Use all cores: guides/operate/workers.md
+              - Clocks: guides/operate/clocks.md
+              - Quotas: guides/operate/quotas.md
+              - Move from Vault or OpenBao: guides/operate/migration.md
+          - Storage:
+              - Choose a storage: guides/operate/storage.md
+              - Run on PostgreSQL: guides/operate/postgresql.md
+              - Run on etcd: guides/operate/etcd.md
+              - Change the storage: guides/operate/changing-storage.md
+              - Integrity: guides/operate/integrity.md
+              - Repair a damaged state: guides/operate/repair.md
+          - Monitoring:
+              - Health, signals and logs: guides/operate/health.md
+              - Dashboard and alerts: guides/operate/monitoring.md
+              - Traces: guides/operate/traces.md
+              - Audit: guides/operate/audit.md
+              - Verify the audit log: guides/operate/audit-chain.md
+              - Stale and expiring secrets: guides/operate/reports.md
+              - Webhooks: guides/operate/webhooks.md
+              - Count clients: guides/operate/usage.md
+          - Keys and backups:
+              - Keys: guides/operate/keys.md
+              - Automatic unseal: guides/operate/auto-unseal.md
+              - Backups: guides/operate/backups.md
+          - Kubernetes:
+              - Run on Kubernetes: guides/operate/kubernetes.md
+              - Encrypt Kubernetes Secrets: guides/operate/kubernetes-secret-encryption.md
+              - Sign Kubernetes' tokens: guides/operate/kubernetes-signer.md
       - Clients:
           - Agent and proxy: guides/clients/agent.md
           - Events: guides/clients/events.md
           - Terraform and client libraries: guides/clients/terraform.md
       - Plugins:
+          - Install a plugin: guides/plugins/installing.md
           - Write a plugin: guides/plugins/writing.md
           - Test a plugin: guides/plugins/testing.md
 
@@ -148,10 +155,9 @@ nav:
               - cert: reference/api/auth/cert.md
               - gcp: reference/api/auth/gcp.md
               - github: reference/api/auth/github.md
-              - jwt: reference/api/auth/jwt.md
+              - jwt and oidc: reference/api/auth/jwt.md
               - kubernetes: reference/api/auth/kubernetes.md
               - ldap: reference/api/auth/ldap.md
-              - oidc: reference/api/auth/oidc.md
               - okta: reference/api/auth/okta.md
               - radius: reference/api/auth/radius.md
               - token: reference/api/auth/token.md
@@ -181,6 +187,7 @@ nav:
       - Testing: internals/testing.md
       - Benchmarks: internals/benchmarks.md
       - Decisions:
+          - internals/adr/index.md
           - "0001: our own Raft core": internals/adr/0001-own-raft-instead-of-raftos.md
           - "0002: top-level packages": internals/adr/0002-top-level-packages.md
           - "0003: storage layout": internals/adr/0003-storage-layout.md

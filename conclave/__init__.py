@@ -3,7 +3,7 @@
 The packages, highest first; each imports only those below it (`docs/internals/architecture.md` has the diagram):
 
 * `cli`, `testing`: commands, flags and output; a server in memory, which tests import as `conclave.sdk.testing`
-* `server`, `kubernetes`: a node; the injector and the plugins of kube-apiserver
+* `server`, `kubernetes`, `migration`: a node; the injector and the plugins of kube-apiserver; reading Vault's data
 * `agent`: the agent and the proxy, whose logins and failover those plugins use
 * `workers`: the server's worker processes
 * `api`: HTTP

@@ -8,8 +8,9 @@ A page's introduction is written by hand and ends with a marker; the rest is gen
 `conclave/telemetry/metrics.py`. The API pages, one for each mount, come entirely from the engines' declarations.
 """
 
+import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Literal, get_args, get_origin
 
@@ -33,10 +34,14 @@ from conclave.telemetry.prometheus import kind_of
 
 DOCS: Final = Path(__file__).resolve().parent.parent / "docs" / "reference"
 API: Final = DOCS / "api"
+SAME_METHODS: Final = {"oidc": "jwt"}
+"""Auth methods that are another one under a second name, and share its page."""
+SHARED_FIELDS_MIN: Final = 6
+"""Fewer fields are easier to read again than to look up."""
 MOUNTS: Final[tuple[tuple[str, str, type[Engine]], ...]] = (
     ("sys.md", "sys", System),
     *((f"secrets/{name}.md", name, engine) for name, engine in sorted(ENGINES.items())),
-    *((f"auth/{name}.md", f"auth/{name}", method) for name, method in sorted(METHODS.items())),
+    *((f"auth/{SAME_METHODS.get(name, name)}.md", f"auth/{name}", method) for name, method in sorted(METHODS.items())),
 )
 """Each API page: its file below `API`, the default path of the mount, and the engine."""
 MARKER: Final = "<!-- What follows is written by scripts/docs. Change the source it describes, and run that. -->\n"
@@ -112,7 +117,9 @@ def main() -> int:
 def _pages() -> dict[Path, str]:
     introduced = {"configuration": configuration(), "api/index": api_index(), "cli": commands(), "metrics": metrics()}
     pages = {DOCS / f"{name}.md": [_introduction(DOCS / f"{name}.md"), *lines] for name, lines in introduced.items()}
-    pages |= {API / page: list(api_page(mount, engine)) for page, mount, engine in MOUNTS}
+    pages |= {
+        API / page: list(api_page(mount, engine)) for page, mount, engine in MOUNTS if engine.type not in SAME_METHODS
+    }
     return {file: "\n".join(lines).rstrip() + "\n" for file, lines in pages.items()}
 
 
@@ -203,6 +210,10 @@ def api_page(mount: str, engine: type[Engine]) -> Iterator[str]:
     """Yield the page of one mount: a section for each path."""
     yield from [f"# API: {mount}", "", MARKER, _summary(engine), ""]
     yield from [f"The [common rules]({'' if engine is System else '../'}index.md) apply to every path.", ""]
+    for name, same in SAME_METHODS.items():
+        if mount == f"auth/{same}":
+            yield from [f"`auth/{name}` has the same paths and fields.", ""]
+    listed = _listed_fields(mount, list(engine.declarations()))
     by_pattern: dict[str, list[Declaration]] = {}
     for declared in engine.declarations():
         by_pattern.setdefault(declared.pattern, []).append(declared)
@@ -210,7 +221,7 @@ def api_page(mount: str, engine: type[Engine]) -> Iterator[str]:
         yield from [f"## `{mount}/{pattern}`", ""]
         for declared in declarations:
             yield f"* **{METHODS_OF_OPERATIONS[declared.operation]}**{_notes(declared)}: {declared.summary}"
-            yield from (f"    * {line}" for line in _fields(declared))
+            yield from (f"    * {line}" for line in _shared(declared, mount, listed))
         yield ""
 
 
@@ -232,6 +243,37 @@ def _notes(declared: Declaration) -> str:
         if holds
     ]
     return f" ({', '.join(notes)})" if notes else ""
+
+
+def _listed_fields(mount: str, declarations: Sequence[Declaration]) -> dict[str, set[str]]:
+    """Return the long sets of fields, each by the link to the operation with the shortest path that has it."""
+    anchors = [_anchor(mount, pattern) for pattern in {each.pattern for each in declarations}]
+    listed: dict[str, set[str]] = {}
+    for declared in sorted(declarations, key=lambda each: (len(each.pattern), each.operation is Operation.PATCH)):
+        fields = set(_fields(declared))
+        is_linkable = anchors.count(_anchor(mount, declared.pattern)) == 1
+        if is_linkable and len(fields) >= SHARED_FIELDS_MIN and fields not in listed.values():
+            listed[_link(mount, declared)] = fields
+    return listed
+
+
+def _shared(declared: Declaration, mount: str, listed: Mapping[str, set[str]]) -> list[str]:
+    """Return an operation's fields, with a link instead of the largest set that another operation lists."""
+    fields = list(_fields(declared))
+    links = [link for link, each in listed.items() if each <= set(fields) and link != _link(mount, declared)]
+    if not links:
+        return fields
+    link = max(links, key=lambda each: len(listed[each]))
+    return [f"the fields of {link}", *(line for line in fields if line not in listed[link])]
+
+
+def _link(mount: str, declared: Declaration) -> str:
+    method = METHODS_OF_OPERATIONS[declared.operation]
+    return f"[{method} `{mount}/{declared.pattern}`](#{_anchor(mount, declared.pattern)})"
+
+
+def _anchor(mount: str, pattern: str) -> str:
+    return re.sub(r"[^\w-]", "", mount + pattern).lower()
 
 
 def _fields(declared: Declaration) -> Iterator[str]:

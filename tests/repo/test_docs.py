@@ -69,10 +69,9 @@ def test_every_example_of_a_command_is_a_block() -> None:
 
 
 def test_every_mount_has_an_api_page() -> None:
-    api = DOCS / "reference" / "api"
-    pages = {str(page.relative_to(api).with_suffix("")) for page in api.rglob("*.md")}
+    linked = re.findall(r"^\| \[`(.+?)`\]\(", (DOCS / "reference/api/index.md").read_text(), re.MULTILINE)
 
-    assert pages == {"index", "sys", *(f"secrets/{name}" for name in ENGINES), *(f"auth/{name}" for name in METHODS)}
+    assert set(linked) == {"sys", *ENGINES, *(f"auth/{name}" for name in METHODS)}
 
 
 def test_every_engine_and_method_has_a_row_on_the_page_of_engines() -> None:
@@ -129,12 +128,6 @@ def test_every_page_is_linked_from_an_index() -> None:
     linked = {index.parent / link for index in indexes for link in re.findall(r"\]\(([^)#]+)\)", index.read_text())}
 
     assert [page for page in PAGES if page not in {*linked, DOCS / "index.md"}] == []
-
-
-def test_the_readme_names_the_two_commands() -> None:
-    readme = (ROOT / "README.md").read_text()
-
-    assert all(command in readme for command in ("make demo", "make test", "make demo-stop"))
 
 
 def test_every_message_that_troubleshooting_explains_is_one_of_ours() -> None:

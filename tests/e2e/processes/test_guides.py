@@ -20,7 +20,7 @@ EXPECTED = {
     "clients/terraform.md": ["correct-horse", '"key":"abc"'],
     "operate/quotas.md": ["max_leases 5000"],
     "secrets/kv.md": ["first", "read it again, then retry", "team:ops", "from-dotenv", "from-manifest", "plain"],
-    "secrets/mounts.md": ["Active clients"],
+    "operate/usage.md": ["Active clients"],
     "secrets/totp.md": ["valid true"],
 }
 """Parts of each page's output, besides its `text` blocks. One space stands for several."""

@@ -5,8 +5,7 @@
 --layers barrier,log    some layers
 --operations read       operations whose name contains a word
 --flame 'kv-v2 read'    a flame graph of the leader during an operation (py-spy)
---floors                where a request's time goes: the same load on smaller and smaller parts of a server
---stress                large data sets; fails if a figure exceeds its limit
+--stress                large data sets
 --growth secrets=1000,100000 connections=1,1024 nodes=1,3,5 values=100,65536 leases=100,10000
 """
 
@@ -19,8 +18,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from bench.comparisons.goals import GOALS
-from bench.comparisons.running import require_peers
+from bench.comparisons import running
+from bench.comparisons.headline import HEADLINE_OPERATIONS
 from bench.harness.figures import Figure
 from bench.harness.nodes import (
     CONCLAVE,
@@ -29,7 +28,6 @@ from bench.harness.nodes import (
     ONE_WORKER,
     PEERS,
     Cluster,
-    Program,
     temporary_cluster,
     temporary_clusters,
 )
@@ -37,7 +35,6 @@ from bench.harness.preparing import Setting, prepare
 from bench.reporting import requests_page, results, terminal
 from bench.reporting.flame import BESIDE_SECONDS, record
 from bench.suite.events import fail_over, restart_on_other_ports, unseal
-from bench.suite.floors import floors
 from bench.suite.growth import DIMENSIONS, Plan, grow
 from bench.suite.layers import LAYERS
 from bench.suite.operations import (
@@ -54,7 +51,6 @@ from bench.suite.stress import ITEMS, stress
 
 BASE_PORT: Final = 23000
 MOVED_OFFSET: Final = 125
-EARLIER: Final = "earlier"
 IDLE_SECONDS: Final = 5
 LEASES: Final = (1_000, 100_000)
 
@@ -66,8 +62,6 @@ def main() -> int:
         _flame(arguments)
     elif arguments.stress is not None:
         return 0 if results.run("stress", arguments, _measure_stress, CONCLAVE.workers).figures["passed"] else 1
-    elif arguments.floors:
-        results.run("floors", arguments, _measure_floors, CONCLAVE.workers)
     elif arguments.growth:
         results.run("growth", arguments, _measure_growth, CONCLAVE.workers)
     else:
@@ -80,7 +74,7 @@ def _arguments() -> argparse.Namespace:
     parser = results.new_parser("bench", __doc__)
     parser.add_argument("--peer", action="store_true", help="beside Vault and OpenBao, in alternating rounds")
     parser.add_argument("--large", action="store_true", help="only: operations and events on large data sets")
-    parser.add_argument("--earlier", default="", metavar="PROGRAM", help="another build in the same rounds; not stored")
+    running.add_earlier(parser)
     parser.add_argument("--layers", default="", help=f"only: some of {','.join(LAYERS)}")
     parser.add_argument("--operations", default="", help="only: operations whose name contains this")
     parser.add_argument("--rounds", type=int, default=5, help="rounds of each operation and event (5)")
@@ -94,17 +88,16 @@ def _arguments() -> argparse.Namespace:
         help=f"only: the effect of size, in some of {', '.join(DIMENSIONS)}",
     )
     parser.add_argument("--flame", default="", metavar="OPERATION", help="only: a flame graph of the leader")
-    parser.add_argument("--floors", action="store_true", help="only: where a request's time goes")
-    parser.add_argument("--stress", nargs="?", const="", help=f"only: check the limits of {','.join(ITEMS)}, or some")
+    parser.add_argument("--stress", nargs="?", const="", help=f"only: measure {','.join(ITEMS)}, or some")
     parser.add_argument(
         "--base-port", type=int, default=BASE_PORT, help=f"the first of 200 loopback ports ({BASE_PORT})"
     )
     arguments = parser.parse_args()
-    is_for_page = arguments.peer or arguments.floors or arguments.growth or arguments.stress is not None
+    is_for_page = arguments.peer or arguments.growth or arguments.stress is not None
     if arguments.record and (not is_for_page or arguments.layers or arguments.operations or arguments.stress):
-        parser.error("--record needs a complete run of --peer, --floors, --growth or --stress")
+        parser.error("--record needs a complete run of --peer, --growth or --stress")
     if arguments.peer:
-        require_peers(parser)
+        running.require_peers(parser)
     return arguments
 
 
@@ -130,12 +123,6 @@ def _measure_layers(wanted: str) -> list[Figure]:
             _say(f"{figure.layer}: {figure.name}: {figure.microseconds:.2f} µs")
             figures.append(figure)
     return figures
-
-
-def _measure_floors(arguments: argparse.Namespace) -> dict[str, Any]:
-    found = floors(arguments.base_port, rounds=arguments.rounds, seconds=arguments.seconds, report=_say)
-    print(terminal.of_floors(found).as_text(), end="\n\n")
-    return {"floors": found}
 
 
 def _measure_growth(arguments: argparse.Namespace) -> dict[str, Any]:
@@ -170,7 +157,7 @@ def _measure_suite(arguments: argparse.Namespace) -> dict[str, Any]:
 def _chosen(arguments: argparse.Namespace) -> list[Operation]:
     if arguments.operations:
         return [each for each in OPERATIONS if arguments.operations in each.name]
-    recorded_elsewhere = [goal.operation for goal in GOALS.values()] if arguments.record else []
+    recorded_elsewhere = list(HEADLINE_OPERATIONS.values()) if arguments.record else []
     fitting = (each for each in OPERATIONS if (each.setting is Setting.STOCKED) == arguments.large)
     return [each for each in fitting if each not in recorded_elsewhere]
 
@@ -178,7 +165,7 @@ def _chosen(arguments: argparse.Namespace) -> list[Operation]:
 def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
     chosen = _chosen(arguments)
     programs = [DEFAULT, *PEERS] if arguments.peer else [DEFAULT]
-    earlier = [Program(EARLIER, (arguments.earlier, "server"), DEFAULT_WORKERS)] if arguments.earlier else []
+    earlier = running.earlier(arguments, DEFAULT_WORKERS)
     figures: dict[str, Any] = {}
     measured: list[Measured] = []
     for setting in Setting:
@@ -201,8 +188,7 @@ def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
     if arguments.large and not arguments.operations:
         with temporary_clusters(programs, arguments.base_port, size=1) as clusters:
             figures["events"] = [each for leases in LEASES for each in unseal(clusters, leases, arguments.rounds, _say)]
-    stored = [each for each in measured if each.program != EARLIER]
-    return figures | {"operations": [each for operation in chosen for each in stored if each.name == operation.name]}
+    return figures | {"operations": [each for operation in chosen for each in measured if each.name == operation.name]}
 
 
 def _measure_operations(

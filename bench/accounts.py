@@ -6,7 +6,6 @@
 * **Expiry** (`--expiring`): the p99 of reads while this many leases expire within a second, and before.
 
 For the last two, `harness/bulk_node.py` creates leases without accounts.
-PostgreSQL comes from Debian's packages (`scripts/servers`), wrk by `scripts/bench`.
 """
 
 import argparse

@@ -67,7 +67,7 @@ class Store:
         rows.append(self._time(f"tidy {CHANGES}", lambda: self._tidy(CHANGES)))
         rows.append(self._time("tidy nothing", lambda: self._tidy(0)))
         size = f"{self.issued:,} certificates, {self.revoked:,} revoked"
-        return Table((size, "takes, ms", "CPU, ms", "slowest read meanwhile, ms"), rows)
+        return Table((size, "takes, ms", "slowest read meanwhile, ms"), rows)
 
     def _request(self, method: str, path: str, **fields: Any) -> Any:
         return self._cluster.request(method, f"pki/{path}", fields or None, node=self._node).json()["data"]
@@ -89,13 +89,13 @@ class Store:
         done = threading.Event()
         with ThreadPoolExecutor(1) as reader:
             slowest = reader.submit(self._slowest_read, done)
-            began, cpu_seconds = time.perf_counter(), self._node.usage().cpu_seconds
+            began = time.perf_counter()
             try:
                 work()
             finally:
                 done.set()
-            seconds, cpu_seconds = time.perf_counter() - began, self._node.usage().cpu_seconds - cpu_seconds
-        return name, seconds * 1e3, cpu_seconds * 1e3, slowest.result() * 1e3
+            seconds = time.perf_counter() - began
+        return name, seconds * 1e3, slowest.result() * 1e3
 
     def _slowest_read(self, done: threading.Event) -> float:
         slowest = 0.0

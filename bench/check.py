@@ -1,4 +1,4 @@
-"""`python -m bench.check`: detects layers that have become slower relative to the others. Used by `make bench-check`.
+"""`python -m bench.check`: detects layers that have become slower relative to the others.
 
 Absolute times depend on the machine and its other users; the ratio between layers does so much less. So each layer's
 processor time is measured alternately with a yardstick (standard library code that does not change), and the ratio of both is

@@ -1,4 +1,4 @@
-"""The longest time without an accepted write when the leader is lost, in each of the ways of `make failover`.
+"""The longest time without an accepted write when the leader is lost, in each way of `make fault NAME=failover`.
 
 Clients write all the time through the standbys. Their history is checked as well, and a wrong one fails the run.
 """
@@ -38,9 +38,9 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         raise SystemExit("\n".join(complaints))
     measured = report("failover", arguments.seed, verdicts).measured
     rows = [
-        (FAULTS[each.fault], each.gap.count, round(each.gap.p50 * 1e3), round(each.gap.p99 * 1e3)) for each in measured
+        (FAULTS[each.fault], each.gap.count, round(each.gap.p50 * 1e3), round(each.gap.max * 1e3)) for each in measured
     ]
-    return {"tables": [Table(("the leader is", "times", "p50, ms", "p99, ms"), rows)]}
+    return {"tables": [Table(("the leader is", "times", "median, ms", "worst, ms"), rows)]}
 
 
 def main() -> None:

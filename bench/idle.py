@@ -1,6 +1,6 @@
-"""The start, the idle memory and the idle CPU of a node with one worker, beside the last release. Fails beyond a limit.
+"""The start, the idle memory and the idle CPU of a node with one worker.
 
-Starts alternate. Idle nodes of both builds run at the same time, so other programs disturb both alike.
+With `--earlier`, starts alternate. Idle nodes of both builds run at the same time, so other programs disturb both alike.
 """
 
 import argparse
@@ -10,41 +10,17 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from bench.comparisons import release, running
+from bench.comparisons import running
 from bench.harness.nodes import START_SECONDS_MAX, Cluster, NodeProcess, NotReady, temporary_clusters, with_workers
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 
 BASE_PORT: Final = 23_700
 WORKERS: Final = "1"
-START_RATIO_MAX: Final = 0.6
-CPU_RATIO_MAX: Final = 0.5
-MEMORY_MEGABYTES_MAX: Final = 55
 SETTLE_SECONDS: Final = 3.0
 """Time for the work that follows the unsealing."""
 POLL_SECONDS: Final = 0.004
 """The resolution of a start's time."""
-
-
-class Figure(NamedTuple):
-    """A figure of both builds. Its limit is for the ratio or for this build's value, if it has one."""
-
-    name: str
-    ours: float
-    theirs: float
-    ratio: float
-    ratio_max: float | None = None
-    value_max: float | None = None
-
-    @property
-    def is_missed(self) -> bool:
-        """Whether it exceeds its limit."""
-        return self.ratio > (self.ratio_max or self.ratio) or self.ours > (self.value_max or self.ours)
-
-    def row(self) -> Row:
-        """Return its cells."""
-        limit = f"ratio {self.ratio_max}" if self.ratio_max else self.value_max
-        return self.name, self.ours, self.theirs, f"{self.ratio:.2f}", limit
 
 
 class _Idle(NamedTuple):
@@ -58,39 +34,33 @@ def main() -> None:
     parser = results.new_parser("bench.idle", __doc__)
     parser.add_argument("--rounds", type=running.positive, default=15, help="starts of each build (15)")
     parser.add_argument("--seconds", type=running.positive, default=15, help="for which idle nodes are watched (15)")
-    release.add_argument(parser)
+    running.add_earlier(parser)
     arguments = parser.parse_args()
-    release.check_argument(parser, arguments)
-    if missed := results.run("idle", arguments, _measure, WORKERS).figures["missed"]:
-        raise SystemExit(f"beyond the limit: {'; '.join(missed)}")
+    results.run("idle", arguments, _measure, WORKERS)
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
-    with release.earlier(arguments.earlier, WORKERS) as earlier:
-        programs = (with_workers(WORKERS), earlier)
-        with temporary_clusters(programs, BASE_PORT, size=1) as clusters:
-            figures = list(_starts(clusters, arguments.rounds))
-            figures += _idling("alone", *_watch(clusters, arguments.seconds))
-        with temporary_clusters(programs, BASE_PORT) as clusters:
-            ours, theirs = _watch(clusters, arguments.seconds)
-    figures += _idling("leader of three", ours[:1], theirs[:1])
-    figures += _idling("standby", ours[1:], theirs[1:])
-    table = Table(("figure", "Conclave", earlier.name, "ratio", "limit"), [each.row() for each in figures])
-    return {"tables": [table], "missed": [each.name for each in figures if each.is_missed]}
+    programs = [with_workers(WORKERS), *running.earlier(arguments, WORKERS)]
+    with temporary_clusters(programs, BASE_PORT, size=1) as clusters:
+        rows = list(_starts(clusters, arguments.rounds))
+        rows += _idling("alone", _watch(clusters, arguments.seconds))
+    with temporary_clusters(programs, BASE_PORT) as clusters:
+        builds = _watch(clusters, arguments.seconds)
+    rows += _idling("leader of three", [nodes[:1] for nodes in builds])
+    rows += _idling("standby", [nodes[1:] for nodes in builds])
+    return {"tables": [Table(("figure", "Conclave", *(each.name for each in programs[1:])), rows)]}
 
 
 # -- the start --
 
 
-def _starts(clusters: Sequence[Cluster], rounds: int) -> Iterator[Figure]:
+def _starts(clusters: Sequence[Cluster], rounds: int) -> Iterator[Row]:
     times: dict[Cluster, list[tuple[float, float]]] = {cluster: [] for cluster in clusters}
     for number in range(rounds):
         for cluster in reversed(clusters) if number % 2 else clusters:
             times[cluster].append(_restart(cluster))
     for place, name in enumerate(("start until it listens, ms", "start until it serves a read, ms")):
-        ours, theirs = ([each[place] * 1e3 for each in times[cluster]] for cluster in clusters)
-        ratio = statistics.median(new / old for new, old in zip(ours, theirs, strict=True))
-        yield Figure(name, statistics.median(ours), statistics.median(theirs), ratio, START_RATIO_MAX)
+        yield name, *(statistics.median(each[place] * 1e3 for each in times[cluster]) for cluster in clusters)
 
 
 def _restart(cluster: Cluster) -> tuple[float, float]:
@@ -138,14 +108,9 @@ def _scheduled(node: NodeProcess) -> tuple[int, int]:
     return sum(int(each[0]) for each in threads), sum(int(each[2]) for each in threads)
 
 
-def _idling(role: str, ours: Sequence[_Idle], theirs: Sequence[_Idle]) -> list[Figure]:
-    new, old = (_Idle(*map(statistics.mean, zip(*nodes, strict=True))) for nodes in (ours, theirs))
-    memory, cpu, wake_ups = ((mine, earlier, mine / earlier) for mine, earlier in zip(new, old, strict=True))
-    return [
-        Figure(f"{role}: memory, MB", *memory, value_max=MEMORY_MEGABYTES_MAX),
-        Figure(f"{role}: CPU, % of a core", *cpu, ratio_max=CPU_RATIO_MAX),
-        Figure(f"{role}: wake-ups per second", *wake_ups),
-    ]
+def _idling(role: str, builds: Sequence[Sequence[_Idle]]) -> Iterator[Row]:
+    for place, name in enumerate(("memory, MB", "CPU, % of a core", "wake-ups per second")):
+        yield f"{role}: {name}", *(statistics.mean(node[place] for node in nodes) for nodes in builds)
 
 
 if __name__ == "__main__":

@@ -6,8 +6,6 @@
 * **oidc** is the whole flow of a browser, and **cert** uses open TLS connections. wrk can do neither, so their clients are
   Python threads, which take a part of the processors.
 * **burst** is the time for 200 simultaneous ldap logins on open connections, while each call to the directory takes 100 ms.
-
-slapd comes from Debian's packages (`scripts/servers`), wrk by `scripts/bench`.
 """
 
 import argparse

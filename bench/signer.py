@@ -56,7 +56,7 @@ def main() -> None:
     parser.add_argument("--connections", type=int, default=32, help="clients with one request at a time (32)")
     arguments = parser.parse_args()
     if not shutil.which("kube-apiserver"):
-        parser.error("kube-apiserver is not on the PATH; `make bench-signer` installs it")
+        parser.error("kube-apiserver is not on the PATH; `make bench NAME=signer` installs it")
     results.run("signer", arguments, _measure, CONCLAVE.workers)
 
 

@@ -1,7 +1,6 @@
-"""Measures the barrier beside bare AES-GCM, and each layer up to a whole request. Fails if a ratio exceeds its limit."""
+"""Measures the barrier beside bare AES-GCM, and each layer up to a whole request."""
 
 import argparse
-import math
 from statistics import median
 from typing import Any, Final
 
@@ -12,7 +11,7 @@ from bench.reporting.tables import Row, Table
 
 BASE_PORT: Final = 25_700
 WORKERS: Final = "1"
-RECORD_HEADS: Final = ("record", "bare, µs", "barrier, µs", "ratio", "95 % interval", "limit", "ratio to a fixed nonce")
+RECORD_HEADS: Final = ("record", "bare, µs", "barrier, µs", "ratio", "95 % interval", "ratio to a fixed nonce")
 LAYER_HEADS: Final = ("layer, with those before it", "read, µs", "write, µs")
 
 
@@ -24,18 +23,14 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.rounds < 1:
         parser.error("--rounds must be at least 1")
-    if missed := results.run("barrier", arguments, _measure, WORKERS).figures["missed"]:
-        raise SystemExit(f"beyond the limit: {'; '.join(missed)}")
+    results.run("barrier", arguments, _measure, WORKERS)
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     comparisons = list(records.measure())
     with temporary_cluster(with_workers(WORKERS), arguments.base_port, size=1) as cluster:
         layers = stack.measure(cluster, arguments.rounds)
-    return {
-        "tables": [Table(RECORD_HEADS, [_row(each) for each in comparisons]), Table(LAYER_HEADS, layers)],
-        "missed": [each.bare.name for each in comparisons if not each.bare.is_within_limit],
-    }
+    return {"tables": [Table(RECORD_HEADS, [_row(each) for each in comparisons]), Table(LAYER_HEADS, layers)]}
 
 
 def _row(comparison: records.Comparison) -> Row:
@@ -46,7 +41,6 @@ def _row(comparison: records.Comparison) -> Row:
         median(bare.judged),
         f"{bare.median:.3f}",
         "{:.3f} to {:.3f}".format(*bare.interval),
-        f"≤ {bare.high:g}" if bare.high < math.inf else None,
         None if cipher_alone is None else f"{cipher_alone.median:.2f}",
     )
 

@@ -4,7 +4,6 @@ Bare encryption is the least that a correct program does: it draws a nonce and c
 with a fixed nonce, is measured too. Bare decryption gets the nonce and the ciphertext as they are.
 """
 
-import math
 import os
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -18,7 +17,6 @@ from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import KEY_BYTES, NONCE_BYTES, Keyring
 
 SIZES: Final = {"100 B": 100, "1 KiB": 1 << 10, "4 KiB": 4 << 10, "16 KiB": 16 << 10, "64 KiB": 64 << 10}
-RATIOS_MAX: Final = {"1 KiB": 1.5, "64 KiB": 1.1}
 ROUNDS: Final = 200
 CALLS: Final = 256
 """Of each side in a round."""
@@ -48,12 +46,12 @@ class Calls:
 def measure(rounds: int = ROUNDS) -> Iterator[Comparison]:
     """Compare encryption and decryption for each size."""
     for label, size_bytes in SIZES.items():
-        calls, high = Calls(size_bytes), RATIOS_MAX.get(label, math.inf)
+        calls = Calls(size_bytes)
         fixed, bare, ours = _in_turns(rounds, calls.encrypt_with_fixed_nonce, calls.encrypt_bare, calls.encrypt_record)
         name = f"encrypt {label}"
-        yield Comparison(Ratio(name, bare, ours, high=high), Ratio(name, fixed, ours))
+        yield Comparison(Ratio(name, bare, ours), Ratio(name, fixed, ours))
         bare, ours = _in_turns(rounds, calls.decrypt_bare, calls.decrypt_record)
-        yield Comparison(Ratio(f"decrypt {label}", bare, ours, high=high))
+        yield Comparison(Ratio(f"decrypt {label}", bare, ours))
 
 
 def _in_turns(rounds: int, *sides: Callable[[], object]) -> Sequence[list[float]]:

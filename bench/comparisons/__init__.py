@@ -1,1 +1,1 @@
-"""Short comparisons that decide the headline figures: with the peers, with distance, and with the last release."""
+"""Short comparisons in alternating rounds: with the peers, with distance, and between nodes or folders."""

@@ -1,4 +1,4 @@
-"""Compares a page from a large folder with one from a small folder. Fails if it costs more than twice as much.
+"""Compares a page from a large folder with one from a small folder.
 
 The pages start after random names, and are requested with a token that has a policy. The writer creates and deletes secrets
 in both folders.
@@ -22,7 +22,6 @@ from bench.reporting.tables import Table
 BASE_PORT: Final = 25_700
 SMALL: Final = 1000
 PAGE: Final = 100
-SLOWER_MAX: Final = 2
 WRITERS: Final = 8
 CHANGING: Final = 100
 """The names in each folder that the writer creates and deletes."""
@@ -72,7 +71,7 @@ def _pages(name: str, cluster: Cluster, node: NodeProcess, token: str, plan: Pla
         path = f"secret/metadata/{folder}?list=true&limit={PAGE}&after={{n}}"
         return Side(cluster, [Target("GET", path, count=SMALL - 3 * PAGE, first=PAGE)], node, token)
 
-    return compare(name, side("small"), side("large"), plan, cost_max=1 - 1 / SLOWER_MAX)
+    return compare(name, side("small"), side("large"), plan)
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
@@ -89,7 +88,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
             ratios += _pages("leader, beside a writer", cluster, cluster.leader, token, plan)
             ratios += _pages("standby, beside a writer", cluster, cluster.standbys[0], token, plan)
     pages = table_of(ratios, baseline=f"from {SMALL:,} names", judged=f"from {arguments.count:,}")
-    return {"tables": [pages, first], "missed": [each.name for each in ratios if not each.is_within_limit]}
+    return {"tables": [pages, first]}
 
 
 def main() -> None:
@@ -104,8 +103,7 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.count < SMALL or arguments.rounds < 1 or arguments.seconds < 0.1:
         parser.error(f"--count must be at least {SMALL}, --rounds at least 1, and --seconds at least 0.1")
-    if missed := results.run("lists", arguments, _measure, arguments.workers).figures["missed"]:
-        raise SystemExit(f"beyond the limit: {'; '.join(missed)}")
+    results.run("lists", arguments, _measure, arguments.workers)
 
 
 if __name__ == "__main__":

@@ -43,11 +43,25 @@ def parse(parser: argparse.ArgumentParser) -> argparse.Namespace:
     return arguments
 
 
+def add_earlier(parser: argparse.ArgumentParser) -> None:
+    """Add `--earlier`, which `earlier` reads."""
+    parser.add_argument("--earlier", metavar="PROGRAM", help="another build's `conclave`, in the same rounds")
+
+
+def earlier(arguments: argparse.Namespace, workers: str) -> list[Program]:
+    """Return the build that `--earlier` names, if any."""
+    if not arguments.earlier:
+        return []
+    if arguments.record or not shutil.which(arguments.earlier):
+        raise SystemExit("--earlier must name a program, and cannot be combined with --record")
+    return [Program("earlier", (arguments.earlier, "server"), workers)]
+
+
 def require_peers(parser: argparse.ArgumentParser) -> None:
     """Exit with a message unless both peers are installed."""
     for peer in PEERS:
         if not shutil.which(peer.command[0]):
-            parser.error(f"{peer.command[0]} was not found; the make targets, such as `make bench-goals`, install it")
+            parser.error(f"{peer.command[0]} was not found; `make bench NAME=…` installs it")
 
 
 def measure_all(

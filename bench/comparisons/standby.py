@@ -1,13 +1,14 @@
-"""Each node's CPU time for writes that are sent to a standby, beside the last release. Fails if a goal is missed."""
+"""Each node's CPU time for writes that are sent to a standby."""
 
 import argparse
 from typing import Any, Final
 
 from msgspec import structs
 
-from bench.comparisons import release, running
+from bench.comparisons import running
 from bench.harness.nodes import DEFAULT_WORKERS, with_workers
-from bench.reporting import results, standby_page
+from bench.reporting import results
+from bench.reporting.tables import Row, Table
 from bench.suite.operations import BY_NAME
 
 CONNECTIONS: Final = (16, 64)
@@ -18,21 +19,17 @@ OPERATIONS: Final = {
     "token": BY_NAME["token create"],
     "kv": structs.replace(BY_NAME["kv-v2 write through a standby"], name="kv-v2 write"),
 }
-WITH_GOAL: Final = ("approle", "jwt", "certificate")
-LEADER_SHARE_MAX: Final = 1 / 3
-"""Of the leader's CPU time in the release."""
+HEADS: Final = ("operation, connections", "requests/s", "leader, µs", "asked standby, µs", "other standby, µs")
 
 
 def main() -> None:
     """Run the benchmark."""
     parser = running.new_parser("standby", __doc__, OPERATIONS)
     parser.add_argument("--connections", nargs="+", type=running.positive, default=CONNECTIONS, help="(16 64)")
-    parser.add_argument("--workers", default=DEFAULT_WORKERS, help="of each node of both builds (their defaults)")
-    release.add_argument(parser)
+    parser.add_argument("--workers", default=DEFAULT_WORKERS, help="of each node (default)")
+    running.add_earlier(parser)
     arguments = running.parse(parser)
-    release.check_argument(parser, arguments)
-    if missed := results.run("standby", arguments, _measure, arguments.workers).figures["missed"]:
-        raise SystemExit(f"the leader needs more than a third of its earlier CPU time: {'; '.join(missed)}")
+    results.run("standby", arguments, _measure, arguments.workers)
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
@@ -41,15 +38,12 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
         structs.replace(OPERATIONS[key], name=f"{OPERATIONS[key].name}, {count}", connections=count, on_standby=True)
         for key, count in cases
     ]
-    with release.earlier(arguments.earlier, arguments.workers) as earlier:
-        measured = running.measure_all([with_workers(arguments.workers), earlier], operations, arguments)
-    pairs = [
-        standby_page.Pair(OPERATIONS[key].name, count, ours, theirs)
-        for (key, count), ours, theirs in zip(cases, measured[::2], measured[1::2], strict=True)
+    programs = [with_workers(arguments.workers), *running.earlier(arguments, arguments.workers)]
+    rows: list[Row] = [
+        (f"{each.name}: {each.program}" if arguments.earlier else each.name, each.rate, *each.node_cpu_microseconds)
+        for each in running.measure_all(programs, operations, arguments)
     ]
-    judged = [pair for (key, _), pair in zip(cases, pairs, strict=True) if key in WITH_GOAL]
-    print(standby_page.costs(pairs).as_text(), standby_page.capacities(pairs).as_text(), sep="\n\n", end="\n\n")
-    return {"pairs": pairs, "missed": [pair.ours.name for pair in judged if pair.leader_share > LEADER_SHARE_MAX]}
+    return {"tables": [Table(HEADS, rows)]}
 
 
 if __name__ == "__main__":

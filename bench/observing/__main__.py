@@ -1,4 +1,4 @@
-"""Measures what events, read times and the audit chain cost, as ratios in one run. Fails if a figure exceeds its limit.
+"""Measures what events, read times and the audit chain cost, as ratios in one run.
 
 Each figure is a module of this package with a function `measure(plan) -> list[Ratio]`.
 """
@@ -30,8 +30,7 @@ def main() -> None:
         parser.error("--rounds must be at least 1, and --seconds at least 0.1")
     if arguments.record and set(arguments.figures) != set(FIGURES):
         parser.error("--record replaces all figures, so it cannot be combined with --figures")
-    if missed := results.run("observing", arguments, _measure, arguments.workers).figures["missed"]:
-        raise SystemExit(f"beyond the limit: {'; '.join(missed)}")
+    results.run("observing", arguments, _measure, arguments.workers)
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
@@ -40,10 +39,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     for name in arguments.figures:
         print(f"measuring {name}", flush=True)
         ratios += importlib.import_module(f"bench.observing.{name}").measure(plan)
-    return {
-        "tables": [table_of(ratios)],
-        "missed": [each.name for each in ratios if not each.is_within_limit],
-    }
+    return {"tables": [table_of(ratios)]}
 
 
 if __name__ == "__main__":

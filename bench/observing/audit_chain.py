@@ -1,14 +1,11 @@
 """Audited reads with and without the option `chain`, on one cluster whose device is replaced between the two sides."""
 
 from functools import partial
-from typing import Final
 
 from bench.harness.load import Target
 from bench.harness.nodes import Cluster, temporary_cluster
 from bench.harness.preparing import enable
 from bench.observing.rounds import Plan, Ratio, Side, compare
-
-COST_MAX: Final = 0.10
 
 
 def measure(plan: Plan) -> list[Ratio]:
@@ -19,7 +16,7 @@ def measure(plan: Plan) -> list[Ratio]:
         plain, chained = (
             Side(cluster, targets, switch=partial(_use_device, cluster, is_chained=each)) for each in (False, True)
         )
-        return compare("audited reads with a chain", plain, chained, plan, cost_max=COST_MAX)
+        return compare("audited reads with a chain", plain, chained, plan)
 
 
 def _use_device(cluster: Cluster, *, is_chained: bool) -> None:

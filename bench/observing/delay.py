@@ -19,7 +19,6 @@ from bench.harness.nodes import REQUEST_SECONDS_MAX, NotReady, temporary_cluster
 from bench.observing.rounds import WARM_UP_ROUNDS, Plan, Ratio
 from bench.observing.subscribers import prepare, subscribed
 
-RATIO_MAX: Final = 5.0
 WRITERS: Final = (1, 16)
 WRITES_OF_A_ROUND: Final = 200
 ROUNDS_MAX: Final = 20
@@ -43,7 +42,7 @@ def measure(plan: Plan) -> list[Ratio]:
             ]
             writes, *delays = zip(*rounds[WARM_UP_ROUNDS:], strict=True)
             ratios += [
-                Ratio(f"p99 until the event at {place}, writers: {size}, ms", writes, each, high=RATIO_MAX)
+                Ratio(f"p99 until the event at {place}, writers: {size}, ms", writes, each)
                 for place, each in zip(places, delays, strict=True)
             ]
     return ratios

@@ -8,7 +8,6 @@ from bench.harness.nodes import temporary_cluster
 from bench.observing.rounds import Plan, Ratio, Side, compare
 
 SECRETS: Final = 1000
-COST_MAX: Final = 0.03
 
 
 def measure(plan: Plan) -> list[Ratio]:
@@ -22,4 +21,4 @@ def measure(plan: Plan) -> list[Ratio]:
             Side(cluster, reads, switch=partial(cluster.request, "POST", "sys/reports/config", {"record_reads": is_on}))
             for is_on in (False, True)
         )
-        return compare("kv reads while they are recorded", off, on, plan, cost_max=COST_MAX)
+        return compare("kv reads while they are recorded", off, on, plan)

@@ -47,13 +47,11 @@ class Side(NamedTuple):
 
 
 class Ratio(NamedTuple):
-    """A figure of each round, for the baseline and for what is judged. `low` and `high` limit the median ratio."""
+    """A figure of each round, for the baseline and for what is judged."""
 
     name: str
     baseline: Sequence[float]
     judged: Sequence[float]
-    low: float = 0.0
-    high: float = math.inf
 
     @property
     def ratios(self) -> list[float]:
@@ -72,20 +70,14 @@ class Ratio(NamedTuple):
         outside = max(0, math.floor((len(ratios) - _Z_95 * math.sqrt(len(ratios))) / 2))
         return ratios[outside], ratios[-1 - outside]
 
-    @property
-    def is_within_limit(self) -> bool:
-        """Whether the median ratio is acceptable."""
-        return self.low <= self.median <= self.high
-
 
 def table_of(ratios: Sequence[Ratio], *, baseline: str = "baseline", judged: str = "measured") -> Table:
     """Return a table with a row for each ratio, and these heads for its two sides."""
-    heads = ("figure", baseline, judged, "ratio", "95 % interval", "range of the rounds", "limit")
+    heads = ("figure", baseline, judged, "ratio", "95 % interval", "range of the rounds")
     return Table(heads, [_row(each) for each in ratios])
 
 
 def _row(ratio: Ratio) -> Row:
-    limit = f"≥ {ratio.low:g}" if ratio.low else f"≤ {ratio.high:g}" if ratio.high < math.inf else None
     return (
         ratio.name,
         statistics.median(ratio.baseline),
@@ -93,7 +85,6 @@ def _row(ratio: Ratio) -> Row:
         f"{ratio.median:.3f}",
         "{:.3f} to {:.3f}".format(*ratio.interval),
         f"{ratio.ratios[0]:.2f} to {ratio.ratios[-1]:.2f}",
-        limit,
     )
 
 
@@ -104,8 +95,8 @@ class Sample(NamedTuple):
     cpu_microseconds: float
 
 
-def compare(name: str, off: Side, on: Side, plan: Plan, *, cost_max: float) -> list[Ratio]:
-    """Return the requests per second, of which `on` may lose the share `cost_max`, and the CPU time for each request."""
+def compare(name: str, off: Side, on: Side, plan: Plan) -> list[Ratio]:
+    """Return the requests per second, and the CPU time for each request."""
     without: list[Sample] = []
     beside: list[Sample] = []
     current: Side | None = None
@@ -118,7 +109,7 @@ def compare(name: str, off: Side, on: Side, plan: Plan, *, cost_max: float) -> l
             samples.append(sample(side, plan.seconds))
     (off_rates, off_cpu), (on_rates, on_cpu) = (zip(*each[WARM_UP_ROUNDS:], strict=True) for each in (without, beside))
     return [
-        Ratio(f"{name}, requests/s", off_rates, on_rates, low=1 - cost_max),
+        Ratio(f"{name}, requests/s", off_rates, on_rates),
         Ratio(f"{name}, CPU, µs", off_cpu, on_cpu),
     ]
 

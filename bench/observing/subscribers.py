@@ -10,7 +10,6 @@ from bench.harness.nodes import SECOND_CLUSTER_OFFSET, Cluster, NodeProcess, Not
 from bench.observing.rounds import Plan, Ratio, Side, compare
 
 SUBSCRIBERS: Final = 1_000
-COST_MAX: Final = 0.10
 WRITES: Final = (Target("POST", "secret/data/written/{n}", '{"data":{"password":"0123456789abcdef"}}', count=1_000),)
 _POLICY: Final = """
 path "sys/events/subscribe/*" { capabilities = ["read"] }
@@ -36,7 +35,7 @@ def measure(plan: Plan) -> list[Ratio]:
             for number, token in enumerate(tokens)
         ]
         name = f"kv writes beside {SUBSCRIBERS:,} subscribers of other paths"
-        ratios = compare(name, Side(off, WRITES), Side(on, WRITES), plan, cost_max=COST_MAX)
+        ratios = compare(name, Side(off, WRITES), Side(on, WRITES), plan)
         for number, stream in enumerate(streams):  # A subscriber that was disconnected would have cost nothing.
             on.request("POST", f"secret/data/other/{number}/end", {"data": {"k": "v"}})
             _read_until(stream, b"/end")

@@ -59,11 +59,8 @@ def recorded_comparisons(figures: Mapping[str, Any]) -> list[Comparison]:
 def headline(figures: Mapping[str, Any]) -> str:
     """Return the README's words about a result."""
     ratios = {each.name: each.ratio for each in recorded_comparisons(figures)}
-    return (
-        f"{ratios['kv-v2 read, leader']:.1f} times as many kv reads a second, "
-        f"{ratios['kv-v2 write, 64 connections']:.1f} times as many writes and "
-        f"{ratios['approle login']:.1f} times as many AppRole logins"
-    )
+    named = [ratios[name] for name in ("kv-v2 read, leader", "kv-v2 write, 64 connections", "approle login")]
+    return f"about {min(named):.0f} to {max(named):.0f} times as many kv reads, kv writes and AppRole logins"
 
 
 def rates_block(figures: Mapping[str, Any]) -> Iterator[str]:

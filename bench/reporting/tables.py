@@ -12,7 +12,7 @@ Row: TypeAlias = Sequence[str | int | float | None]
 
 
 class Table(Struct, frozen=True):
-    """Rows with one cell per column. A number is shown with three digits at least, and None as an empty cell."""
+    """Rows with one cell per column. A number has three digits, or two decimals below 1. None is an empty cell."""
 
     heads: tuple[str, ...]
     rows: Sequence[Row]
@@ -46,7 +46,9 @@ def shown(cell: str | float | None) -> str:
     """Return a cell as a string."""
     if cell is None or isinstance(cell, str):
         return cell or ""
-    return f"{cell:,.0f}" if isinstance(cell, int) or abs(cell) >= 99.95 else f"{cell:#.3g}"
+    if isinstance(cell, int) or abs(cell) >= 99.95:
+        return f"{cell:,.0f}"
+    return f"{cell:.2f}" if abs(cell) < 1 else f"{cell:#.3g}"
 
 
 def paragraph(text: str) -> str:

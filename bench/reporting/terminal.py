@@ -6,7 +6,6 @@ from bench.harness.figures import Figure
 from bench.harness.stress_report import Check
 from bench.reporting.requests_page import COST_HEADS, cost_cells
 from bench.reporting.tables import Table
-from bench.suite.floors import Floor
 from bench.suite.operations import Measured
 
 
@@ -17,20 +16,6 @@ def of_layers(figures: Sequence[Figure]) -> Table:
         for figure in figures
     ]
     return Table(("layer", "operation", "µs", "spread"), rows)
-
-
-def of_floors(floors: Sequence[Floor]) -> Table:
-    """Return the table of requests on parts of a server."""
-    rows = [
-        (
-            f"{each.operation}: {each.what}",
-            f"{each.rate:,.0f}",
-            f"{each.target_cpu_microseconds:,.0f}",
-            f"{each.other_cpu_microseconds:,.0f}",
-        )
-        for each in floors
-    ]
-    return Table(("stage", "requests/s", "CPU µs of the target node", "of the others"), rows)
 
 
 def of_stress(checks: Sequence[Check]) -> Table:

@@ -8,14 +8,11 @@ from bench.reporting.tables import Table
 
 READ: Final = "kv-v2 read, leader"
 WRITE: Final = "kv-v2 write, 64 connections"
-CORES: Final = 16
 
 
 def section(figures: Mapping[str, Any]) -> str:
     """Return the section."""
     published, applied = figures["entry_microseconds"]
-    read, write = (figures["scaling"][name][figures["counts"].index(CORES)] for name in (READ, WRITE))
-    writes = min(1e6 / write["main_microseconds"], CORES * 1e6 / write["cpu_microseconds"])
     paragraphs = (
         "One node with two [workers](../guides/operate/workers.md), against two nodes with one each that run side by side:",
         _pairs(figures["pairs"]),
@@ -27,13 +24,6 @@ def section(figures: Mapping[str, Any]) -> str:
         (
             f"The main process publishes an entry in {published:.1f} µs, for any number of workers. Each worker with "
             f"clients applies it in {applied:.1f} µs; one without requests stops following."
-        ),
-        (
-            f"**An estimate for {CORES} such cores**, not a measurement. Reads on the leader share no lock and need no "
-            f"message. With one core left for the main process, that gives {CORES - 1} / {read['cpu_microseconds']:.0f} µs "
-            f"= {round((CORES - 1) * 1e6 / read['cpu_microseconds'], -4):,.0f} reads a second, if the network allows it. "
-            f"Every write takes {write['main_microseconds']:.0f} µs of the main process, so writes peak near "
-            f"{round(writes, -3):,.0f} a second; replication lowers that."
         ),
     )
     return "\n".join(each if each.startswith("|") else textwrap.fill(each, 125) + "\n" for each in paragraphs)

@@ -37,7 +37,7 @@ def main() -> None:
     parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     arguments = parser.parse_args()
     if not shutil.which("vault"):
-        parser.error("vault is not on the PATH; `make bench-stores` installs it")
+        parser.error("vault is not on the PATH; `make bench NAME=stores` installs it")
     if any(size < new_nodes.SECRETS_MIN for size in arguments.sizes):
         parser.error(f"each of --sizes must be at least {new_nodes.SECRETS_MIN}")
     results.run("stores", arguments, _measure, arguments.workers)

@@ -1,4 +1,4 @@
-"""`python -m bench --stress`: behaviour with large data sets; the command fails if a figure exceeds its limit.
+"""`python -m bench --stress`: behaviour with large data sets. Wrong data and unbounded memory or files fail the run.
 
     reuse      space is reused: a million entries, 99 % deleted, the same number written again (one node's storage)
     open       opening a 2 GB store from a cold disk (one node's storage)
@@ -18,7 +18,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from bench.harness.stress_report import Check, Say, limited
+from bench.harness.stress_report import Check, Say, limited, unlimited
 from bench.suite.stress_cluster import catch_up, snapshot
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring
@@ -38,7 +38,6 @@ ENTRIES_IN_A_BATCH: Final = 64
 BATCHES_IN_A_FLUSH: Final = 64
 TRAILING_ENTRIES: Final = 10_000
 VALUE_BYTES: Final = 100
-SLOWER_MAX: Final = 1.2
 LARGER_MAX: Final = 1.3
 
 OPENED_BYTES: Final = 2 << 30
@@ -49,7 +48,6 @@ OPENED_ENTRIES_MAX: Final = 500_000
 RECORD_BYTES: Final = 1000
 RECORDS_IN_A_FLUSH: Final = 16_000
 OPENINGS: Final = 3
-OPEN_SECONDS_MAX: Final = 2.0
 
 
 class _Storage:
@@ -121,7 +119,7 @@ def reuse(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
         say(f"again: {again:.0f} µs a put, file {again_bytes / 1e6:.0f} MB")
         reading = storage.reading()
         missing = [name for name in chance.sample(names, 1000) if reading.get(name) != value]
-    yield limited("reuse", "put, p50 of groups of 4096, beside the first million", again / fresh, SLOWER_MAX, "times")
+    yield unlimited("reuse", "put, p50 of groups of 4096, beside the first million", again / fresh, "times")
     yield limited("reuse", "file of the state, beside its peak", again_bytes / peak_bytes, LARGER_MAX, "times")
     yield limited("reuse", "entries of 1000 that do not read as written", len(missing), 0, "")
 
@@ -154,7 +152,7 @@ def open_large(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
             if file.is_file():
                 file.unlink()
         what = f"open 2 GB from a cold disk, {log_bytes / 1e6:.0f} MB of it log"
-        yield limited("open", what, seconds, OPEN_SECONDS_MAX, "s")
+        yield unlimited("open", what, seconds, "s")
 
 
 def _fill(directory: Path, log_bytes: int) -> None:

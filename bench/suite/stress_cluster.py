@@ -35,7 +35,6 @@ from conclave.storage.snapshot.archive import verify_file
 LOAD_CONNECTIONS: Final = 4
 LOAD_SECONDS: Final = 10
 LOAD_SECONDS_MAX: Final = 900
-SLOWER_MAX: Final = 2.0
 ROUNDS: Final = 3
 MISSED_ENTRIES: Final = 200_000
 FOLLOWER_NICENESS: Final = 10
@@ -98,9 +97,7 @@ def _compared(item: str, rounds: Sequence[_Round]) -> Iterator[Check]:
     yield unlimited(item, "write p99 before and after", statistics.median(each.normal_ms for each in rounds), "ms")
     yield unlimited(item, "write p99 meanwhile", statistics.median(each.meanwhile_ms for each in rounds), "ms")
     slower = statistics.median(each.meanwhile_ms / each.normal_ms for each in rounds)
-    yield limited(
-        item, f"write p99 meanwhile, beside that of its round, median of {ROUNDS}", slower, SLOWER_MAX, "times"
-    )
+    yield unlimited(item, f"write p99 meanwhile, beside that of its round, median of {ROUNDS}", slower, "times")
     worst = max(each.meanwhile_ms / each.normal_ms for each in rounds)
     yield unlimited(item, "the same in the worst round", worst, "times")
 

@@ -1,16 +1,15 @@
 """The barrier's benchmark measures each size and each layer."""
 
-import math
 from types import SimpleNamespace
 
 from bench.barrier import records, stack
 from bench.observing.rounds import Sample
 
 
-def test_both_directions_have_the_limits():
-    limits = {each.bare.name: each.bare.high for each in records.measure(rounds=1) if each.bare.high < math.inf}
+def test_both_directions_are_measured_for_each_size():
+    names = [each.bare.name for each in records.measure(rounds=1)]
 
-    assert limits == {"encrypt 1 KiB": 1.5, "decrypt 1 KiB": 1.5, "encrypt 64 KiB": 1.1, "decrypt 64 KiB": 1.1}
+    assert names == [f"{direction} {size}" for size in records.SIZES for direction in ("encrypt", "decrypt")]
 
 
 def test_each_layer_serves_reads_and_writes(monkeypatch):

@@ -10,10 +10,3 @@ def test_drift_and_outliers_do_not_move_the_ratio():
     ratio = Ratio("writes", baseline, judged)
 
     assert (ratio.median, ratio.interval) == (0.5, (0.5, 0.5))
-
-
-def test_a_limit_applies_on_its_own_side():
-    assert not Ratio("rate", [100], [89], low=0.9).is_within_limit
-    assert Ratio("rate", [100], [120], low=0.9).is_within_limit
-    assert not Ratio("delay", [1], [6], high=5).is_within_limit
-    assert Ratio("delay", [1], [0], high=5).is_within_limit

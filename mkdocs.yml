@@ -185,6 +185,7 @@ nav:
       - The web interface: internals/web-interface.md
       - Releases and stability: internals/releases.md
       - Testing: internals/testing.md
+      - Simulation and faults: internals/faults.md
       - Benchmarks: internals/benchmarks.md
       - Decisions:
           - internals/adr/index.md

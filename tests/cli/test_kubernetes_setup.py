@@ -15,6 +15,7 @@ from conclave.formats import hcl
 from conclave.kubernetes.setup.location import signs
 from tests.support.certificates import CA, issue
 from tests.support.harness import Cluster, Node
+from tests.support.programs import program
 
 ODD = "/srv/a b\"c\\d'e${HOME}$(HOME)%n#{x}: ü"
 OLD = issue("CN=old", None, CA)
@@ -259,7 +260,7 @@ def test_odd_paths_stay_text_in_a_unit(operator):
 
     assert r''' "-config=/srv/a b\"c\\d'e$${HOME}$$(HOME)%%n#{x}: ü/signer.hcl"''' in unit
     assert r"""ReadWritePaths="-/srv/a b\"c\\d'e${HOME}$(HOME)%%n#{x}: ü" -/run/conclave-kubernetes""" in unit
-    command = ["systemd-analyze", "verify", operator.out / "conclave-signer.service"]
+    command = [program("systemd-analyze"), "verify", operator.out / "conclave-signer.service"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, "conclave-signer" in done.stdout + done.stderr) == (0, False), done.stderr
 

@@ -1,23 +1,60 @@
-"""`make help` describes every target."""
+"""The targets of the Makefile, and the runner behind them."""
 
-import re
-import shutil
 import subprocess
+import sys
 from pathlib import Path
 
-MAKEFILE = Path(__file__).parents[2] / "Makefile"
-TARGETS = re.findall(r"^([a-z][\w-]*):", MAKEFILE.read_text(), re.MULTILINE)
+import pytest
+
+from tests.runner.__main__ import run_all
+from tests.runner.steps import FAULTS, SUITES, Step
+
+ROOT = Path(__file__).parents[2]
+RELEASED = """
+test-long test-ui test-vault test-import test-terraform test-acme test-kubernetes test-providers test-stores test-events
+test-chart test-compose test-systemd test-setup replay pki-roles
+simulate chaos kills failover soak orphans seals steady revocations fuzz-import
+"""
 
 
-def test_help_describes_every_target(tmp_path: Path) -> None:
-    shutil.copy(MAKEFILE, tmp_path)
-
-    done = subprocess.run(["make", "help"], cwd=tmp_path, capture_output=True, text=True, check=True)
-
-    assert re.findall(r"^  (\S+) +\S", done.stdout, re.MULTILINE) == TARGETS
+def make(*arguments):
+    return subprocess.check_output(["make", "--no-print-directory", *arguments], cwd=ROOT, text=True).splitlines()
 
 
-def test_every_target_is_phony() -> None:
-    lists = re.findall(r"^\.PHONY: (.*)", MAKEFILE.read_text(), re.MULTILINE)
+def test_help_fits_on_one_screen():
+    lines = make("help")
 
-    assert " ".join(lists).split() == TARGETS
+    assert 10 < len(lines) <= 24
+    assert max(map(len, lines)) <= 80
+
+
+def test_the_released_targets_start_their_steps():
+    commands = [line.split()[3:5] for line in make("-n", *RELEASED.split()) if "tests.runner" in line]
+
+    assert [name for _, name in commands] == RELEASED.replace("test-", "").split()
+    assert all(name in {"suite": SUITES, "fault": FAULTS}[kind] for kind, name in commands)
+
+
+@pytest.mark.parametrize(
+    ("code", "ci", "verdict"), [(0, "true", "passed"), (1, "", "FAILED"), (77, "", "skipped"), (77, "true", "FAILED")]
+)
+def test_the_summary_has_each_step_and_a_failure_fails_the_run(code, ci, verdict, monkeypatch, capsys):
+    monkeypatch.setenv("CI", ci)
+
+    result = run_all({"first": Step("", f"exit {code} #"), "second": Step("", "true")})
+
+    lines = capsys.readouterr().out.partition("summary\n")[2].splitlines()
+    assert [line.split()[:2] for line in lines] == [[verdict, "first"], ["passed", "second"]]
+    assert result == (verdict == "FAILED")
+
+
+@pytest.mark.parametrize(("ci", "code", "text"), [("", 0, "1  needs luck"), ("true", 1, "may be skipped: needs luck")])
+def test_a_test_that_cannot_run_is_reported_and_fails_only_in_ci(ci, code, text, tmp_path):
+    file = tmp_path / "test_one.py"
+    file.write_text("from tests.support.programs import Missing\ndef test(): raise Missing('needs luck')")
+    command = [sys.executable, "-m", "pytest", "-p", "tests.support.selection", file]
+    variables = {"CI": ci, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+
+    assert (done.returncode, text in done.stdout) == (code, True)

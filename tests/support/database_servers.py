@@ -1,13 +1,13 @@
-"""MariaDB, PgBouncer and Redis servers that tests start for themselves; `scripts/servers` installs the programs."""
+"""MariaDB, PgBouncer and Redis servers that tests start for themselves."""
 
 import contextlib
 import signal
 import subprocess
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 from typing import TypeVar
 
 from tests.support.certificates import Holder
+from tests.support.programs import program
 from tests.support.servers import PostgresServer, Server, free_port
 
 S = TypeVar("S", bound=Server)
@@ -22,18 +22,13 @@ def running(server: S) -> Iterator[S]:
         server.remove()
 
 
-def _program(path: str) -> str:
-    assert Path(path).exists(), f"{path} is missing: run scripts/servers"
-    return path
-
-
 class MariaDbServer(Server):
     """A MariaDB server with an administrator, at first without TLS."""
 
     ADMIN = ("admin", "admin-password")
 
     def __init__(self) -> None:
-        super().__init__("mysql")
+        super().__init__("nobody")
         # Without InnoDB, the data is ready within a second.
         self._options = (
             "--no-defaults",
@@ -41,7 +36,7 @@ class MariaDbServer(Server):
             "--skip-innodb",
             "--default-storage-engine=Aria",
         )
-        self.run(_program("/usr/bin/mariadb-install-db"), *self._options, "--skip-test-db", "--skip-name-resolve")
+        self.run(program("mariadb-install-db"), *self._options, "--skip-test-db", "--skip-name-resolve")
         self.write(
             "first.sql",
             f"CREATE USER IF NOT EXISTS {self.ADMIN[0]} IDENTIFIED BY '{self.ADMIN[1]}';\n"
@@ -56,7 +51,7 @@ class MariaDbServer(Server):
             files = {"cert": certificate.pem, "key": certificate.key_pem, "ca": authority.pem}
             tls = [f"--ssl-{name}={self.write(name, text)}" for name, text in files.items()]
         self.start(
-            "/usr/sbin/mariadbd", *self._options, f"--port={self.port}", "--bind-address=127.0.0.1", "--skip-name-resolve",
+            program("mariadbd"), *self._options, f"--port={self.port}", "--bind-address=127.0.0.1", "--skip-name-resolve",
             f"--socket={self.directory}/socket", f"--init-file={self.directory}/first.sql", *tls,
         )  # fmt: skip
         assert self.ask("SELECT 1") == "1"
@@ -67,7 +62,14 @@ class MariaDbServer(Server):
 
     def ask(self, statement: str, login: Sequence[str] = ADMIN) -> str | None:
         """Return what a statement gives; None if the login or the statement fails."""
-        client = ["/usr/bin/mariadb", "--no-defaults", "-NBr", "--default-character-set=utf8mb4", "-h", "127.0.0.1"]
+        client = [
+            str(program("mariadb")),
+            "--no-defaults",
+            "-NBr",
+            "--default-character-set=utf8mb4",
+            "-h",
+            "127.0.0.1",
+        ]
         done = subprocess.run(
             [*client, "-P", str(self.port), f"--user={login[0]}", f"--password={login[1]}", "-e", statement],
             capture_output=True,
@@ -85,7 +87,7 @@ class PgBouncer(Server):
     """A PgBouncer in transaction mode, whose clients share one connection to PostgreSQL."""
 
     def __init__(self, server: PostgresServer, login: Sequence[str]) -> None:
-        super().__init__("postgres")
+        super().__init__("nobody")
         users = self.write("users", f'"{login[0]}" "{login[1]}"\n')
         config = self.write(
             "pgbouncer.ini",
@@ -93,7 +95,7 @@ class PgBouncer(Server):
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\n"
             f"auth_type = scram-sha-256\nauth_file = {users}\npool_mode = transaction\ndefault_pool_size = 1\n",
         )
-        self.start(_program("/usr/sbin/pgbouncer"), config)
+        self.start(program("pgbouncer"), config)
 
 
 class RedisServer(Server):
@@ -102,17 +104,17 @@ class RedisServer(Server):
     ADMIN = ("default", "admin-password")
 
     def __init__(self, certificate: Holder) -> None:
-        super().__init__("redis")
+        super().__init__("nobody")
         self.secure_port = free_port()
         self.start(
-            _program("/usr/bin/redis-server"), "--bind", "127.0.0.1", "--port", str(self.port), "--save", "",
+            program("redis-server"), "--bind", "127.0.0.1", "--port", str(self.port), "--save", "",
             "--requirepass", self.ADMIN[1], "--tls-port", str(self.secure_port), "--tls-auth-clients", "no",
             "--tls-cert-file", self.write("pem", certificate.pem), "--tls-key-file", self.write("key", certificate.key_pem),
         )  # fmt: skip
 
     def ask(self, *words: str, login: Sequence[str] = ADMIN) -> str:
         """Return what a command gives."""
-        client = ["/usr/bin/redis-cli", "-h", "127.0.0.1", "-p", str(self.port), "--no-auth-warning"]
+        client = [str(program("redis-cli")), "-h", "127.0.0.1", "-p", str(self.port), "--no-auth-warning"]
         done = subprocess.run(
             [*client, "--user", login[0], "--pass", login[1], *words], capture_output=True, text=True, check=False
         )

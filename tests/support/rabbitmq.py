@@ -1,14 +1,13 @@
-"""A RabbitMQ broker that tests start for themselves, with only its management API; `scripts/servers rabbitmq-server`."""
+"""A RabbitMQ broker that tests start for themselves, with only its management API."""
 
 import signal
 from contextlib import contextmanager
-from pathlib import Path
 
 import httpx
 
+from tests.support.programs import program
 from tests.support.servers import Server, free_port
 
-PROGRAM = Path("/usr/lib/rabbitmq/bin/rabbitmq-server")
 ADMIN = ("operator", "admin-password")
 CONFIG = """\
 listeners.tcp = none
@@ -35,7 +34,9 @@ class Broker(Server):
             "RABBITMQ_MNESIA_BASE": self.directory / "data",
             "RABBITMQ_LOG_BASE": self.directory / "logs",
         }
-        self.start("/usr/bin/env", *(f"{name}={value}" for name, value in variables.items()), PROGRAM)
+        self.start(
+            "/usr/bin/env", *(f"{name}={value}" for name, value in variables.items()), program("rabbitmq-server")
+        )
 
     @property
     def address(self):
@@ -51,10 +52,9 @@ class Broker(Server):
 @contextmanager
 def rabbitmq_server():
     """Yield a running broker, and remove it."""
-    assert PROGRAM.exists(), "RabbitMQ is missing: run scripts/servers rabbitmq-server"
-    mapper, broker = Server("rabbitmq"), Broker("rabbitmq")
+    mapper, broker = Server("nobody"), Broker("nobody")
     try:
-        mapper.start("/usr/bin/epmd", "-address", "127.0.0.1", "-port", str(mapper.port))
+        mapper.start(program("epmd"), "-address", "127.0.0.1", "-port", str(mapper.port))
         broker.boot(mapper.port)
         yield broker
     finally:

@@ -1,6 +1,14 @@
-"""A plugin of pytest that selects tests by their markers. See docs/internals/testing.md."""
+"""A plugin of pytest that selects tests by their markers, and reports those that cannot run."""
+
+import os
+from collections import Counter
 
 import pytest
+
+from tests.support import unit_level
+from tests.support.programs import path_with
+
+IS_CI = os.environ.get("CI") == "true"
 
 
 def pytest_addoption(parser):
@@ -12,9 +20,43 @@ def pytest_collection_modifyitems(config, items):
     """Leave out the suites that were not named: some must run in a network namespace."""
     selected, others = [], []
     for item in items:
-        if item.nodeid.startswith("tests/e2e/"):
+        if item.nodeid.startswith("tests/e2e/") or item.get_closest_marker("programs"):
             item.add_marker("servers")
         suite = item.get_closest_marker("suite")
         (selected if suite is None or suite.args[0] in config.option.suite else others).append(item)
     config.hook.pytest_deselected(items=others)
     items[:] = selected
+
+
+def pytest_runtest_setup(item):
+    unit_level.is_active = "not servers" in item.config.option.markexpr
+    for marker in item.iter_markers("programs"):
+        os.environ["PATH"] = path_with(*marker.args)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    return _judged((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return _judged((yield))
+
+
+def _judged(report):
+    if IS_CI and report.skipped and isinstance(report.longrepr, tuple):
+        report.outcome, report.longrepr = "failed", f"with CI=true, no test may be skipped: {_reason(report)}"
+    return report
+
+
+def pytest_terminal_summary(terminalreporter):
+    reasons = Counter(map(_reason, terminalreporter.stats.get("skipped", ())))
+    if reasons:
+        terminalreporter.section("tests that cannot run here")
+    for reason, count in reasons.most_common():
+        terminalreporter.line(f"{count:5}  {reason}")
+
+
+def _reason(report):
+    return report.longrepr[2].removeprefix("Skipped: ")

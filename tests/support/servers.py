@@ -1,7 +1,4 @@
-"""Servers that tests start for themselves: processes of unprivileged users on loopback ports, each in a directory of its own.
-
-`scripts/servers` installs the programs.
-"""
+"""Servers that tests start for themselves: unprivileged processes on loopback ports, each in its own directory."""
 
 import contextlib
 import os
@@ -14,6 +11,8 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+
+from tests.support.programs import program
 
 START_SECONDS_MAX = 60
 
@@ -128,13 +127,10 @@ class PostgresServer(Server):
     FSYNC = "off"
 
     def __init__(self, tls: tuple[str, str, str] | None = None) -> None:
-        super().__init__("postgres")
-        programs = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
-        assert programs, "PostgreSQL is missing: run scripts/servers"
-        self.programs = programs[0]
+        super().__init__("nobody")
         password = self.write("password", self.ADMIN[1])
         self.run(
-            self.programs / "initdb", "-D", self.directory / "data", "-U", self.ADMIN[0], "--auth=scram-sha-256",
+            program("initdb"), "-D", self.directory / "data", "-U", self.ADMIN[0], "--auth=scram-sha-256",
             f"--pwfile={password}", "--no-sync", "-E", "UTF8", "--locale=C.UTF-8",
         )  # fmt: skip
         if tls is not None:
@@ -148,7 +144,7 @@ class PostgresServer(Server):
     def resume(self) -> None:
         """Start the server on its data."""
         self.start(
-            self.programs / "postgres", "-D", self.directory / "data", "-p", str(self.port), "-h", "127.0.0.1",
+            program("postgres"), "-D", self.directory / "data", "-p", str(self.port), "-h", "127.0.0.1",
             "-k", self.directory, "-c", f"fsync={self.FSYNC}", "-c", "max_connections=150",
         )  # fmt: skip
         end = time.monotonic() + START_SECONDS_MAX
@@ -162,7 +158,7 @@ class PostgresServer(Server):
     def ask(self, statement: str, login: Sequence[str] = ADMIN) -> str | None:
         """Return what a statement gives; None if the login or the statement fails."""
         client: list[str | Path] = [
-            self.programs / "psql",
+            program("psql"),
             "-XAtq",
             "-v",
             "ON_ERROR_STOP=1",

@@ -6,26 +6,25 @@ Where AppArmor confines slapd, its profile has to allow the directories of tempo
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
-from pathlib import Path
 
 from conclave.sdk.connectors.ldap_client import DirectorySettings, EntryChange, ValueChange, connected, dn_value
+from tests.support.programs import program
 from tests.support.servers import Server, free_port
 
-PROGRAM = Path("/usr/sbin/slapd")
 BASE = "dc=corp,dc=example"
 PEOPLE = f"ou=people,{BASE}"
 GROUPS = f"ou=groups,{BASE}"
 ADMIN = (f"cn=admin,{BASE}", "admin-password")
 CONFIG = """\
-include /etc/ldap/schema/core.schema
-include /etc/ldap/schema/cosine.schema
-include /etc/ldap/schema/inetorgperson.schema
+include "{schemas}/core.schema"
+include "{schemas}/cosine.schema"
+include "{schemas}/inetorgperson.schema"
 # Attributes of Active Directory
 attributetype ( 1.2.840.113556.1.4.656 NAME 'userPrincipalName' SUP name )
 attributetype ( 1.2.840.113556.1.4.221 NAME 'sAMAccountName' SUP name )
 attributetype ( 1.2.840.113556.1.4.146 NAME 'objectSid' EQUALITY octetStringMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.40 )
 attributetype ( 1.2.840.113556.1.4.1301 NAME 'tokenGroups' EQUALITY octetStringMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.40 )
-modulepath /usr/lib/ldap
+modulepath "{modules}"
 moduleload back_mdb
 {tls}
 database mdb
@@ -46,18 +45,18 @@ class Slapd(Server):
     """
 
     def __init__(self, certificate: tuple[str, str] | None = None) -> None:
-        assert PROGRAM.exists(), "slapd is missing: run scripts/servers"
-        super().__init__("openldap")
+        files = {"schemas": program("core.schema").parent, "modules": program("back_mdb.la").parent}
+        super().__init__("nobody")
         self.secure_port = free_port()
         tls = ""
         if certificate is not None:
             pem, key = (self.write(name, text) for name, text in zip(("pem", "key"), certificate, strict=True))
             tls = f"TLSCertificateFile {pem}\nTLSCertificateKeyFile {key}"
-        text = CONFIG.format(tls=tls, base=BASE, admin=ADMIN[0], password=ADMIN[1], directory=self.directory)
+        text = CONFIG.format(tls=tls, base=BASE, admin=ADMIN[0], password=ADMIN[1], directory=self.directory, **files)
         config = self.write("slapd.conf", text)
         self.run("/bin/mkdir", "data")
         urls = f"{self.url}/ ldaps://127.0.0.1:{self.secure_port}/" if certificate else f"{self.url}/"
-        self.start(PROGRAM, "-f", config, "-h", urls, "-d", "0")
+        self.start(program("slapd"), "-f", config, "-h", urls, "-d", "0")
 
     def fill(self) -> None:
         """Add the branches."""

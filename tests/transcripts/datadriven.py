@@ -55,8 +55,13 @@ class Case(Struct, frozen=True):
 
 def directory(name: str) -> Path | None:
     """Return a directory of the judge's files, or None where the judge is absent."""
-    root = Path(os.environ.get("RAFT_TESTDATA", Path(__file__).parents[3] / "shared" / "raft-testdata"))
-    return root / name if (root / name).is_dir() else None
+    checkout = Path(__file__).parents[2]
+    roots = [
+        os.environ.get("RAFT_TESTDATA"),
+        checkout / "build/raft-testdata",
+        checkout.parent / "shared/raft-testdata",
+    ]
+    return next((Path(root, name) for root in roots if root and Path(root, name).is_dir()), None)
 
 
 def files(name: str) -> list[Path]:

@@ -5,9 +5,14 @@ import re
 import ssl
 from pathlib import Path
 
+import pytest
+
 from tests.e2e.acme.hosts import Hosts, conclave_with
 from tests.e2e.acme.programs import running, shell
 from tests.support.harness import environment, free_ports, wait_until
+from tests.support.programs import program
+
+pytestmark = pytest.mark.programs("curl", "openssl")
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 
@@ -19,7 +24,7 @@ def nginx_in(directory: Path) -> list[str]:
         f"user {getpass.getuser()}; daemon off; pid nginx.pid; error_log stderr notice; events {{}}"
         f"http {{ access_log off; {temporary} include sites/*.conf; }}"
     )
-    return ["/usr/sbin/nginx", "-p", str(directory), "-c", "nginx.conf"]
+    return [str(program("nginx")), "-e", "stderr", "-p", str(directory), "-c", "nginx.conf"]
 
 
 def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_path: Path) -> None:

@@ -21,11 +21,11 @@ import msgspec
 from bench.harness.nodes import end_children
 from tests.e2e.processes.chaos import Verdict, can_have_small_disks, running
 from tests.e2e.processes.chaos_plans import RAFT_FAULTS, Schedule, chaos, describe, failover, kills, report, steady
-from tests.e2e.processes.faults import libfaketime
 from tests.e2e.processes.lenders import LENDERS
 from tests.e2e.processes.orphans import lending
 from tests.e2e.processes.stores.members import STORES
 from tests.e2e.processes.stores.run import FAILOVERS, PLANTED, STORE_FAULTS, running_on, store_chaos
+from tests.support.programs import Missing, program
 
 
 def main() -> int:
@@ -43,9 +43,9 @@ def _play(options: argparse.Namespace) -> int:
     plan = next(name for name in ("kills", "failover", "steady", "chaos") if getattr(options, name))
     if options.has_clocks:
         try:
-            libfaketime()
-        except OSError as error:
-            sys.exit(f"{error}; scripts/chaos installs it, and --without-clock-jumps goes without")
+            program("libfaketime.so.1")
+        except Missing as error:
+            sys.exit(f"{error}; or use --without-clock-jumps")
     # What is measured is not to be the relays', so they are there only where wires are cut.
     wires = {"kills": [False], "failover": [False, True], "steady": [False], "chaos": [True]}[plan]
     directories = [Path(tempfile.mkdtemp(prefix="conclave-chaos-")) for _ in wires]

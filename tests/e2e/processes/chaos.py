@@ -41,6 +41,7 @@ from tests.e2e.processes.wires import Wires, both_ways
 from tests.e2e.processes.worker_watch import WorkerWatch, workers_of
 from tests.simulator.linearizability import Kind
 from tests.support.harness import Cluster, Node, wait_until
+from tests.support.programs import Missing
 
 NAMES: Final = ("a", "b", "c")
 FOURTH: Final = "d"
@@ -604,7 +605,7 @@ def running(
     """Yield a run on a new cluster, and end all of it.
 
     Raises:
-        OSError: clocks are wanted, and there is no libfaketime; or small disks, and this user may not mount.
+        Missing: clocks are wanted, and there is no libfaketime; or small disks, and this user may not mount.
     """
     chooser = random.Random(seed)
     with contextlib.ExitStack() as stack:
@@ -652,7 +653,7 @@ def can_have_small_disks() -> bool:
     directory = Path(tempfile.mkdtemp(prefix="conclave-chaos-"))
     try:
         SmallDisk(directory / "disk").close()
-    except OSError:
+    except Missing:
         return False
     finally:
         shutil.rmtree(directory)

@@ -15,14 +15,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from tests.support.programs import Missing, program
+
 BALLAST_WRITE_BYTES: Final = 1 << 20
 ROTTEN_BYTES: Final = 24
 SMALL_DISK_BYTES: Final = 768 << 20
 """More than a node needs for half an hour under this load; what is left is in memory while the disk is full."""
 BALLAST: Final = "ballast"
 SICK_DISKS: Final = Path(__file__).parent / "sick_disks"
-FAKETIME_PATTERNS: Final = ("/usr/lib/*/faketime/libfaketime.so.1", "/usr/lib*/faketime/libfaketime.so.1")
-"""Where Debian and others put it."""
 
 
 class SmallDisk:
@@ -33,7 +33,7 @@ class SmallDisk:
         size_bytes: of the whole.
 
     Raises:
-        OSError: this user may not mount, or cannot here.
+        Missing: this user may not mount, or cannot here.
     """
 
     def __init__(self, directory: Path, size_bytes: int = SMALL_DISK_BYTES) -> None:
@@ -47,7 +47,7 @@ class SmallDisk:
             check=False,
         )
         if mounted.returncode != 0:
-            raise OSError(mounted.stderr.strip())
+            raise Missing("needs root, to mount a small file system")
 
     def fill(self) -> None:
         """Leave no room."""
@@ -109,7 +109,7 @@ class WallClock:
         file: for what libfaketime adds to the time; made here.
 
     Raises:
-        OSError: libfaketime is not installed.
+        Missing: libfaketime is not installed.
     """
 
     def __init__(self, file: Path) -> None:
@@ -117,7 +117,7 @@ class WallClock:
         self.back()
         self.environment = {
             "PYTHONPATH": _python_path(),
-            "LD_PRELOAD": str(libfaketime()),
+            "LD_PRELOAD": str(program("libfaketime.so.1")),
             "FAKETIME_TIMESTAMP_FILE": str(file),
             "FAKETIME_NO_CACHE": "1",
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
@@ -139,18 +139,6 @@ class WallClock:
 def _python_path() -> str:
     before = os.environ.get("PYTHONPATH")
     return f"{SICK_DISKS}:{before}" if before else str(SICK_DISKS)
-
-
-def libfaketime() -> Path:
-    """Return the library that changes a process's clock.
-
-    Raises:
-        OSError: it is not installed.
-    """
-    found = [path for pattern in FAKETIME_PATTERNS for path in sorted(Path("/").glob(pattern.removeprefix("/")))]
-    if not found:
-        raise OSError("clocks jump by libfaketime, which is not installed (Debian: apt-get install libfaketime)")
-    return found[0]
 
 
 @contextlib.contextmanager

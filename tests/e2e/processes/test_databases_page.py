@@ -4,9 +4,13 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.agent.stand import dev_server
 from tests.support.harness import conclave, environment
 from tests.support.servers import postgres_server
+
+pytestmark = pytest.mark.programs("psql")
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides/secrets/databases.md"
 

@@ -11,6 +11,8 @@ import pytest
 from tests.agent.stand import dev_server
 from tests.support.harness import conclave, environment
 
+pytestmark = pytest.mark.programs("curl")
+
 GUIDES = Path(__file__).resolve().parents[3] / "docs" / "guides"
 EXPECTED = {
     "../reference/kubernetes-signer.md": ['"state": "pending"', "state signing"],

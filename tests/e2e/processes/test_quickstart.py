@@ -14,6 +14,8 @@ import pytest
 
 from tests.support.harness import environment, free_ports, wait_until
 
+pytestmark = pytest.mark.programs("curl")
+
 ROOT = Path(__file__).resolve().parents[3]
 PORT_ON_THE_PAGE = "127.0.0.1:8200"
 BLOCK = re.compile(r"(?P<before>[^\n]*)\n\n```sh\n(?P<commands>.*?)^```", re.DOTALL | re.MULTILINE)

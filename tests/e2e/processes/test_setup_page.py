@@ -29,6 +29,8 @@ import pytest
 
 from tests.support.harness import environment, free_ports, wait_until
 
+pytestmark = pytest.mark.programs("curl", "openssl")
+
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = ROOT / "docs" / "tutorials/setup.md"
 TERMINAL = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))"

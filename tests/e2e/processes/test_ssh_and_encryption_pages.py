@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness import Cluster, Node, environment
+from tests.support.programs import program
 from tests.support.servers import postgres_server
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
@@ -23,7 +24,7 @@ UsePAM no
 StrictModes no
 """
 SSH_CONFIG = """\
-ProxyCommand /usr/sbin/sshd -i -e -f {home}/etc/sshd_config
+ProxyCommand {sshd} -i -e -f {home}/etc/sshd_config
 IdentityFile {home}/.ssh/id_ed25519
 IdentityAgent none
 UserKnownHostsFile {home}/.ssh/known_hosts
@@ -68,15 +69,25 @@ def set_up_openssh(home: Path) -> None:
     for key in ("etc/ssh_host_ed25519_key", ".ssh/id_ed25519"):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", home / key], check=True)
     (home / "etc/sshd_config").write_text(SSHD_CONFIG.format(home=home))
-    (home / ".ssh/config").write_text(SSH_CONFIG.format(home=home))
+    (home / ".ssh/config").write_text(SSH_CONFIG.format(home=home, sshd=sshd_command(home)))
     (home / "bin/ssh").write_text(
         f'#!/bin/sh\nexec {shutil.which("ssh")} -F {home}/.ssh/config "$@"\n'
     )  # ssh ignores $HOME
     (home / "bin/ssh").chmod(0o755)
-    if os.getuid() == 0:
-        Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)  # root's sshd does not start without it
 
 
+def sshd_command(home: Path) -> str:
+    """Root's sshd needs an account and /run/sshd. It gets both in a mount namespace of its own."""
+    if os.getuid():
+        return str(program("sshd"))
+    if subprocess.call(["unshare", "--mount", "true"]):
+        pytest.skip("needs the right to mount, or a user other than root")
+    (home / "passwd").write_text(Path("/etc/passwd").read_text() + "sshd:x:65534:65534::/run/sshd:/bin/false")
+    mounts = f"mount -n --bind {home}/passwd /etc/passwd; mount -n -t tmpfs none /run; mkdir -m 755 /run/sshd"
+    return f"""unshare --mount sh -ec '{mounts}; exec "$@"' - {program("sshd")}"""
+
+
+@pytest.mark.programs("ssh", "ssh-keygen", "curl")
 def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path: Path) -> None:
     set_up_openssh(tmp_path)
     script = (
@@ -91,6 +102,7 @@ def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path:
     assert {"logged in", "logged in again", "logged in with the next issuer", "username     admin"} <= set(lines)
 
 
+@pytest.mark.programs("psql", "openssl")
 def test_the_page_about_encryption_keeps_a_column_readable(variables: dict[str, str]) -> None:
     with postgres_server() as database:
         user, password = database.ADMIN

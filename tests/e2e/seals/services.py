@@ -24,6 +24,7 @@ from jwt.utils import base64url_decode, base64url_encode, to_base64url_uint
 from conclave.server import dev_certificates
 from tests.support.harness import Node
 from tests.support.outside import Asked, HttpResponse, OutsideServer
+from tests.support.programs import program
 
 SECRET = "credential-of-the-seal"
 POLICY = 'path "transit/+/unseal" { capabilities = ["update"] }'
@@ -134,7 +135,7 @@ class SoftHsm(Service):
         self.tool("--init-token", "--free", "--label", "conclave", "--so-pin", "officer")
         (self._token_file,) = self.directory.glob("tokens/*/token.object")
         self._token = self._token_file.read_bytes()
-        keys = {"lib": "/usr/lib/softhsm/libsofthsm2.so", "token_label": "conclave", "pin": SECRET}
+        keys = {"lib": str(program("libsofthsm2.so")), "token_label": "conclave", "pin": SECRET}
         return keys | {"key_label": "unseal", "generate_key": "true"}
 
     def after_kill(self) -> None:
@@ -145,7 +146,14 @@ class SoftHsm(Service):
                 file.write(self._token)
 
     def tool(self, *arguments: str) -> None:
-        command = ["softhsm2-util", *arguments, "--pin", SECRET]
+        command = [
+            str(program("softhsm2-util")),
+            "--module",
+            str(program("libsofthsm2.so")),
+            *arguments,
+            "--pin",
+            SECRET,
+        ]
         subprocess.run(command, env=self.environment, check=True, capture_output=True)
 
     def set_down(self, is_down: bool) -> None:

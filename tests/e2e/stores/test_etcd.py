@@ -12,6 +12,7 @@ import pytest
 from tests.e2e.upgrade.released import HERE, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
 from tests.support.harness import Cluster, Node, wait_until
+from tests.support.programs import program
 from tests.support.stores.etcd import etcd_cluster
 
 pytestmark = pytest.mark.suite("stores")
@@ -118,7 +119,9 @@ def test_reads_add_no_revision_after_an_upgrade_node_by_node(tmp_path):
         wait_until_reads_leave_the_head_alone(cluster, etcd)
 
 
-def test_health_and_diagnose_warn_of_a_denied_compaction_until_etcd_compacts_by_itself(tmp_path):
+def test_health_and_diagnose_warn_of_a_denied_compaction_until_etcd_compacts_by_itself(tmp_path, monkeypatch):
+    monkeypatch.setenv("CONCLAVE_TEST_ETCD", str(program("etcdutl").parent))  # Debian's lets every user compact.
+
     def warnings(cluster):
         return {"store_compaction" in str(node.request("GET", "sys/health")[1]) for node in cluster.nodes}
 
@@ -128,8 +131,7 @@ def test_health_and_diagnose_warn_of_a_denied_compaction_until_etcd_compacts_by_
     with etcd_cluster() as etcd:
         etcd.add_user("vault", "hunter2", "/vault//conclave/")
         etcd.enable_auth()
-        if etcd.members[0].ask("compact", "1", "--user=vault:hunter2") is not None:
-            pytest.skip("this etcd lets every user compact; set CONCLAVE_TEST_ETCD to a current one")
+        assert etcd.members[0].ask("compact", "1", "--user=vault:hunter2") is None
         with nodes_on(etcd.block(**LOGIN), tmp_path) as cluster:
             write_through_all(cluster, "value")
             wait_until_reads_leave_the_head_alone(cluster, etcd)

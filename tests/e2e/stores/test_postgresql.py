@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.database_servers import PgBouncer, running
 from tests.support.harness import Cluster, Node, started, wait_until
+from tests.support.programs import program
 from tests.support.stores.postgresql import LOGIN, PostgresStore, ReplicatedPostgres, connection_url, storage_block
 
 pytestmark = pytest.mark.suite("stores")
@@ -97,12 +98,10 @@ def test_nodes_behind_a_pooler_stop_on_a_restored_backup(server, tmp_path):
         url = connection_url(pooler.port, login=login)
         with cluster_on(url, tmp_path) as cluster:
             write(cluster, "kept")
-            server.run(
-                server.programs / "pg_dump", database, "--table=conclave_store", "--format=custom", "--file=dump"
-            )
+            server.run(program("pg_dump"), database, "--table=conclave_store", "--format=custom", "--file=dump")
             write(cluster, "lost")
 
-            server.run(server.programs / "pg_restore", "--clean", "--single-transaction", database, "dump")
+            server.run(program("pg_restore"), "--clean", "--single-transaction", database, "dump")
 
             check_the_way_on(cluster, url)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.harness import environment
+from tests.support.programs import program
 
 PROVIDER = """
 provider "vault" {
@@ -40,14 +41,12 @@ class Workspace:
     """
 
     def __init__(self, directory: Path, case: Path, variables: Mapping[str, str]) -> None:
-        program = shutil.which("terraform")
-        assert program, "terraform is missing: run make test-terraform"
         self._directory = directory
         self._variables = dict(variables)
         shutil.copy(case, directory)
         declared = "".join(f'variable "{name}" {{}}\n' for name in variables)
         (directory / "inputs.tf").write_text(f'{declared}variable "changed" {{ type = bool }}\n{PROVIDER}')
-        mirror = Path(program).parents[1] / "plugins"
+        mirror = program("terraform").parents[1] / "plugins"
         (directory / "rc").write_text(f'provider_installation {{\n  filesystem_mirror {{ path = "{mirror}" }}\n}}\n')
         self._environment = environment(
             directory,

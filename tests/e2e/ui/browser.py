@@ -1,10 +1,11 @@
 """Chromium through Playwright, and the checks that every page must pass."""
 
-import shutil
 from contextlib import contextmanager
 
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect, sync_playwright
+
+from tests.support.programs import program
 
 WAIT_MILLISECONDS_MAX = 30_000
 DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 390, "height": 800}
@@ -13,13 +14,11 @@ DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 390, "height": 800}
 @contextmanager
 def chromium():
     """Yield the system's Chromium, which contacts no other host by itself."""
-    program = shutil.which("chromium") or shutil.which("chromium-browser")
-    assert program, "these tests need Chromium; scripts/servers installs it"
     expect.set_options(timeout=WAIT_MILLISECONDS_MAX)
     arguments = ["--disable-background-networking", "--disable-component-update", "--no-proxy-server"]
     with (
         sync_playwright() as playwright,
-        playwright.chromium.launch(executable_path=program, args=arguments) as browser,
+        playwright.chromium.launch(executable_path=program("chromium"), args=arguments) as browser,
     ):
         yield browser
 

@@ -15,6 +15,7 @@ from conclave.engines.ssh import keys
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import Client, auth_of, is_done, rejection
 from tests.support.fakes import data_of
+from tests.support.programs import program
 
 KEY = keys.public_line(ed25519.Ed25519PrivateKey.generate())
 P384 = keys.public_line(ec.generate_private_key(ec.SECP384R1()))
@@ -38,7 +39,9 @@ def certificate(outcome: Outcome) -> SSHCertificate:
 
 
 def read_by_openssh(outcome: Outcome) -> str:
-    return subprocess.check_output(["ssh-keygen", "-L", "-f", "-"], input=data_of(outcome)["signed_key"], text=True)
+    return subprocess.check_output(
+        [program("ssh-keygen"), "-L", "-f", "-"], input=data_of(outcome)["signed_key"], text=True
+    )
 
 
 def host(name: str) -> Fields:

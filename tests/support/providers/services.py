@@ -1,25 +1,19 @@
-"""Real Consul, Nomad and MongoDB servers on loopback; `scripts/programs providers …` installs them.
+"""Real Consul, Nomad and MongoDB servers on loopback.
 
 None of them looks for updates. Nomad is a server only, because a client would ask the metadata addresses of clouds.
 """
 
 import json
-import shutil
 import signal
 
 import httpx
 import pymongo
 
 from tests.support.harness import free_ports, wait_until
+from tests.support.programs import program
 from tests.support.servers import Server
 
 MANAGEMENT_TOKEN = "11111111-2222-4333-8444-555555555555"
-
-
-def _program(name):
-    found = shutil.which(name)
-    assert found, f"{name} is not on PATH: see tests/e2e/providers/run"
-    return found
 
 
 class _AclServer(Server):
@@ -58,7 +52,7 @@ class ConsulServer(_AclServer):
             "ports": {"http": self.port, "server": server, "serf_lan": lan, "serf_wan": -1, "dns": -1, "grpc": -1},
             "acl": {"enabled": True, "default_policy": "deny", "tokens": tokens},
         }
-        self.start(_program("consul"), "agent", "-dev", "-config-file", self.write("config.json", json.dumps(config)))
+        self.start(program("consul"), "agent", "-dev", "-config-file", self.write("config.json", json.dumps(config)))
         wait_until(lambda: "Created ACL anonymous token" in (self.directory / "log").read_text(), "Consul has ACLs")
         if is_bootstrapped:
             wait_until(lambda: self.call("GET", "acl/policies").is_success, "Consul accepts its token")
@@ -97,7 +91,7 @@ class NomadServer(_AclServer):
               client_auto_join = false
             }}
         """
-        self.start(_program("nomad"), "agent", "-config", self.write("config.hcl", config))
+        self.start(program("nomad"), "agent", "-config", self.write("config.hcl", config))
         wait_until(lambda: "127.0.0.1" in self.call("GET", "status/leader", token="").text, "Nomad has a leader")
         if is_bootstrapped:
             self.call("PUT", "acl/bootstrap", {"BootstrapSecret": MANAGEMENT_TOKEN}, token="").raise_for_status()
@@ -137,7 +131,7 @@ class MongoDbServer(Server):
     def resume(self):
         """Start the server on its data."""
         self.start(
-            _program("mongod"), "--auth", "--bind_ip=127.0.0.1", f"--port={self.port}", "--nounixsocket",
+            program("mongod"), "--auth", "--bind_ip=127.0.0.1", f"--port={self.port}", "--nounixsocket",
             f"--dbpath={self.directory}/data", "--wiredTigerCacheSizeGB=0.25",
             "--setParameter=diagnosticDataCollectionEnabled=false", *self._tls,
         )  # fmt: skip

@@ -1,4 +1,4 @@
-"""etcd members and clusters that tests start for themselves; `scripts/servers` installs the programs."""
+"""etcd members and clusters that tests start for themselves."""
 
 import contextlib
 import json
@@ -11,10 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.certificates import Holder
+from tests.support.programs import program
 from tests.support.servers import START_SECONDS_MAX, Server, free_port
 
-PROGRAMS = Path(os.environ.get("CONCLAVE_TEST_ETCD", "/usr/bin"))
-"""The directory of `etcd` and `etcdctl`; the variable selects another version."""
 ROOT = "root:root-password"
 
 
@@ -27,8 +26,7 @@ class EtcdMember(Server):
     """
 
     def __init__(self, flags: Sequence[str], tls: tuple[Holder, Holder] | None) -> None:
-        assert (PROGRAMS / "etcd").exists(), "etcd is missing: run scripts/servers"
-        super().__init__("nobody")
+        super().__init__()
         self.peer_port = free_port()
         self.name = f"member-{self.port}"
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.port}"
@@ -51,7 +49,7 @@ class EtcdMember(Server):
     def resume(self) -> None:
         """Start the member on its data. It serves only once its cluster has a quorum."""
         self.start(
-            PROGRAMS / "etcd", *self._identity_flags(), f"--listen-peer-urls=http://127.0.0.1:{self.peer_port}",
+            _etcd("etcd"), *self._identity_flags(), f"--listen-peer-urls=http://127.0.0.1:{self.peer_port}",
             f"--listen-client-urls={self.url}", f"--advertise-client-urls={self.url}", *self.flags,
         )  # fmt: skip
 
@@ -64,12 +62,12 @@ class EtcdMember(Server):
         copy = self.write("snapshot", "")
         copy.write_bytes(snapshot.read_bytes())
         self.run("rm", "-rf", self.directory / "data")
-        program = PROGRAMS / "etcdutl" if (PROGRAMS / "etcdutl").exists() else PROGRAMS / "etcdctl"
-        self.run(program, "snapshot", "restore", copy, *self._identity_flags())
+        tool = _etcd("etcdutl" if _etcd("etcd").with_name("etcdutl").exists() else "etcdctl")
+        self.run(tool, "snapshot", "restore", copy, *self._identity_flags())
 
     def ask(self, *words: str | Path) -> str | None:
         """Return what an `etcdctl` command prints; None if it fails."""
-        command = [PROGRAMS / "etcdctl", f"--endpoints={self.url}", *self.client_flags, *words]
+        command = [_etcd("etcdctl"), f"--endpoints={self.url}", *self.client_flags, *words]
         done = subprocess.run(command, env={}, capture_output=True, text=True, errors="replace", check=False)
         return done.stdout.strip() if done.returncode == 0 else None
 
@@ -170,3 +168,9 @@ def etcd_cluster(size: int = 1, *flags: str, **options: Any) -> Iterator[EtcdClu
         yield cluster
     finally:
         cluster.remove()
+
+
+def _etcd(name: str) -> Path:
+    """CONCLAVE_TEST_ETCD names a directory with another version than Debian's."""
+    other = os.environ.get("CONCLAVE_TEST_ETCD")
+    return Path(other, name) if other else program(name)

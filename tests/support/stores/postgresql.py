@@ -6,6 +6,7 @@ import signal
 import time
 from collections.abc import Callable
 
+from tests.support.programs import program
 from tests.support.servers import START_SECONDS_MAX, PostgresServer, Server
 
 LOGIN = ("vault", "store-password")
@@ -78,7 +79,7 @@ class PostgresStore(PostgresServer):
         self.crash()
         shutil.rmtree(self.directory / "data", ignore_errors=True)
         source = f"host=127.0.0.1 port={port or primary.port} user={self.ADMIN[0]} password={self.ADMIN[1]}"
-        self.run(self.programs / "pg_basebackup", "-D", "data", "-d", source, "-R", "--no-sync", "-c", "fast")
+        self.run(program("pg_basebackup"), "-D", "data", "-d", source, "-R", "--no-sync", "-c", "fast")
         self.resume()
         streaming = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
         _wait_until(lambda: primary.ask(streaming) == "1", "the standby does not stream")
@@ -92,8 +93,7 @@ class _Standby(PostgresStore):
     """Starts as a copy of another server."""
 
     def __init__(self, primary: PostgresStore) -> None:
-        Server.__init__(self, "postgres")
-        self.programs = primary.programs
+        Server.__init__(self, "nobody")
         self.follow(primary)
 
 

@@ -12,6 +12,8 @@ from tests.support.harness import conclave, environment
 from tests.support.ui import text_of
 from tests.support.ui_kv import VALUE, OpenEditor, Stored, policy
 
+pytestmark = pytest.mark.programs("curl")
+
 
 @pytest.fixture
 def secret(site, kv):

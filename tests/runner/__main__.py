@@ -1,0 +1,91 @@
+"""`python -m tests.runner suite|fault NAME...`, or `all`. ARGS has further arguments for each command."""
+
+import os
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+from tests.runner.steps import FAULTS, SUITES
+from tests.support.programs import FOR_MAKE_TEST, Missing, path_with, program
+
+REPORTS = Path("build/reports")
+CANNOT_RUN = 77
+ISOLATE = ["unshare", "--map-root-user", "--net"]
+
+
+def main(kind="suite", *names):
+    if kind == "all":
+        return run_all({name: step for name, step in (SUITES | FAULTS).items() if name != "unit"}, is_short=True)
+    table = FAULTS if kind == "fault" else SUITES
+    if not names or not table.keys() >= set(names):
+        _say(
+            f"make {kind} NAME=..., with one of these:", *(f"  {name:13}{step.summary}" for name, step in table.items())
+        )
+        return 2 if names else 0
+    return run_all({name: table[name] for name in names})
+
+
+def run_all(steps, *, is_short=False):
+    """Run each step, also after a failure; print the summary, and return the exit code."""
+    lines, has_failed = [], False
+    for name, step in steps.items():
+        _say(f"\n=== {name}: {step.summary}")
+        report, began = REPORTS / f"{name}.xml", time.monotonic()
+        report.unlink(missing_ok=True)
+        variables = dict(each.split("=") for each in step.short.split() if is_short)
+        code = _run(step, variables | os.environ | {"REPORT": str(report)})
+        is_skipped = code == CANNOT_RUN and os.environ.get("CI") != "true"
+        verdict = "skipped" if is_skipped else "FAILED" if code else "passed"
+        has_failed |= verdict == "FAILED"
+        minutes, seconds = divmod(round(time.monotonic() - began), 60)
+        lines.append(f"{verdict:9}{name:13}{minutes:3}:{seconds:02}  {_details(report)}".rstrip())
+    _say("\n=== summary", *lines)
+    return int(has_failed)
+
+
+def _run(step, variables):
+    programs, command, prefix = step.programs.split(), f"{step.command} {variables.get('ARGS', '')}", []
+    if step.is_isolated:
+        if subprocess.call([*ISOLATE, "true"]):
+            _say("these tests need root or unprivileged user namespaces")
+            return CANNOT_RUN
+        programs, command, prefix = [*programs, "busybox"], f"busybox ip link set lo up && {command}", ISOLATE
+        variables = {name: value for name, value in variables.items() if not name.lower().endswith("_proxy")}
+    try:
+        variables["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), _prepare(programs)])
+    except Missing as error:
+        _say(error)
+        return CANNOT_RUN
+    return subprocess.call([*prefix, "sh", "-c", command], env=variables)
+
+
+def _prepare(names):
+    """Get the programs before any test's time runs, and return a PATH. A missing default one skips only its tests."""
+    found = [name for name in names if name != "default"]
+    for name in FOR_MAKE_TEST if "default" in names else ():
+        with suppress(Missing):
+            program(name)
+            found.append(name)
+    return path_with(*found)
+
+
+def _details(report):
+    """Return the counts of a report of pytest, and the names of the failed tests."""
+    if not report.exists():
+        return ""
+    tests = ET.parse(report).findall(".//testcase")
+    skipped = sum(test.find("skipped") is not None for test in tests)
+    failed = [test for test in tests if {"failure", "error"} & {each.tag for each in test}]
+    names = "".join(f"\n    {test.get('classname')}::{test.get('name')}" for test in failed)
+    return f"{len(tests):,} tests" + (f", {skipped} skipped" if skipped else "") + names
+
+
+def _say(*lines):
+    print(*lines, sep="\n", flush=True)  # noqa: T201  # a program's output
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,149 @@
+"""Everything that `make test-all` runs. See docs/internals/testing.md."""
+
+import os
+from dataclasses import dataclass
+
+CORES = len(os.sched_getaffinity(0))
+
+
+@dataclass(frozen=True)
+class Step:
+    """A shell command. It gets the variables of `make` in its environment, and exits with 77 if it cannot run here.
+
+    Attributes:
+        programs: those of tests/support/programs that it needs; "default" stands for those of `make test`.
+        is_isolated: whether it runs in a network namespace that has only loopback.
+        short: variables for its run in `make test-all`.
+    """
+
+    summary: str
+    command: str
+    programs: str = ""
+    is_isolated: bool = False
+    short: str = ""
+
+
+def _pytest(markers, more="", processes=CORES + 1):
+    """By default, there are more processes than cores, because tests with servers also wait."""
+    return f'pytest -q --junitxml="$REPORT" -n {processes} --dist worksteal -m "{markers}" {more}'
+
+
+def _suite(name, more="", processes=CORES, seconds_max=300):
+    return _pytest(
+        "suite", f"--suite={name} --timeout={seconds_max} --dist loadfile tests/e2e/{name} {more}", processes
+    )
+
+
+QUICK = "not slow and not long and not ui"
+_NODES = "python -m tests.e2e.processes ${SEED:+--seed $SEED}"
+_PROVIDERS = "vault consul nomad mongod"
+
+SUITES = {
+    "checks": Step("format, lint, types, imports and the manual", "scripts/check --manual"),
+    "unit": Step("the quick tests without servers", _pytest(f"{QUICK} and not servers", "--ignore tests/e2e", CORES)),
+    "quick": Step("the quick tests, also with servers", _pytest(QUICK), "default"),
+    "slow": Step("the tests that take several seconds", _pytest("slow and not long and not ui"), "default"),
+    "long": Step("the tests that take half a minute or more", _pytest("long", processes=CORES), "default"),
+    "workers": Step(
+        "the tests of real nodes, with the default number of workers",
+        "VAULT_WORKERS= " + _pytest("not long", "tests/e2e/processes", CORES),
+        "default",
+    ),
+    "ui": Step(
+        "the web interface, also in Chromium",
+        _pytest("", "--dist loadfile tests/api/ui tests/e2e/ui", CORES),
+        "default",
+    ),
+    "stores": Step("nodes on PostgreSQL and etcd", _suite("stores", processes=CORES + 1), "default etcdutl"),
+    "vault": Step("Vault's client, agent and proxy", _suite("vault"), "default vault gpg gpg-agent gpgconf"),
+    "terraform": Step(
+        "Terraform on Vault and on Conclave",
+        _suite("terraform", "--dist worksteal", seconds_max=900),
+        f"default {_PROVIDERS} terraform",
+    ),
+    "replay": Step(
+        "responses compared with Vault's and OpenBao's",
+        'python -m tests.compat.replay --vault "$(command -v vault)"',
+        "vault",
+    ),
+    "pki-roles": Step("random pki roles and requests, also on OpenBao", "python -m tests.engines.pki.random_roles"),
+    "import": Step(
+        "imports from Vault and OpenBao, also with kills (SEED)",
+        'IMPORT_SEED="$SEED" IMPORT_SOURCES="bao vault" '
+        + _pytest("", "--suite=import --timeout=300 --dist loadfile tests/e2e/importing", CORES),
+        f"default {_PROVIDERS} rabbitmq-server",
+    ),
+    "events": Step(
+        "events, webhooks, reports, the audit chain, traces, alerts",
+        _suite("events"),
+        "default vault prometheus promtool",
+    ),
+    "providers": Step(
+        "moto, Consul, Nomad and MongoDB, beside Vault", _suite("providers"), _PROVIDERS, is_isolated=True
+    ),
+    "acme": Step(
+        "real ACME clients",
+        """unshare --mount sh -ec 'mount --bind "$0" /etc/resolv.conf; exec "$@"' tests/e2e/acme/resolv.conf """
+        + _suite("acme", processes=0),
+        "default caddy dehydrated lego",
+        is_isolated=True,
+    ),
+    "kubernetes": Step(
+        "a real API server and kubelet",
+        "busybox ip address add 10.96.0.1/16 dev lo && "  # the addresses of Services
+        + _suite("kubernetes", processes=0, seconds_max=600),
+        "kube-apiserver kubelet helm containerd ctr runc jq curl openssl",
+        is_isolated=True,
+    ),
+    "chart": Step("the Helm chart and its pods (VALUES)", 'CHART_VALUES="$VALUES" tests/e2e/chart/run', "default helm"),
+    "compose": Step("both compose files", "tests/e2e/compose/run raft && tests/e2e/compose/run postgresql"),
+    "systemd": Step("the service under systemd", "tests/e2e/deploy/systemd"),
+    "setup": Step("the set-up tutorial on three machines", "tests/e2e/deploy/setup"),
+    "package": Step(
+        "the release files, and the package in a clean Debian", _pytest("suite", "--suite=package tests/e2e/deploy", 0)
+    ),
+}
+
+FAULTS = {
+    "simulate": Step("more seeds of each simulator (SEEDS or HOURS)", "tests/simulator/run"),
+    "chaos": Step(
+        "random faults of real nodes (MINUTES, WORKERS, SEED, STORE, PLANT)",
+        _NODES
+        + " --minutes ${MINUTES:-10} ${WORKERS:+--workers $WORKERS} ${STORE:+--store $STORE} ${PLANT:+--plant $PLANT}",
+        short="MINUTES=2",
+    ),
+    "kills": Step("kills of random nodes (KILLS)", _NODES + " --kills ${KILLS:-50}", short="KILLS=10"),
+    "failover": Step(
+        "the time to replace a lost leader (ROUNDS)", _NODES + " --failover ${ROUNDS:-10}", short="ROUNDS=3"
+    ),
+    "steady": Step(
+        "busy cores cause no election (STEADY_MINUTES, BURNERS)",
+        _NODES + " --steady ${STEADY_MINUTES:-30} --burners ${BURNERS:-6}",
+        short="STEADY_MINUTES=1",
+    ),
+    "soak": Step(
+        "memory, descriptors and disk level off (MINUTES)",
+        "python -m tests.e2e.soak --minutes ${MINUTES:-30}",
+        short="MINUTES=14",
+    ),
+    "orphans": Step(
+        "no account stays without a lease (ROUNDS, ACCOUNTS)",
+        _NODES + " --orphans ${ROUNDS:-10} --accounts $ACCOUNTS",
+        "consul nomad mongod",
+        short="ROUNDS=2",
+    ),
+    "seals": Step(
+        "migrations and outages of automatic seals (ROUNDS, SEALS)",
+        "python -m tests.e2e.seals --rounds ${ROUNDS:-10} $SEALS",
+        short="ROUNDS=1",
+    ),
+    "revocations": Step(
+        "every worker denies each of 10,000 revoked tokens",
+        "REVOCATION_ROUNDS=10000 " + _pytest("", "tests/workers/test_three_nodes.py -k revoked", 0),
+    ),
+    "fuzz-import": Step(
+        "damaged snapshots of Vault (MINUTES, SEED)",
+        "python -m tests.migration.fuzz --minutes ${MINUTES:-10} ${SEED:+--seed $SEED}",
+        short="MINUTES=1",
+    ),
+}

@@ -13,8 +13,9 @@ from typing import Final
 from typing_extensions import override
 
 from conclave.agent.errors import AgentError, Unsent
-from conclave.agent.threads import Worker, backoff_seconds
+from conclave.agent.threads import Worker
 from conclave.agent.upstream import Reply, Request, TlsContextCache, Upstream
+from conclave.formats.backoff import backoff_seconds
 from conclave.formats.redaction import shown_address
 
 log = logging.getLogger(__name__)

@@ -18,11 +18,12 @@ from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import AgentError, Rejected, Unsent, is_final
 from conclave.agent.failover import SEALED, Failover
 from conclave.agent.mounts import Subject
-from conclave.agent.threads import NEVER, Worker, backoff_seconds
+from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import EVENT_STREAM, EVENTS_PATH, Reply, Request, Upstream, rejection_of
 from conclave.client.errors import ServerError
 from conclave.client.events import FrameReader
 from conclave.client.responses import json_object
+from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
 

@@ -2,7 +2,6 @@
 
 import logging
 import math
-import random
 import threading
 import time
 import traceback
@@ -65,8 +64,3 @@ def described(error: Exception) -> str:
         return str(error)
     frame = traceback.extract_tb(error.__traceback__)[-1]
     return f"unexpected {type(error).__name__} at {Path(frame.filename).name}:{frame.lineno}"
-
-
-def backoff_seconds(failures: int, first_seconds: float = 0.25, longest_seconds: float = 60.0) -> float:
-    """Return the pause after failures in a row: it doubles each time, less up to a quarter to spread agents out."""
-    return min(first_seconds * 2.0 ** min(failures - 1, 32), longest_seconds) * random.uniform(0.75, 1)

@@ -4,7 +4,6 @@ Requests are repeated after status 412, 429 and 5xx, and after a lost connection
 that concerns one path is a `Refused`; every other `ServerError` ends the command.
 """
 
-import random
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -19,6 +18,7 @@ from conclave.client.api import Client
 from conclave.client.errors import Missing, NoResponse, Rejected, ServerError
 from conclave.client.responses import HttpReply
 from conclave.client.settings import Settings
+from conclave.formats.backoff import backoff_seconds
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -128,7 +128,7 @@ class Remote:
                 break
             except (Rejected, NoResponse) as error:
                 self._has_responded |= isinstance(error, Rejected)
-                pause_seconds = min(FIRST_PAUSE_SECONDS * 2**attempt, PAUSE_SECONDS_MAX) * random.uniform(0.5, 1)
+                pause_seconds = backoff_seconds(attempt + 1, FIRST_PAUSE_SECONDS, PAUSE_SECONDS_MAX)
                 if attempt < self._retries_after(error) and not self._is_stopping.wait(pause_seconds):
                     continue
                 if isinstance(error, Rejected) and _concerns_one_path(error):

@@ -13,8 +13,9 @@ from conclave.agent.auth.logins import Login
 from conclave.agent.errors import AgentError, Rejected, is_final
 from conclave.agent.leases import Lease, lease_of, renewed
 from conclave.agent.metrics import Metrics
-from conclave.agent.threads import NEVER, Worker, backoff_seconds
+from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import Document, Upstream
+from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
 

@@ -16,8 +16,9 @@ from typing_extensions import override
 from conclave.agent import config, files
 from conclave.agent.auth.auto_auth import AutoAuth, wrapping_text
 from conclave.agent.errors import AgentError
-from conclave.agent.threads import NEVER, Worker, backoff_seconds
+from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import Upstream
+from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
 

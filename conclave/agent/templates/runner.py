@@ -19,7 +19,8 @@ from conclave.agent.templates.programs import Child, Commands
 from conclave.agent.templates.queries import Query
 from conclave.agent.templates.rendering import Rendering
 from conclave.agent.templates.sources import Sources, Unavailable
-from conclave.agent.threads import NEVER, Worker, backoff_seconds
+from conclave.agent.threads import NEVER, Worker
+from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
 

@@ -20,8 +20,9 @@ from conclave.agent.metrics import Metrics
 from conclave.agent.mounts import Subject
 from conclave.agent.subscription import Subscription
 from conclave.agent.templates.queries import Fetcher, Query, Result
-from conclave.agent.threads import NEVER, backoff_seconds
+from conclave.agent.threads import NEVER
 from conclave.agent.upstream import Document, Upstream
+from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
 

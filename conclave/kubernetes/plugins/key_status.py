@@ -15,7 +15,8 @@ from typing_extensions import override
 
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
-from conclave.agent.threads import Worker, backoff_seconds
+from conclave.agent.threads import Worker
+from conclave.formats.backoff import backoff_seconds
 from conclave.kubernetes.plugins.transit_key import TransitKey, Version
 
 log = logging.getLogger(__name__)

@@ -19,7 +19,8 @@ from typing_extensions import override
 from conclave.agent import files
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
-from conclave.agent.threads import NEVER, Worker, backoff_seconds
+from conclave.agent.threads import NEVER, Worker
+from conclave.formats.backoff import backoff_seconds
 from conclave.kubernetes.plugins.vault import Vault
 
 log = logging.getLogger(__name__)

@@ -11,8 +11,9 @@ from typing import Final
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.errors import AgentError, Rejected, is_final
 from conclave.agent.failover import SEALED, Failover, Node
-from conclave.agent.threads import NEVER, backoff_seconds
+from conclave.agent.threads import NEVER
 from conclave.agent.upstream import Document
+from conclave.formats.backoff import backoff_seconds
 from conclave.formats.redaction import shown_address
 
 PATIENCE_SECONDS: Final = 15.0

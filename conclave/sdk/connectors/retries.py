@@ -11,12 +11,12 @@ Rules it enforces:
 """
 
 import asyncio
-import random
 import time
 from collections.abc import Awaitable, Callable
 from email.utils import mktime_tz, parsedate_tz
 from typing import Final
 
+from conclave.formats.backoff import backoff_seconds
 from conclave.sdk.connectors.http_client import Reply
 
 ATTEMPTS_MAX: Final = 4
@@ -69,10 +69,10 @@ async def with_retries(
     """
     deadline = time.monotonic() + seconds_max
     reply = await call()
-    for attempt in range(attempts_max - 1):
+    for failures in range(1, attempts_max):
         if not when(reply):
             break
-        seconds = max(pause(reply), FIRST_PAUSE_SECONDS * 2**attempt * random.uniform(0.5, 1))
+        seconds = max(pause(reply), backoff_seconds(failures, FIRST_PAUSE_SECONDS))
         if time.monotonic() + seconds > deadline:
             break
         await asyncio.sleep(seconds)

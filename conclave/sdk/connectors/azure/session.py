@@ -22,6 +22,7 @@ from urllib.parse import quote, urlencode
 
 from msgspec import Struct, field
 
+from conclave.formats.backoff import backoff_seconds
 from conclave.sdk.connectors.azure.account import Account
 from conclave.sdk.connectors.azure.tokens import Tokens
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClients, Reply
@@ -188,7 +189,8 @@ class Service:
     async def _send(self, method: str, address: str, value: Any) -> Reply:
         session, retries = self._session, self._session.retries
         pauses = (
-            min(retries.delay_seconds * 2**attempt, retries.max_delay_seconds) for attempt in range(retries.count)
+            backoff_seconds(attempt + 1, retries.delay_seconds, retries.max_delay_seconds, jitter=0)
+            for attempt in range(retries.count)
         )
         may_repeat = is_throttled if method == "POST" else is_transient
         try:

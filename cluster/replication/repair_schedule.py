@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from conclave.cluster.health import Check, Health
+from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +41,9 @@ class RepairSchedule:
         """Count a copy, whether it has succeeded or not."""
         self.copy_count += 1
         self._copied_at = self._clock()
-        self._due_at = self._copied_at + min(DELAY_SECONDS * 2 ** min(self.copy_count, 16), DELAY_SECONDS_MAX)
+        self._due_at = self._copied_at + backoff_seconds(
+            self.copy_count + 1, DELAY_SECONDS, DELAY_SECONDS_MAX, jitter=0
+        )
 
     def _health_changed(self) -> None:
         was_needed, self.is_needed = self.is_needed, bool(self._health.message(Check.STATE))

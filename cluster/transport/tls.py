@@ -49,6 +49,7 @@ from conclave.cluster.transport.frames import (
     Welcome,
     encode,
 )
+from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
 
@@ -519,7 +520,7 @@ class TlsTransport(Transport):
 
     async def _dial(self, peer: int, channel: Channel, address: PeerAddress) -> None:
         """Keep one connection to a peer open while this task runs."""
-        pause = RECONNECT_SECONDS_MIN
+        failures = 1
         awake = self._awake[peer, channel] = asyncio.Event()
         while True:
             connection: _Outbound | None = None
@@ -545,7 +546,8 @@ class TlsTransport(Transport):
                     self.receiver.certificate_rejected(peer)
             finally:
                 self._forget(connection, peer, channel)
-            pause = RECONNECT_SECONDS_MIN if was_open else min(RECONNECT_SECONDS_MAX, 2 * pause)
+            failures = 1 if was_open else failures + 1
+            pause = backoff_seconds(failures, RECONNECT_SECONDS_MIN, RECONNECT_SECONDS_MAX, jitter=0)
             awake.clear()  # signs of life from before the end of the connection no longer count
             await asyncio.sleep(RECONNECT_SECONDS_MIN)
             with contextlib.suppress(TimeoutError):

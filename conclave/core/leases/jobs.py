@@ -22,6 +22,7 @@ from msgspec import Struct
 from conclave.core.routing.namespaces import namespace_id_in, qualified
 from conclave.core.state.view import StateView, area_id
 from conclave.crypto.primitives import hash_text
+from conclave.formats.backoff import backoff_seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.storage.barrier.queues import Queues
 
@@ -119,7 +120,7 @@ class Jobs:
         """
         attempts = job.attempts + 1
         if retry_seconds is None:
-            retry_seconds = min(2 ** min(attempts - 1, 16), RETRY_SECONDS_MAX)
+            retry_seconds = int(backoff_seconds(attempts, 1, RETRY_SECONDS_MAX, jitter=0))
         due_ns = self._view.now_ns + retry_seconds * NANOSECONDS
         error = error[:_ERROR_CHARACTERS_MAX]
         again = msgspec.structs.replace(job, attempts=attempts, error=error, due_ns=due_ns)

@@ -23,6 +23,7 @@ from conclave.core.local_node import Event, LocalNode
 from conclave.core.seal.keys import Keys
 from conclave.core.seal.shares import Progress
 from conclave.core.state.view import AREA_UNSEALED
+from conclave.formats.backoff import backoff_seconds
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.records import Records
 from conclave.storage.errors import StorageError
@@ -101,12 +102,12 @@ class NamespaceKeys:
             self._fetching = None
 
     async def _fetch(self) -> None:
-        pause_seconds = RETRY_SECONDS_MIN
+        attempts = 0
         try:
             while self._records().directory.count(limit=len(self._held) + 1) > len(self._held):
                 await self._exchange({})
-                await asyncio.sleep(pause_seconds)
-                pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
+                attempts += 1
+                await asyncio.sleep(backoff_seconds(attempts, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX, jitter=0))
         except StorageError as error:
             self._node.failure(error)
 

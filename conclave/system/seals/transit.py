@@ -14,6 +14,7 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from conclave.config.seals import TransitSeal
+from conclave.formats.backoff import backoff_seconds
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, read_file
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address
@@ -72,16 +73,16 @@ class Transit(KeyService):
 
     async def maintain(self) -> None:
         """Renew the token after each third of its lifetime."""
-        retry_seconds = RENEW_SECONDS_MIN
-        lifetime_seconds = 0
+        failures = lifetime_seconds = 0
         while self._block.token and not self._block.disable_renewal:
             try:
                 lifetime_seconds = await self._bounded("renew its token", self._renew())
             except SealFailed as error:
                 log.warning("cannot renew the seal's token", extra={"reason": str(error)})
-                pause_seconds = retry_seconds = min(2 * retry_seconds, (lifetime_seconds or RENEW_SECONDS_MAX) / 10)
+                failures, longest_seconds = failures + 1, (lifetime_seconds or RENEW_SECONDS_MAX) / 10
+                pause_seconds = backoff_seconds(failures, 2 * RENEW_SECONDS_MIN, longest_seconds)
             else:
-                pause_seconds, retry_seconds = lifetime_seconds / 3 or RENEW_SECONDS_MAX, RENEW_SECONDS_MIN
+                pause_seconds, failures = lifetime_seconds / 3 or RENEW_SECONDS_MAX, 0
             await asyncio.sleep(min(max(pause_seconds, RENEW_SECONDS_MIN), RENEW_SECONDS_MAX))
 
     async def _renew(self) -> int:

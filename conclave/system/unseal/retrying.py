@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from conclave.cluster.errors import ClusterError
+from conclave.formats.backoff import backoff_seconds
 from conclave.formats.redaction import redacted
 from conclave.sdk.errors import RequestError
 from conclave.storage.errors import StorageError
@@ -47,16 +48,17 @@ class Retrying:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        retry_seconds = 0.0
+        failures = 0
         while True:
             self._woken.clear()
             try:
                 await self._work()
             except (RequestError, ClusterError, StorageError, OSError) as error:
                 self._failed(error)
-                retry_seconds = min(2 * retry_seconds or RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
+                failures += 1
+                retry_seconds = backoff_seconds(failures, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
             else:
-                self.fault, retry_seconds = "", 0.0
+                self.fault, failures, retry_seconds = "", 0, 0.0
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(retry_seconds or self._interval_seconds):
                     await self._woken.wait()

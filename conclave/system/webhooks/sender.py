@@ -25,6 +25,7 @@ from conclave.core.local_node import LocalNode
 from conclave.core.request.namespace_routing import check_open
 from conclave.core.state.view import StateView
 from conclave.formats.address_rules import AddressRules
+from conclave.formats.backoff import backoff_seconds
 from conclave.formats.durations import NANOSECONDS
 from conclave.sdk.errors import RequestError, Sealed
 from conclave.system.events.selection import Selection
@@ -83,8 +84,8 @@ def read_batch(root: StateView, start: Cursor) -> Batch:
 
 def pause_seconds(failures: int, retry_after_seconds: float, chance: float) -> float:
     """Return the pause after this many failures in a row; `chance` is a random number from 0 to 1."""
-    doubled = min(FIRST_PAUSE_SECONDS * (1 << min(failures - 1, 32)), PAUSE_SECONDS_MAX)
-    return max(doubled * (1 - chance / 4), min(retry_after_seconds, RETRY_AFTER_SECONDS_MAX))
+    doubled = backoff_seconds(failures, FIRST_PAUSE_SECONDS, PAUSE_SECONDS_MAX, jitter=chance)
+    return max(doubled, min(retry_after_seconds, RETRY_AFTER_SECONDS_MAX))
 
 
 class _Settings(NamedTuple):

@@ -21,6 +21,7 @@ from conclave.cluster.timing import boot_ns
 from conclave.config.schema import Traces
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
+from conclave.formats.backoff import backoff_seconds
 from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
 from conclave.workers.ipc import config_sync
@@ -173,7 +174,7 @@ class Pool:
 
     async def _keep(self, ready: asyncio.Event) -> None:
         """Keep one worker running."""
-        pause_seconds = RESTART_SECONDS_MIN
+        failures = 1
         while not self._is_stopping:
             child = Child()
             try:
@@ -190,9 +191,9 @@ class Pool:
             if pid and not self._is_stopping:
                 log.warning("a worker has ended and is replaced", extra={"worker": pid, "exit_code": code})
                 self._vault.pipeline.metrics.worker_restarts.add()
-            pause_seconds = RESTART_SECONDS_MIN if ready.is_set() else min(2 * pause_seconds, RESTART_SECONDS_MAX)
+            failures = 1 if ready.is_set() else failures + 1
             ready.clear()
-            await asyncio.sleep(pause_seconds)
+            await asyncio.sleep(backoff_seconds(failures, RESTART_SECONDS_MIN, RESTART_SECONDS_MAX))
 
     async def _host(self, child: Child, ready: asyncio.Event) -> None:
         """Serve a worker until it ends or hangs."""

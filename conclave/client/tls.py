@@ -6,6 +6,7 @@ from pathlib import Path
 
 from conclave.client.errors import ServerError
 from conclave.client.settings import Settings
+from conclave.formats.client_tls import KeyPairError, Tls, TlsError, https_context
 from conclave.formats.pem import certificates, private_key
 from conclave.formats.text import TextError, read_file
 
@@ -16,24 +17,19 @@ def tls_context(settings: Settings) -> ssl.SSLContext:
     Raises:
         ServerError: a file of certificates or keys cannot be used.
     """
+    certificate, key = settings.client_cert, settings.client_key or settings.client_cert
     try:
-        context = trusting(authorities(settings))
-        if settings.client_cert or settings.client_key:
-            _load_certificate(context, settings)
-    except (TextError, OSError) as error:
+        tls = Tls(checks_chain=settings.is_tls_checked, authorities=authorities(settings) or None)
+        if key:  # these checks name the file and its fault
+            certificates(read_file(Path(certificate)), f"-client-cert {certificate}")
+            private_key(read_file(Path(key)), f"-client-key {key}")
+            tls = tls._replace(certificate=Path(certificate), key=Path(key))
+        return https_context(tls)
+    except KeyPairError as error:
+        cause = "the key belongs to another certificate" if error.reason == "KEY_VALUES_MISMATCH" else error.reason
+        raise ServerError(f"failed to configure TLS: -client-cert {certificate}, -client-key {key}: {cause}") from error
+    except (TextError, TlsError, OSError) as error:
         raise ServerError(f"failed to configure TLS: {error}") from error
-    if not settings.is_tls_checked:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    return context
-
-
-def trusting(authorities_pem: str) -> ssl.SSLContext:
-    """Build a context that trusts these certificates, or the system's if the string is empty."""
-    context = ssl.create_default_context(cadata=authorities_pem or None)
-    # Strict by default from Python 3.13 on: private authorities whose certificates lack a key usage would be rejected.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    return context
 
 
 def authorities(settings: Settings) -> str:
@@ -58,14 +54,3 @@ def _certificates_below(directory: Path) -> Iterator[str]:
                 yield certificates(read_file(file), str(file))
             except TextError:
                 continue
-
-
-def _load_certificate(context: ssl.SSLContext, settings: Settings) -> None:
-    key = settings.client_key or settings.client_cert
-    certificates(read_file(Path(settings.client_cert)), f"-client-cert {settings.client_cert}")
-    private_key(read_file(Path(key)), f"-client-key {key}")  # OpenSSL would prompt for a pass phrase
-    try:
-        context.load_cert_chain(settings.client_cert, key)
-    except ssl.SSLError as error:
-        cause = "the key belongs to another certificate" if error.reason == "KEY_VALUES_MISMATCH" else f"{error.reason}"
-        raise TextError(f"-client-cert {settings.client_cert}, -client-key {key}", cause) from error

@@ -1,43 +1,51 @@
-"""The TLS contexts of connections to SQL databases, from PEM text or files."""
+"""The TLS contexts of clients, from PEM text or files."""
 
 import ssl
+import sys
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
-
-from msgspec import Struct
+from typing import Any, NamedTuple
 
 from conclave.formats import pem
 from conclave.formats.text import TextError, read_file
 
 
-class TlsError(Exception):
+class TlsError(ValueError):
     """A certificate or key cannot be used."""
 
 
-class Tls(Struct, frozen=True, kw_only=True):
+class KeyPairError(TlsError):
+    """The client's own certificate or key cannot be used; `reason` is OpenSSL's name for the cause."""
+
+    def __init__(self, reason: str | None) -> None:
+        super().__init__("the client certificate and its key cannot be read as PEM, or do not match")
+        self.reason = reason
+
+
+class Tls(NamedTuple):
     """How a connection is secured. Certificates and keys are PEM text, or files of the node.
 
     Attributes:
         checks_chain: whether the server's certificate must lead to one of the authorities.
-        checks_name: whether it must also name the server.
-        authorities: None for those of the system.
+        checks_name: whether it must then also name the server.
+        authorities: None for those of the system. A text must be valid even if no chain is checked.
         certificate: of this client, with its chain.
         key: of that certificate; None if it is with the certificate.
         server_name: to send and expect instead of the host; empty: none is sent.
+        version_min, version_max: None for those of the system, but at least TLS 1.2.
         protocols: for ALPN.
     """
 
-    checks_chain: bool
-    checks_name: bool
+    checks_chain: bool = True
+    checks_name: bool = True
     authorities: str | Path | None = None
     revocation_list: Path | None = None
     certificate: str | Path | None = None
     key: str | Path | None = None
     key_password: str = ""
     server_name: str | None = None
-    version_min: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2
-    version_max: ssl.TLSVersion = ssl.TLSVersion.MAXIMUM_SUPPORTED
+    version_min: ssl.TLSVersion | None = None
+    version_max: ssl.TLSVersion | None = None
     protocols: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
@@ -52,11 +60,10 @@ class Tls(Struct, frozen=True, kw_only=True):
 class _Context(ssl.SSLContext):
     """A context that can replace the server's name, for which the drivers have no argument."""
 
-    server_name: str | None = None
+    server_name: str
 
     def wrap_bio(self, incoming: Any, outgoing: Any, *more: Any, **named: Any) -> ssl.SSLObject:
-        if self.server_name is not None:
-            named["server_hostname"] = self.server_name or None
+        named["server_hostname"] = self.server_name or None
         return super().wrap_bio(incoming, outgoing, *more, **named)
 
 
@@ -66,24 +73,36 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
     Raises:
         TlsError: a certificate or key cannot be used.
     """
-    context = _Context(
-        ssl.PROTOCOL_TLS_CLIENT
-    )  # without VERIFY_X509_STRICT: many private authorities lack an extension
-    context.server_name, context.check_hostname = tls.server_name, tls.checks_name
-    context.minimum_version, context.maximum_version = tls.version_min, tls.version_max
+    # Without VERIFY_X509_STRICT: many private authorities lack an extension.
+    if tls.server_name is None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # for a subclass, httpx needs a thread to connect
+    else:
+        context = _Context(ssl.PROTOCOL_TLS_CLIENT)
+        context.server_name = tls.server_name
+    context.check_hostname = tls.checks_chain and tls.checks_name
+    context.minimum_version = tls.version_min or max(context.minimum_version, ssl.TLSVersion.TLSv1_2)
+    context.maximum_version = tls.version_max or context.maximum_version
     if tls.protocols:
         context.set_alpn_protocols(tls.protocols)
-    if tls.checks_chain:
+    if tls.checks_chain or isinstance(tls.authorities, str):
         _load_authorities(context, tls)
-    else:
+    if not tls.checks_chain:
         context.verify_mode = ssl.CERT_NONE
     if tls.certificate is not None:
         try:
             with ExitStack() as stack:
                 key = None if tls.key is None else _file(tls.key, stack)
                 context.load_cert_chain(_file(tls.certificate, stack), key, lambda: tls.key_password)
-        except (OSError, ValueError):
-            raise TlsError("the client certificate and its key cannot be read as PEM, or do not match") from None
+        except (OSError, ValueError) as error:
+            raise KeyPairError(getattr(error, "reason", None)) from None
+    return context
+
+
+def https_context(tls: Tls) -> ssl.SSLContext:
+    """Return a `tls_context` that accepts an intermediate authority without its root, if Python's HTTPS clients do."""
+    context = tls_context(tls)
+    if sys.version_info >= (3, 13):
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
 
 

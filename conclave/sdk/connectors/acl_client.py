@@ -69,9 +69,7 @@ def checked_access(access: Access) -> Access:
     settings = _http_settings(checked)
     authorities, certificate = settings.authorities_pem or None, settings.certificate_pem or None
     try:
-        tls_context(
-            Tls(checks_chain=bool(authorities), checks_name=False, authorities=authorities, certificate=certificate)
-        )
+        tls_context(Tls(checks_chain=bool(authorities), authorities=authorities, certificate=certificate))
     except TlsError as error:
         raise InvalidRequest(str(error)) from None
     return checked

@@ -30,7 +30,8 @@ import msgspec
 from msgspec import Struct, structs
 
 from conclave.crypto.critical_extensions import tolerate
-from conclave.formats.pem import as_file, authorities
+from conclave.formats.client_tls import KeyPairError, Tls, https_context
+from conclave.formats.pem import authorities
 from conclave.formats.redaction import redacted, shown_address
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
@@ -343,16 +344,12 @@ def rejected(reply: Reply, what: str) -> RequestError:
 
 def _tls_context(settings: HttpSettings) -> ssl.SSLContext:
     try:
-        context = ssl.create_default_context(cadata=authorities(settings.authorities_pem) or None)
-    except (ssl.SSLError, ValueError):
+        trusted, own = authorities(settings.authorities_pem) or None, settings.certificate_pem or None
+        context = https_context(Tls(checks_chain=not settings.is_insecure, authorities=trusted, certificate=own))
+    except KeyPairError as error:
+        raise InvalidRequest(str(error)) from None
+    except ValueError:
         raise InvalidRequest("the authorities' certificates cannot be read: PEM is expected") from None
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # as other clients do; many private authorities lack an extension
-    if settings.is_insecure:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    if settings.certificate_pem:
-        with as_file(settings.certificate_pem) as name:
-            context.load_cert_chain(name)
     if settings.tolerated_extensions:
         tolerate(context, settings.tolerated_extensions)
     return context

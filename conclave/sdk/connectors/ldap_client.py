@@ -31,7 +31,8 @@ from typing import Any, Final, Literal, NamedTuple, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from conclave.formats.pem import as_file, authorities
+from conclave.formats import client_tls
+from conclave.formats.pem import authorities
 from conclave.formats.text import clean_value
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
@@ -308,31 +309,24 @@ def check_tls(settings: DirectorySettings) -> None:
 @lru_cache(maxsize=CONTEXTS_MAX)
 def tls_context(settings: DirectorySettings) -> ssl.SSLContext:
     """Return the TLS context for connections."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if settings.is_insecure:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    if settings.authorities_pem:
-        try:
-            context.load_verify_locations(cadata=authorities(settings.authorities_pem))
-        except (ssl.SSLError, ValueError):
-            raise InvalidRequest("failed to parse server tls cert: PEM is expected") from None
-    elif not settings.is_insecure:
-        context.load_default_certs()
     for name in ("tls_min_version", "tls_max_version"):
         if getattr(settings, name) not in TLS_VERSIONS:
             raise InvalidRequest(f"invalid '{name}' in config: it must be one of {', '.join(TLS_VERSIONS)}")
     if settings.tls_max_version < settings.tls_min_version:
         raise InvalidRequest("'tls_max_version' must be greater than or equal to 'tls_min_version'")
-    context.minimum_version = TLS_VERSIONS[settings.tls_min_version]
-    context.maximum_version = TLS_VERSIONS[settings.tls_max_version]
-    if settings.certificate_pem:
-        try:
-            with as_file(settings.certificate_pem) as name:
-                context.load_cert_chain(name)
-        except (ssl.SSLError, ValueError):
-            raise InvalidRequest("failed to parse client X509 key pair: certificate and key must fit, as PEM") from None
-    return context
+    try:
+        tls = client_tls.Tls(
+            checks_chain=not settings.is_insecure,
+            authorities=authorities(settings.authorities_pem) or None,
+            certificate=settings.certificate_pem or None,
+            version_min=TLS_VERSIONS[settings.tls_min_version],
+            version_max=TLS_VERSIONS[settings.tls_max_version],
+        )
+        return client_tls.tls_context(tls)
+    except client_tls.KeyPairError:
+        raise InvalidRequest("failed to parse client X509 key pair: certificate and key must fit, as PEM") from None
+    except ValueError:
+        raise InvalidRequest("failed to parse server tls cert: PEM is expected") from None
 
 
 def check_urls(text: str) -> tuple[str, ...]:

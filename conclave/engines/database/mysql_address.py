@@ -157,7 +157,7 @@ def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bo
     tls = Tls(
         checks_chain=checks,
         checks_name=checks,
-        authorities=authorities,
+        authorities=authorities if checks else None,
         certificate=certificate,
         key=key_of(details, "tls_certificate_key"),
         server_name=server_name,

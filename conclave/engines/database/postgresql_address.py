@@ -83,8 +83,7 @@ def _with_fields(tls: Tls, details: dict[str, Any]) -> Tls:
     certificate, key = certificates_of(details, "tls_certificate"), key_of(details, "private_key")
     if (certificate is None) != (key is None):
         raise InvalidRequest("both tls_certificate and private_key are required")
-    return structs.replace(
-        tls,
+    return tls._replace(
         authorities=certificates_of(details, "tls_ca") or tls.authorities,
         certificate=certificate or tls.certificate,
         key=key or tls.key,

@@ -1,6 +1,5 @@
 """The conditions of the node that runs with this configuration, from `sys/health` at its own listeners."""
 
-import ssl
 from collections.abc import Iterator
 from typing import Final
 
@@ -13,6 +12,7 @@ from conclave.client.errors import NoResponse
 from conclave.client.settings import Settings
 from conclave.config.addresses import join, split
 from conclave.config.schema import ServerConfig
+from conclave.formats.client_tls import Tls, tls_context
 from conclave.server.diagnose.results import Result, Status
 from conclave.server.sockets import listener_settings
 
@@ -60,8 +60,7 @@ def _address(listener: ListenerSettings) -> str:
 
 def _health_at(address: str) -> _Health:
     # The request has no token, and must also work with a wrong clock or an expired certificate.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context = tls_context(Tls(checks_chain=False))
     transport = Transport(Settings(address, timeout_seconds=RESPONSE_SECONDS_MAX), lambda: context)
     with transport.send(HttpRequest("GET", f"{base_url(address)}/v1/sys/health", {}, None)) as response:
         return msgspec.json.decode(response.read(RESPONSE_BYTES_MAX), type=_Health)

@@ -20,10 +20,9 @@ from msgspec import Struct
 
 from conclave.client.errors import Unreachable
 from conclave.client.settings import Settings
-from conclave.client.tls import trusting
 from conclave.cluster.errors import SignedAddressRejected
 from conclave.cluster.replica import Discovery, JoinRequest, JoinTicket
-from conclave.formats.pem import as_file
+from conclave.formats.client_tls import Tls, https_context
 from conclave.storage.barrier.seal import SealConfig
 from conclave.storage.errors import Corrupt
 
@@ -203,9 +202,5 @@ def _send(target: JoinTarget, method: str, path: str, body: bytes | None, second
 
 
 def _tls_context(target: JoinTarget) -> ssl.SSLContext:
-    context = trusting(target.authority_pem)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    if target.client_certificate_pem:
-        with as_file(f"{target.client_key_pem}\n{target.client_certificate_pem}") as name:
-            context.load_cert_chain(name)
-    return context
+    own = f"{target.client_key_pem}\n{target.client_certificate_pem}" if target.client_certificate_pem else None
+    return https_context(Tls(authorities=target.authority_pem or None, certificate=own))

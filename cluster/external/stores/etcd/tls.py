@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 from conclave.cluster.external.stores.etcd.settings import EtcdSettings
 from conclave.cluster.external.stores.store import StoreMisconfigured
 from conclave.formats import pem
+from conclave.formats.client_tls import KeyPairError, Tls, TlsError, https_context
 from conclave.formats.text import TextError, read_file
 
 HANDSHAKE_SECONDS_MAX: Final = 1.0
@@ -29,13 +30,8 @@ class TlsFiles(NamedTuple):
 
     def context(self) -> ssl.SSLContext:
         """Return a context that verifies and presents the same certificates as gRPC."""
-        context = ssl.create_default_context(cadata=self.authorities or None)
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        context.set_alpn_protocols(["h2"])
-        if self.chain:
-            with pem.as_file(self.chain + self.key) as file:
-                context.load_cert_chain(file)
-        return context
+        own = self.chain + self.key if self.chain else None
+        return https_context(Tls(authorities=self.authorities or None, certificate=own, protocols=("h2",)))
 
 
 def read_files(settings: EtcdSettings) -> TlsFiles:
@@ -52,8 +48,8 @@ def read_files(settings: EtcdSettings) -> TlsFiles:
     )
     try:
         files.context()
-    except ssl.SSLError as error:
-        if error.reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+    except TlsError as error:
+        if isinstance(error, KeyPairError) and error.reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             raise StoreMisconfigured("tls_key_file: the key belongs to another certificate") from None
         raise StoreMisconfigured("tls_ca_file, tls_cert_file or tls_key_file is damaged") from None
     return files

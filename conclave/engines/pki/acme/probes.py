@@ -30,6 +30,7 @@ from conclave.engines.pki.acme.identifiers import Identifier, alternative_names,
 from conclave.engines.pki.acme.problems import Problem
 from conclave.engines.pki.acme.settings import Settings, resolver_address
 from conclave.sdk.connectors.external_calls import external_call
+from conclave.sdk.formats import Tls, client_tls
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
 
 T = TypeVar("T")
@@ -59,11 +60,9 @@ class Prober:
     def __init__(self, settings: Settings, call: Callable[[Callable[[], Any]], Awaitable[Any]]) -> None:
         self._settings, self._resolver = settings, settings.dns_resolver
         self._call = call
-        self._http = httpx.AsyncHTTPTransport(
-            verify=_any_certificate(), limits=httpx.Limits(max_keepalive_connections=0)
-        )
-        self._alpn = _any_certificate()
-        self._alpn.set_alpn_protocols([_ALPN])
+        unchecked = client_tls.tls_context(Tls(checks_chain=False))  # the host may not have a valid certificate yet
+        self._http = httpx.AsyncHTTPTransport(verify=unchecked, limits=httpx.Limits(max_keepalive_connections=0))
+        self._alpn = client_tls.tls_context(Tls(checks_chain=False, protocols=(_ALPN,)))
 
     async def check(self, kind: str, host: str, key_authorization: str) -> None:
         """Check that a host presents a key authorization ("token.thumbprint").
@@ -206,11 +205,3 @@ def _check_certificate(der: bytes, host: str, expected: str) -> None:
         raise Problem("incorrectResponse", f"the challenge's certificate must have {host} as its only name")
     if not proof.critical or proof.value.public_bytes() != _OCTET_STRING_OF_32 + sha256(expected.encode()).digest():
         raise Problem("incorrectResponse", "the acmeIdentifier must be critical, and match the key authorization")
-
-
-def _any_certificate() -> ssl.SSLContext:
-    """Return a context that accepts every certificate: the host may not have a valid one yet."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context

@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from conclave.agent.errors import AgentError
+from conclave.formats.files import replacing
 from conclave.formats.text import TextError, clean_value, decode_text, read_file
 
 
@@ -90,19 +91,12 @@ def _has_access(old: os.stat_result, mode: int, owner: tuple[int, int]) -> bool:
 
 
 def _replace(path: Path, content: bytes, mode: int, owner: tuple[int, int], old: os.stat_result | None) -> None:
-    fresh = path.with_name(f".conclave-{os.urandom(8).hex()}")
-    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(content)
-            file.flush()
-            if old:
-                with suppress(OSError):  # only root may give a file away
-                    os.fchown(descriptor, old.st_uid, old.st_gid)
-            if owner != (-1, -1):
-                os.fchown(descriptor, *owner)
-            os.fchmod(descriptor, mode)
-            os.fsync(descriptor)
-        fresh.replace(path)
-    finally:
-        fresh.unlink(missing_ok=True)
+    with replacing(path, prefix=".conclave") as file:  # hidden from programs that read a whole directory
+        file.write(content)
+        file.flush()
+        if old:
+            with suppress(OSError):  # only root may give a file away
+                os.fchown(file.fileno(), old.st_uid, old.st_gid)
+        if owner != (-1, -1):
+            os.fchown(file.fileno(), *owner)
+        os.fchmod(file.fileno(), mode)

@@ -5,7 +5,6 @@ that `login` stored in `~/.vault-token` (0600, no newline), a file shared with V
 another path.
 """
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -14,6 +13,7 @@ from conclave.cli.flags import Values, setting
 from conclave.client.errors import UsageError
 from conclave.client.settings import TIMEOUT_SECONDS, Settings
 from conclave.formats.durations import NANOSECONDS, format_duration_ns, parse_strict_duration_ns
+from conclave.formats.files import replacing
 from conclave.formats.text import clean_value, decode_text
 
 _DIGITS_MAX: Final = 18
@@ -115,13 +115,5 @@ def store_token(environment: Mapping[str, str], token: str) -> None:
     Raises:
         OSError: it cannot be written.
     """
-    target = token_file(environment)
-    fresh = target.with_name(f"{target.name}.{os.getpid()}")
-    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            file.write(token)
-        fresh.replace(target)
-    except OSError:
-        fresh.unlink(missing_ok=True)
-        raise
+    with replacing(token_file(environment)) as file:
+        file.write(token.encode())

@@ -1,1 +1,1 @@
-"""Parsers and writers without state: HCL, Go's templates and durations, PEM, X.509, and text as people save it."""
+"""Code without state for all layers: HCL, Go's templates and durations, PEM, X.509, TLS, text, files and back-off."""

@@ -1,6 +1,5 @@
 """Trees of secrets as files: export and import, with any server that has Vault's API. The work is in `migration/kv/`."""
 
-import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -15,6 +14,7 @@ from conclave.cli.kv_paths import MOUNT, kv_path, nothing_at
 from conclave.cli.reading import STANDARD_INPUT
 from conclave.cli.settings import bulk_settings
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError, UsageError
+from conclave.formats.files import replacing
 from conclave.formats.text import TextError, printable
 
 if TYPE_CHECKING:
@@ -80,20 +80,9 @@ def _output(call: Call, name: str) -> Iterator[IO[bytes]]:
         return
     target = Path(name).expanduser()
     try:
-        if target.exists() and not target.is_file():
-            with target.open("wb") as file:
-                yield file
-            return
-        target = target.resolve()
-        descriptor, partial = tempfile.mkstemp(".incomplete", f"{target.name}.", target.parent)
-        try:
-            with os.fdopen(descriptor, "wb") as file:
-                yield file
-                file.flush()
-                os.fsync(descriptor)
-            Path(partial).replace(target)
-        finally:
-            Path(partial).unlink(missing_ok=True)
+        is_special = target.exists() and not target.is_file()
+        with target.open("wb") if is_special else replacing(target.resolve()) as file:
+            yield file
     except OSError as error:
         raise CommandError(f"Error writing {name}: {error.strerror}") from error
 

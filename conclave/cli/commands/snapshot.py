@@ -6,15 +6,12 @@ name, so that an interrupted download never looks like a snapshot.
 
 import gzip
 import hashlib
-import os
 import shutil
 import tarfile
 import tempfile
 import zlib
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import IO, Any, Final
 
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
@@ -22,6 +19,7 @@ from conclave.cli.output import record, show_document, show_rows
 from conclave.cli.table import rows_of, table
 from conclave.client.errors import EXIT_OK, EXIT_SERVER, CommandError
 from conclave.formats.documents import parse_json
+from conclave.formats.files import replacing
 
 _MANIFEST: Final = "meta.json"
 _SUMS: Final = "SHA256SUMS"
@@ -58,35 +56,24 @@ def save(call: Call) -> int:
         raise CommandError(f"Error writing the snapshot: {target} is a directory")
     try:
         if target.is_symlink() or (target.exists() and not target.is_file()):
-            with _downloaded(call, None, query) as whole, whole.open("rb") as source, target.open("wb") as opened:
-                shutil.copyfileobj(source, opened, COPY_BYTES)
+            with tempfile.NamedTemporaryFile(prefix="snapshot.", suffix=".incomplete") as whole:
+                _download(call, whole, query)
+                with target.open("wb") as opened:
+                    shutil.copyfileobj(whole, opened, COPY_BYTES)
         else:
-            with _downloaded(call, target, query) as whole:
-                whole.replace(target)
+            with replacing(target) as file:
+                _download(call, file, query)
     except OSError as error:
         raise CommandError(f"Error writing the snapshot: {target}: {error.strerror}") from error
     return EXIT_OK
 
 
-@contextmanager
-def _downloaded(call: Call, target: Path | None, query: dict[str, str]) -> Iterator[Path]:
-    """Yield a completely downloaded snapshot in a private temporary file.
-
-    Args:
-        call: the command's call, with its client.
-        target: the final file, whose directory is used; None: a temporary directory.
-    """
-    directory, name = (None, "snapshot") if target is None else (target.parent, target.name)
-    descriptor, partial = tempfile.mkstemp(".incomplete", f"{name}.", directory)
-    try:
-        with os.fdopen(descriptor, "wb") as file, doing("Error taking the snapshot"):
-            call.client.download("sys/storage/raft/snapshot", file, query)
-            file.flush()
-            os.fsync(file.fileno())
-        _check(Path(partial))
-        yield Path(partial)
-    finally:
-        Path(partial).unlink(missing_ok=True)
+def _download(call: Call, file: IO[bytes], query: dict[str, str]) -> None:
+    with doing("Error taking the snapshot"):
+        call.client.download("sys/storage/raft/snapshot", file, query)
+    file.flush()
+    file.seek(0)
+    _check(Path(file.name))
 
 
 @command(

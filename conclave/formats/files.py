@@ -1,0 +1,36 @@
+"""Replaces files atomically: a reader sees the old or the new content, also after a crash."""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO
+
+
+@contextmanager
+def replacing(path: Path, *, prefix: str = "") -> Iterator[IO[bytes]]:
+    """Yield a new file with mode 0600. Unless the block fails, it then replaces `path`, even if that is a link or device.
+
+    Until then, its name starts with `prefix`, or else with the final name.
+    """
+    fresh = path.parent / f"{prefix or path.name}.{os.urandom(4).hex()}.incomplete"
+    with open(fresh, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+        try:
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+            file.close()  # an open file cannot be executed
+            fresh.replace(path)
+        finally:
+            fresh.unlink(missing_ok=True)
+    with suppress(OSError):  # not every directory can be opened or synced, and the file is replaced already
+        sync_directory(path.parent)
+
+
+def sync_directory(directory: Path) -> None:
+    """Make renames and new files in `directory` durable."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,38 @@
+"""Replacing a file."""
+
+import os
+
+import pytest
+
+from conclave.formats.files import replacing
+
+
+@pytest.fixture
+def target(tmp_path):
+    (tmp_path / "target").write_bytes(b"old")
+    return tmp_path / "target"
+
+
+def test_the_file_is_synced_before_it_gets_its_name_and_the_directory_afterwards(target, monkeypatch):
+    syncs = []
+    monkeypatch.setattr(os, "fsync", lambda file: syncs.append((os.fstat(file).st_ino, target.read_bytes())))
+    with replacing(target) as file:
+        file.write(b"new")
+
+    assert syncs == [(target.stat().st_ino, b"old"), (target.parent.stat().st_ino, b"new")]
+
+
+def test_an_interruption_leaves_only_the_old_file(target):
+    with pytest.raises(KeyboardInterrupt), replacing(target):
+        raise KeyboardInterrupt
+
+    assert [each.read_bytes() for each in target.parent.iterdir()] == [b"old"]
+
+
+def test_a_link_is_replaced_by_a_private_file(target):
+    link = target.with_name("link")
+    link.symlink_to(target)
+    with replacing(link) as file:
+        file.write(b"new")
+
+    assert (link.lstat().st_mode, link.read_bytes(), target.read_bytes()) == (0o100600, b"new", b"old")

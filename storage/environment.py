@@ -25,6 +25,7 @@ from typing import Final, TypeAlias
 
 import lmdb
 
+from conclave.formats.files import sync_directory
 from conclave.storage.errors import Corrupt, Fenced, Full, InUse, StorageError
 
 MAP_BYTES: int = 1 << 40
@@ -179,15 +180,6 @@ def make_directory(directory: Path) -> None:
             directory.mkdir(mode=0o700)
         with contextlib.suppress(PermissionError):  # a directory may be entered and written to, and not opened
             sync_directory(directory.parent)
-
-
-def sync_directory(directory: Path) -> None:
-    """Make renames and new files in `directory` durable."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def lock_directory(directory: Path) -> int:

@@ -33,6 +33,7 @@ import msgspec
 from msgspec import structs
 from typing_extensions import override
 
+from conclave.formats.files import sync_directory
 from conclave.storage.checksums import checksum
 from conclave.storage.environment import (
     LMDB_FILE,
@@ -43,7 +44,6 @@ from conclave.storage.environment import (
     Transaction,
     lock_directory,
     make_private_directory,
-    sync_directory,
 )
 from conclave.storage.errors import Corrupt, InUse, StorageError, UnsupportedFormat
 from conclave.storage.state.verification import verify_file

@@ -4,8 +4,8 @@ from pathlib import Path
 from typing import Final
 
 from conclave.config.schema import ServerConfig
+from conclave.formats.files import sync_directory
 from conclave.server.options import StartFailed
-from conclave.storage.environment import sync_directory
 from conclave.system.lifecycle import Lifecycle
 
 MARKER_FILE: Final = "initialize-incomplete"

@@ -29,8 +29,8 @@ from msgspec import Struct
 
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.health import Check
+from conclave.formats.files import sync_directory
 from conclave.sdk.errors import RequestError, Unavailable
-from conclave.storage.environment import sync_directory
 from conclave.storage.errors import Corrupt, StorageError, is_corruption
 from conclave.system.backup.snapshots import CORRUPT_HERE, DISK_RESERVE_BYTES, Snapshots
 

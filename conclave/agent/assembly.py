@@ -27,7 +27,7 @@ def run(options: Options) -> int:
     """Run an agent or a proxy, and return the exit code.
 
     Raises:
-        AgentError: it cannot start.
+        CommandError: it cannot start.
     """
     config, warnings = _load(options)
     start_logging(options.name, config, warnings)

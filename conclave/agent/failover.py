@@ -12,9 +12,10 @@ from typing import Final
 
 from typing_extensions import override
 
-from conclave.agent.errors import AgentError, Unsent
 from conclave.agent.threads import Worker
-from conclave.agent.upstream import Reply, Request, TlsContextCache, Upstream
+from conclave.agent.upstream import Request, TlsContextCache, Upstream
+from conclave.client.connection import Reply
+from conclave.client.errors import CommandError, NoResponse
 from conclave.formats.backoff import backoff_seconds
 from conclave.formats.redaction import shown_address
 
@@ -61,7 +62,7 @@ class Node(Worker):
     def _check(self) -> tuple[State, str]:
         try:
             status = self._upstream.send(Request("GET", "/v1/sys/health", {}), CHECK_TIMEOUT_SECONDS).status
-        except AgentError as error:
+        except CommandError as error:
             return State.DOWN, str(error)
         if status >= 500:
             return State.DOWN, _DOWN_REASONS.get(status, f"status {status}")
@@ -144,7 +145,9 @@ class Failover(Upstream):
         for node in others:
             try:
                 reply = self._send_to(node, request, timeout_seconds)
-            except Unsent:
+            except NoResponse as error:
+                if error.is_sent:
+                    raise
                 continue
             if not _is_sealed(reply):
                 return reply
@@ -153,7 +156,7 @@ class Failover(Upstream):
     def _send_to(self, node: Node, request: Request, timeout_seconds: float) -> Reply:
         try:
             reply = self.upstreams[node.address].send(request, timeout_seconds)
-        except AgentError as error:
+        except CommandError as error:
             self.nodes.report_failed(node, str(error))
             raise
         if _is_sealed(reply):

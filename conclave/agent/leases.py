@@ -11,8 +11,9 @@ from typing import Final
 
 from msgspec import Struct, field, structs
 
-from conclave.agent.errors import AgentError, is_final
+from conclave.agent.errors import is_final
 from conclave.agent.upstream import Document, Upstream
+from conclave.client.errors import CommandError
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +69,7 @@ def renewed(lease: Lease, upstream: Upstream) -> Lease | None:
     now = time.time()
     try:
         response = upstream.call("PUT", path, lease.token, {**body, "increment": 0}, namespace=lease.namespace)
-    except AgentError as error:
+    except CommandError as error:
         log.warning("renewal failed", extra={"reason": str(error)})
         return None if is_final(error) else _scheduled(lease, time.time() + min(lease.seconds / 30, RETRY_SECONDS_MAX))
     return extended(lease, response, now)

@@ -19,11 +19,12 @@ from conclave.agent import files
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.auth.sinks import Sink
 from conclave.agent.config import Config, Listener
-from conclave.agent.errors import AgentError
 from conclave.agent.options import Options
 from conclave.agent.server_settings import Upstreams
 from conclave.agent.threads import Worker
-from conclave.agent.upstream import Reply, Request
+from conclave.agent.upstream import Request
+from conclave.client.connection import Reply
+from conclave.client.errors import CommandError
 from conclave.telemetry import logs
 from conclave.telemetry.log_files import Rotation
 
@@ -70,7 +71,7 @@ class Process:
         """Assemble and start all parts, wait until the process must exit, and return the exit code.
 
         Raises:
-            AgentError: it cannot start.
+            CommandError: it cannot start.
         """
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, lambda number, _: self._events.put("reload" if number == signal.SIGHUP else 0))
@@ -133,6 +134,6 @@ class Process:
         for reload in self._reloads:
             try:
                 reload()
-            except AgentError as error:
+            except CommandError as error:
                 log.warning("reload failed", extra={"reason": str(error)})
         log.info("reloaded")

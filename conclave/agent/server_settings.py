@@ -27,7 +27,7 @@ class Upstreams:
         nodes: None if there is one address, and it is not watched.
 
     Raises:
-        AgentError: an address, the proxy or a TLS file is invalid.
+        CommandError: an address, the proxy or a TLS file is invalid.
     """
 
     def __init__(self, config: Config, options: Options, *, is_plugin: bool = False) -> None:

@@ -3,26 +3,23 @@
 Events only make the agent act earlier. Its timers stay, because policies may withhold any event without a sign.
 """
 
-import http.client
 import logging
-import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import closing
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from typing_extensions import override
 
 from conclave.agent.auth.auto_auth import AutoAuth
-from conclave.agent.errors import AgentError, Rejected, Unsent, is_final
+from conclave.agent.errors import is_final
 from conclave.agent.failover import SEALED, Failover
 from conclave.agent.mounts import Subject
 from conclave.agent.threads import NEVER, Worker
-from conclave.agent.upstream import EVENT_STREAM, EVENTS_PATH, Reply, Request, Upstream, rejection_of
-from conclave.client.errors import ServerError
-from conclave.client.events import FrameReader
-from conclave.client.responses import json_object
+from conclave.agent.upstream import Request, Upstream, rejection_of
+from conclave.client.connection import Exchange
+from conclave.client.errors import CommandError, NoResponse, Rejected, ServerError
+from conclave.client.events import EVENT_STREAM, EVENTS_PATH, Change, EventReader
 from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
@@ -38,14 +35,6 @@ DENIED_SECONDS: Final = 3600.0
 PATTERNS_MAX: Final = 128
 QUERY_CHARACTERS_MAX: Final = 4000
 """Beyond these limits, the agent subscribes to all that its token may see. Load balancers reject long addresses."""
-
-
-class Change(NamedTuple):
-    """An event; `name` is its path as `Subject.covers` takes it."""
-
-    type: str
-    name: str
-    metadata: dict[str, str]
 
 
 class _Scope(NamedTuple):
@@ -74,15 +63,13 @@ class Subscription(Worker):
         self._auth = auth
         self._types = types
         self._subjects: frozenset[Subject] = frozenset()
-        self._followed = _Scope()  # `_cursor` continues its events
-        self._cursor = ""
+        self._followed = _Scope()  # the cursor continues its events
+        self._reader = EventReader()
         self._types_left: list[str] = []
         self._tried_token = ""
         self._retry_at = 0.0
         self._failures = 0
         self._notices: set[str] = set()
-        self._abort: Callable[[], object] | None = None
-        self._lock = threading.Lock()
         auth.followers.append(self._reconnect)
         if isinstance(upstream, Failover):  # a frozen node would only be noticed by its silence
             upstream.nodes.down_followers.append(self._reconnect)
@@ -97,11 +84,11 @@ class Subscription(Worker):
         """Return the paths at which the agent's token lacks a capability; None if it may not ask.
 
         Raises:
-            AgentError: the server is unavailable.
+            CommandError: the server is unavailable.
         """
         try:
             response = self._upstream.call("PUT", "sys/capabilities-self", self._auth.token, {"paths": list(paths)})
-        except AgentError as error:
+        except CommandError as error:
             if is_final(error):
                 return None
             raise
@@ -118,7 +105,7 @@ class Subscription(Worker):
         if time.time() >= self._retry_at:
             try:
                 pause = self._subscribe(scope)
-            except AgentError as error:
+            except CommandError as error:
                 pause = self._pause_after(error)
             self._retry_at = time.time() + pause
         return self._retry_at
@@ -127,15 +114,13 @@ class Subscription(Worker):
         return _Scope(self._auth.token, self._subjects)
 
     def _reconnect(self) -> None:
-        with self._lock:
-            if self._abort:
-                self._abort()
+        self._reader.interrupt()
         self.wake()
 
     def _subscribe(self, scope: _Scope) -> float:
         """Follow a stream to its end, and return the pause before the next one."""
         if scope.token != self._followed.token:  # it may see events that the last token did not
-            self._cursor = ""
+            self._reader.cursor = ""
         self._types_left = self._types_left or self._allowed_types()
         if not self._types_left:
             self._notice_missing_right()
@@ -143,8 +128,7 @@ class Subscription(Worker):
         reply = self._upstream.send(self._request(scope), SILENCE_SECONDS_MAX)
         if reply.stream is None:
             raise rejection_of(reply, "GET", EVENTS_PATH + self._types_left[0])
-        with closing(reply.stream):
-            self._follow(reply, scope)
+        self._follow(reply.stream, scope)
         self._failures += 1
         return backoff_seconds(self._failures, 0.1, RECONNECT_SECONDS_MAX)
 
@@ -161,60 +145,41 @@ class Subscription(Worker):
             query = "path=*"
         if any(each.is_nested for each in scope.subjects):
             query += "&namespaces=*"
-        headers = {"accept": EVENT_STREAM, "last-event-id": self._cursor}
+        headers = {"accept": EVENT_STREAM, "last-event-id": self._reader.cursor}
         target = f"/v1/{EVENTS_PATH}{quote(self._types_left[0], safe='*')}?{query}"
         return Request("GET", target, self._upstream.headers_for(scope.token, headers))
 
-    def _follow(self, reply: Reply, scope: _Scope) -> None:
-        assert reply.stream is not None, "the caller has checked it"
-        with self._lock:
-            self._abort = reply.abort
+    def _follow(self, stream: Exchange, scope: _Scope) -> None:
         try:
-            if scope != self._wanted():
-                return
-            self._begin(scope)
-            reader = FrameReader()
-            for piece in reply.stream:
-                for frame in reader.feed(piece):
-                    if frame.name == "error":  # the response to the next request has the cause, too
-                        return
-                    self._take(frame.data)
-                    self._cursor = frame.id or self._cursor
-        except (OSError, http.client.HTTPException) as error:
+            for change in self._reader.read(stream, lambda: scope == self._wanted()):
+                if change is None:
+                    self._begin(scope)
+                    continue
+                for follower in self.followers:
+                    follower(change)
+        except (NoResponse, Rejected) as error:  # the response to the next request has the cause, too
             log.debug("the stream of events has ended", extra={"reason": type(error).__name__})
-        except (LookupError, TypeError, AttributeError, ValueError, ServerError):
-            self._cursor = ""
+        except ServerError:
+            self._reader.cursor = ""
             raise Rejected("an event has an unknown format", 400) from None
         finally:
             self.is_live = False
-            with self._lock:
-                self._abort = None
 
     def _begin(self, scope: _Scope) -> None:
         """Report what was read before this stream covered it."""
-        missed = scope.subjects - self._followed.subjects if self._cursor else scope.subjects
-        if not self._cursor:
+        missed = scope.subjects - self._followed.subjects if self._reader.cursor else scope.subjects
+        if not self._reader.cursor:
             log.info("following events", extra={"type": self._types_left[0]})
         if missed:
             for follower in self.gap_followers:
                 follower(missed)
         self._followed, self._failures, self.is_live = scope, 0, True
 
-    def _take(self, data: str) -> None:
-        if not (body := json_object(data.encode()).get("data")):
-            return
-        event_type, metadata = body["event_type"], body["event"]["metadata"]
-        path, mount = metadata["path"], (body.get("plugin_info") or {}).get("mount_path", "")
-        if mount and path.startswith(mount) and not event_type.startswith("kv-v1/"):
-            path = f"{mount}+/{path.removeprefix(mount).partition('/')[2]}"
-        for follower in self.followers:
-            follower(Change(event_type, path, metadata))
-
-    def _pause_after(self, error: AgentError) -> float:
+    def _pause_after(self, error: CommandError) -> float:
         self._failures += 1
         status = error.status if isinstance(error, Rejected) else 0
         if status == 410:
-            self._cursor = ""
+            self._reader.cursor = ""
             return RECONNECT_SECONDS_MAX / 10
         if status == 403:
             return self._pause_after_denial(error)
@@ -222,14 +187,12 @@ class Subscription(Worker):
             self._notice(f"the server does not offer them ({error})")
             return REFUSED_SECONDS
         log.debug("no events for now", extra={"reason": str(error)})
-        is_down = isinstance(error, Unsent) or SEALED in str(error)
-        if is_down:
-            self._failures = min(
-                self._failures, 4
-            )  # an outage must not lengthen the pause during the election after it
+        is_down = (isinstance(error, NoResponse) and not error.is_sent) or SEALED in str(error)
+        if is_down:  # an outage must not lengthen the pause during the election after it
+            self._failures = min(self._failures, 4)
         return backoff_seconds(self._failures, 0.1, RECONNECT_SECONDS_MAX if is_down else REFUSED_SECONDS)
 
-    def _pause_after_denial(self, error: AgentError) -> float:
+    def _pause_after_denial(self, error: CommandError) -> float:
         if "invalid token" in str(error):
             self._auth.report_denied(self._tried_token)
             return DENIED_SECONDS  # a new token ends the pause

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from conclave.agent.errors import AgentError
+from conclave.client.errors import CommandError
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +29,7 @@ class Worker:
         """Do the work that is due, and return the time of the next step. It may be called earlier.
 
         Raises:
-            AgentError: the agent must exit.
+            CommandError: the agent must exit.
         """
         raise NotImplementedError
 
@@ -60,7 +60,7 @@ class Worker:
 
 def described(error: Exception) -> str:
     """Return an error's message; for an unexpected one only its type and place, as it may quote a secret."""
-    if isinstance(error, AgentError):
+    if isinstance(error, CommandError):
         return str(error)
     frame = traceback.extract_tb(error.__traceback__)[-1]
     return f"unexpected {type(error).__name__} at {Path(frame.filename).name}:{frame.lineno}"

@@ -1,5 +1,5 @@
 """The HTTP client for Vault's API, used by the command line, the agent, and nodes that join a cluster.
 
-`connection.py` connects and sends. Each user has its own rules for redirects, retries and messages; `api.py` has those of
+`connection.py` sends and receives. Each user has its own rules for retries and messages; `api.py` has those of
 the command line, with Vault's operations. `cloud_logins` gets a machine's proof of identity from its cloud.
 """

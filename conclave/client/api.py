@@ -7,26 +7,15 @@ Not supported: proxies, compression. Connections are reused only on request; mos
 Source: Vault's pages "HTTP API" and "Commands (CLI)"; its environment variables.
 """
 
-import http.client
 import re
-import socket
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Mapping
 from typing import IO, Any, Final
 from urllib.parse import quote, urlencode
 
-from conclave.client.connection import (
-    COPY_BYTES,
-    RESPONSE_BYTES_MAX,
-    Exchange,
-    HttpRequest,
-    Transport,
-    base_url,
-    redirected,
-)
+from conclave.client.connection import COPY_BYTES, Exchange, HttpRequest, Reply, Transport, base_url
 from conclave.client.dry_run import curl_command, policy_for
-from conclave.client.errors import CommandError, Missing, OutputOnly, ServerError
+from conclave.client.errors import CommandError, Missing, OutputOnly, Rejected, ServerError
 from conclave.client.responses import HttpReply, Secret, json_object, rejection, secret_of
 from conclave.client.settings import Settings
 from conclave.client.tls import tls_context
@@ -132,47 +121,40 @@ class Client:
         data = body if body is None or isinstance(body, bytes) else compact_json(body).encode()
         sent = self._build(method, path, params, data)
         self._show(sent, path)
-        response = self._send_with_retries(sent)
-        if response.status >= http.client.BAD_REQUEST:
-            raise rejection(response, self.settings.namespace)
-        return response
+        for attempt in range(self.settings.retries_max):
+            try:
+                return self._checked(sent, self._send(sent))
+            except Rejected as error:
+                if error.status != 412 and (error.status < 500 or error.status == 501):
+                    raise
+            self._pause(RETRY_WAIT_SECONDS * (1 + attempt / 2))
+        return self._checked(sent, self._send(sent))
 
     def download(self, path: str, target: IO[bytes], params: Mapping[str, Any] | None = None) -> None:
         """Copy the body of a GET into a file, piece by piece."""
-        sent = self._build("GET", path, params, None)
         self._reject_dry_run()
-        with self._open(sent) as response:
-            if response.status >= http.client.BAD_REQUEST:
-                reply = HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url)
-                raise rejection(reply, self.settings.namespace)
+        with self.feed(path, params) as response:
             while piece := response.read(COPY_BYTES):
                 try:
                     target.write(piece)
                 except OSError as error:
                     raise CommandError(f"failed to write the snapshot: {error.strerror}") from error
 
-    def feed(self, path: str, params: Mapping[str, Any]) -> "Feed":
-        """Start to read a response that continues until one side closes it.
-
-        Raises:
-            Rejected, Unreachable: see their classes.
-        """
+    def feed(self, path: str, params: Mapping[str, Any] | None) -> Exchange:
+        """Send a GET whose response is read while it arrives."""
         sent = self._build("GET", path, params, None)
         self._show(sent, path)
-        exchange = self._transport.send(sent)
-        if exchange.response.status >= http.client.BAD_REQUEST:
-            with exchange as response:
-                raise rejection(HttpReply(response.status, response.read(RESPONSE_BYTES_MAX), "GET", sent.url), "")
-        return Feed(exchange, sent.url)
+        reply = self._transport.request(sent, _REDIRECTS, lambda head: head.status < 300)
+        if reply.stream is None:
+            raise rejection(HttpReply(reply.status, reply.body, "GET", sent.url), self.settings.namespace)
+        return reply.stream
 
     def upload(self, path: str, source: IO[bytes], length_bytes: int) -> None:
         """Send a file as the body of a POST, piece by piece."""
         sent = self._build("POST", path, None, source)
         sent.headers["Content-Length"] = str(length_bytes)
         self._reject_dry_run()
-        response = self._send(sent)
-        if response.status >= http.client.BAD_REQUEST:
-            raise rejection(response, self.settings.namespace)
+        self._checked(sent, self._send(sent))
 
     def stream(self, path: str, pieces: Iterable[bytes], params: Mapping[str, Any] | None = None) -> HttpReply:
         """Send pieces as the body of a POST, and wait as long as the server works. Nothing is sent twice.
@@ -182,14 +164,11 @@ class Client:
         """
         sent = self._build("POST", path, params, None)
         self._reject_dry_run()
-        with self._transport.stream(sent, pieces) as response:
-            if response.status in _REDIRECTS:
-                target = printable(response.getheader("Location") or "").partition("/v1/")[0]
-                raise ServerError(f"the server redirects to {target}; run the command again with that -address")
-            reply = _reply_of(response, sent)
-        if reply.status >= http.client.BAD_REQUEST:
-            raise rejection(reply, self.settings.namespace)
-        return reply
+        reply = self._transport.stream(sent, pieces).reply()
+        if reply.status in _REDIRECTS:
+            target = printable(reply.header("location")).partition("/v1/")[0]
+            raise ServerError(f"the server redirects to {target}; run the command again with that -address")
+        return self._checked(sent, reply)
 
     def _build(
         self, method: str, path: str, params: Mapping[str, Any] | None, body: bytes | IO[bytes] | None
@@ -225,68 +204,14 @@ class Client:
         if self.settings.show:
             raise ServerError("a request with a snapshot cannot be shown as a command or a policy")
 
-    def _send_with_retries(self, sent: HttpRequest) -> HttpReply:
-        for attempt in range(self.settings.retries_max + 1):
-            response = self._send(sent)
-            is_temporary = response.status == http.client.PRECONDITION_FAILED or (
-                response.status >= http.client.INTERNAL_SERVER_ERROR and response.status != http.client.NOT_IMPLEMENTED
-            )
-            if not is_temporary or attempt == self.settings.retries_max:
-                break
-            self._pause(RETRY_WAIT_SECONDS * (1 + attempt / 2))
+    def _send(self, sent: HttpRequest) -> Reply:
+        return self._transport.request(sent, _REDIRECTS, lambda _: False, keeps_alive=self._keeps_alive)
+
+    def _checked(self, sent: HttpRequest, reply: Reply) -> HttpReply:
+        response = HttpReply(reply.status, reply.body, sent.method, sent.url)
+        if reply.status >= 400:
+            raise rejection(response, self.settings.namespace)
         return response
-
-    def _send(self, sent: HttpRequest) -> HttpReply:
-        with self._open(sent) as response:
-            return _reply_of(response, sent)
-
-    @contextmanager
-    def _open(self, sent: HttpRequest) -> Iterator[http.client.HTTPResponse]:
-        """Yield the response, after at most one redirect."""
-        with self._transport.send(sent, keeps_alive=self._keeps_alive) as response:
-            location = response.getheader("Location")
-            if not (location and response.status in _REDIRECTS and self.settings.are_redirects_followed):
-                yield response
-                return
-            response.will_close = True  # its body stays unread
-        with self._transport.send(redirected(sent, location)) as response:
-            yield response
-
-
-class Feed:
-    """A response that is read while it arrives, until `close`, which any thread may call."""
-
-    def __init__(self, exchange: Exchange, url: str) -> None:
-        self.url = url
-        self.content_type = exchange.response.getheader("Content-Type") or ""
-        self._response = exchange.response
-        self._connection = exchange.connection
-        self._socket = exchange.sock
-
-    def __iter__(self) -> Iterator[bytes]:
-        """Yield the received pieces until either side closes the connection."""
-        try:
-            while piece := self._response.read1(COPY_BYTES):
-                yield piece
-        except (OSError, ValueError, http.client.HTTPException):
-            return  # closed by this side, or the server is gone: there will be no more
-
-    def close(self) -> None:
-        """Close it, and wake the reading thread."""
-        with suppress(OSError):
-            self._socket.shutdown(socket.SHUT_RDWR)
-
-    def release(self) -> None:
-        """Free the socket; only the reading thread may call this."""
-        self._response.close()
-        self._connection.close()
-
-
-def _reply_of(response: http.client.HTTPResponse, sent: HttpRequest) -> HttpReply:
-    body = response.read(RESPONSE_BYTES_MAX + 1)
-    if len(body) > RESPONSE_BYTES_MAX:
-        raise ServerError(f"the response of {sent.url} is larger than {RESPONSE_BYTES_MAX} bytes")
-    return HttpReply(response.status, body, sent.method, sent.url)
 
 
 def _check_header(name: str, value: str) -> None:

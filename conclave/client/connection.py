@@ -1,6 +1,6 @@
 """Connects to a server and sends single requests: over TCP, TLS, a Unix socket, or an HTTP proxy.
 
-Nothing here repeats a request or follows a redirect; callers decide that.
+Nothing here repeats a request; callers decide that, and which redirects to follow.
 """
 
 import http.client
@@ -11,11 +11,12 @@ import ssl
 import time
 from base64 import b64encode
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import closing, suppress
 from typing import IO, TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
-from conclave.client.errors import NoResponse, Unreachable
+from conclave.client.errors import NoResponse, ServerError, Unreachable
 from conclave.client.settings import Settings
 
 if TYPE_CHECKING:
@@ -45,6 +46,19 @@ class HttpRequest(NamedTuple):
     body: bytes | IO[bytes] | None
 
 
+class Reply(NamedTuple):
+    """A response, with its whole body or an open stream. The receiver must read or close the stream."""
+
+    status: int
+    headers: tuple[tuple[str, str], ...] = ()
+    body: bytes = b""
+    stream: "Exchange | None" = None
+
+    def header(self, wanted: str) -> str:
+        """Return the value of a header whose name is given in lower case; "" if there is none."""
+        return next((value for name, value in self.headers if name.lower() == wanted), "")
+
+
 class Transport:
     """Sends requests, from any thread.
 
@@ -53,6 +67,7 @@ class Transport:
         context: returns the TLS context for a new connection.
         proxy: the URL of an HTTP proxy for HTTPS.
         header_encoding: the encoding of header values.
+        is_lean: let `request` save CPU time on reused connections; not for files, streams or HEAD requests.
     """
 
     def __init__(
@@ -62,13 +77,37 @@ class Transport:
         *,
         proxy: str = "",
         header_encoding: str = "latin-1",
+        is_lean: bool = False,
     ) -> None:
+        self._is_lean = is_lean
         self._settings = settings
         self._context = context
         self._proxy = proxy
         self._header_encoding = header_encoding
         self._unix_url = settings.address if settings.address.startswith("unix://") else ""
         self._pool = _Pool()
+
+    def request(
+        self,
+        sent: HttpRequest,
+        redirects: Collection[int],
+        is_stream: Callable[[Reply], bool],
+        *,
+        keeps_alive: bool = False,
+        timeout_seconds: float = 0,
+    ) -> Reply:
+        """Send a request like `send`, and follow one redirect with a status in `redirects`, never from https to http.
+
+        The body is read, unless `is_stream` accepts the head of the response.
+        """
+        if keeps_alive and self._is_lean:
+            whole = self.fetch(sent, timeout_seconds=timeout_seconds)
+            reply = Reply(whole.status, tuple(whole.headers), bytes(whole.body))
+        else:
+            reply = self.send(sent, keeps_alive=keeps_alive, timeout_seconds=timeout_seconds).reply(is_stream)
+        if reply.status in redirects and self._settings.are_redirects_followed and (target := reply.header("location")):
+            return self.send(redirected(sent, target), timeout_seconds=timeout_seconds).reply(is_stream)
+        return reply
 
     def send(self, request: HttpRequest, *, keeps_alive: bool = False, timeout_seconds: float = 0) -> "Exchange":
         """Send a request, and wait for the head of its response.
@@ -201,7 +240,7 @@ class Exchange:
         self, request: HttpRequest, peer_url: str, connection: http.client.HTTPConnection, pool: "_Pool | None"
     ) -> None:
         self.connection = connection
-        self._request = request
+        self.request = request
         self._peer_url = peer_url
         self._pool = pool
 
@@ -217,6 +256,46 @@ class Exchange:
         else:
             self._pool.put(self.connection)
 
+    def reply(self, is_stream: Callable[[Reply], bool] = lambda _: False) -> Reply:
+        """Return the response; see `Transport.request`.
+
+        Raises:
+            ServerError: the body is incomplete or too large.
+        """
+        head = Reply(self.response.status, tuple(self.response.getheaders()))
+        if is_stream(head):
+            return head._replace(stream=self)
+        with self as response:
+            body = response.read(RESPONSE_BYTES_MAX + 1)
+            if len(body) > RESPONSE_BYTES_MAX:
+                raise ServerError(f"the response of {self.request.url} is larger than {RESPONSE_BYTES_MAX} bytes")
+            if response.length:
+                raise http.client.HTTPException("the body is incomplete")
+        return Reply(head.status, head.headers, body)
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Yield the body while it arrives, then close. A lost connection raises `OSError` or `HTTPException`."""
+        with closing(self):
+            while piece := self.response.read1(COPY_BYTES):
+                yield piece
+            if self.response.length:
+                raise http.client.IncompleteRead(b"")
+
+    def until_closed(self) -> Iterator[bytes]:
+        """Yield a body that has no end, until either side closes the connection."""
+        with suppress(OSError, ValueError, http.client.HTTPException):
+            yield from self
+
+    def interrupt(self) -> None:
+        """End the body, and wake the thread that reads it; from any thread."""
+        with suppress(OSError):
+            socket.socket.shutdown(self.sock, socket.SHUT_RDWR)  # below TLS, whose state belongs to the reading thread
+
+    def close(self) -> None:
+        """Free the socket; only the reading thread may call this."""
+        self.response.close()
+        self.connection.close()
+
     def abort(self, error: BaseException, *, is_sent: bool = True) -> None:
         """Close the connection after an error.
 
@@ -226,7 +305,7 @@ class Exchange:
         self.connection.close()
         if isinstance(error, OSError | http.client.HTTPException):
             reason = _reason(error, self._peer_url)
-            raise NoResponse(self._request.method, self._request.url, reason, is_sent=is_sent) from error
+            raise NoResponse(self.request.method, self.request.url, reason, is_sent=is_sent) from error
 
 
 def base_url(address: str) -> str:

@@ -1,9 +1,10 @@
-"""Errors that abort a command; each has its exit code.
+"""Errors of commands and of the agent; each has its exit code.
 
 The codes are Vault's, and scripts rely on them: 1 for local errors (arguments, flags, files, output formats), 2 for a server
 that rejected the request or cannot be reached.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 EXIT_OK: Final = 0
@@ -33,13 +34,14 @@ class Rejected(ServerError):
     """The server returned an error status.
 
     Attributes:
-        messages: the server's own error messages.
+        messages: the server's own error messages; `cause` has them in one line.
     """
 
-    def __init__(self, text: str, *, status: int, messages: list[str]) -> None:
+    def __init__(self, text: str, status: int, messages: Sequence[str] = ()) -> None:
         super().__init__(text)
         self.status = status
-        self.messages = messages
+        self.messages = list(messages)
+        self.cause = " ".join("; ".join(messages).split())
 
 
 class Missing(Rejected):

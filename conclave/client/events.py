@@ -3,26 +3,25 @@
 Source: the HTML standard, "Server-sent events".
 """
 
-import random
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
-from conclave.client.api import Client, Feed
+from conclave.client.api import Client
+from conclave.client.connection import Exchange
 from conclave.client.errors import NoResponse, Rejected, ServerError
 from conclave.client.responses import json_object
+from conclave.formats.backoff import backoff_seconds
 
 SILENCE_SECONDS_MAX: Final = 30.0
 """A server sends a heartbeat every 10 seconds. After this time without one, the connection counts as lost."""
 RETRY_SECONDS_MIN: Final = 0.1
 RETRY_SECONDS_MAX: Final = 5.0
 FRAME_BYTES_MAX: Final = 1 << 20
+EVENTS_PATH: Final = "sys/events/subscribe/"
 EVENT_STREAM: Final = "text/event-stream"
-
-
-class CursorTooOld(Rejected):
-    """The server no longer has all events after the cursor."""
 
 
 class Frame(NamedTuple):
@@ -33,21 +32,13 @@ class Frame(NamedTuple):
     data: str
 
 
-class Connected(NamedTuple):
-    """The subscription is in effect: all events after this cursor follow."""
-
-    cursor: str
-
-
 class Change(NamedTuple):
-    """An event; `text` is its JSON in one line."""
+    """An event. `name` is its path, with `+` for the route within a mount (`secret/+/a`); `text` is its JSON in one line."""
 
-    cursor: str
     type: str
-    path: str
-    namespace: str
+    name: str
     metadata: Mapping[str, str]
-    text: str
+    text: str = ""
 
 
 class FrameReader:
@@ -78,98 +69,96 @@ class FrameReader:
         return frames
 
 
+class EventReader:
+    """Decodes the events of one connection after another. The next one must continue after `cursor`."""
+
+    def __init__(self, cursor: str = "") -> None:
+        self.cursor = cursor
+        self._stream: Exchange | None = None
+
+    def read(self, stream: Exchange, is_wanted: Callable[[], bool]) -> Iterator[Change | None]:
+        """Yield None at the start, then each event. `is_wanted` is asked once, when `interrupt` can no longer be missed.
+
+        Raises:
+            NoResponse: the connection has ended.
+            Rejected: the server has ended the subscription.
+            ServerError: the stream has an unknown format.
+        """
+        self._stream, frames = stream, FrameReader()
+        with closing(stream):
+            if not stream.response.getheader("Content-Type", "").startswith(EVENT_STREAM):
+                raise ServerError("the server does not send events as server-sent events")
+            if not is_wanted():
+                return
+            yield None
+            for piece in stream.until_closed():
+                for frame in frames.feed(piece):
+                    if frame.name == "error":
+                        raise _rejection(json_object(frame.data.encode()))
+                    if frame.data:
+                        yield _change(frame)
+                    self.cursor = frame.id or self.cursor
+        raise NoResponse("GET", stream.request.url, "the stream of events has ended")
+
+    def interrupt(self) -> None:
+        """End the current connection; from any thread."""
+        if self._stream:
+            self._stream.interrupt()
+
+
 class Subscription:
-    """The events of a subscription, each once and in order. Iterating blocks until `close`.
+    """The events of a subscription, each once and in order.
 
     Args:
-        client: or a function that returns the one for the next attempt.
-        paths, namespaces, expression: the query's `path`, `namespaces` and `filter`.
+        on_failure: called with each temporary failure.
         cursor: start after this event; empty: with the next one.
-        reconnects: whether to try again after a temporary failure, once it has been connected.
-        on_failure: called with each such failure.
-
-    Attributes:
-        cursor: of the last event or checkpoint.
+        query: `path`, `namespaces` and `filter`.
     """
 
     def __init__(
         self,
-        client: Client | Callable[[], Client],
-        event_type: str = "*",
-        *,
-        paths: Sequence[str] = (),
-        namespaces: Sequence[str] = (),
-        expression: str = "",
+        client: Client,
+        event_type: str,
+        on_failure: Callable[[ServerError], object],
         cursor: str = "",
-        reconnects: bool = True,
-        on_failure: Callable[[ServerError], object] = lambda _: None,
+        **query: Any,
     ) -> None:
-        self.cursor = cursor
-        self._client = client
-        self._path = f"sys/events/subscribe/{event_type}"
-        self._query = {"path": list(paths), "namespaces": list(namespaces), "filter": expression}
-        self._reconnects = reconnects
+        headers = (*client.settings.headers, ("Accept", EVENT_STREAM))
+        self._client = client.replaced(headers=headers, timeout_seconds=SILENCE_SECONDS_MAX)
+        self._path = EVENTS_PATH + event_type
+        self._query = query
         self._on_failure = on_failure
+        self._reader = EventReader(cursor)
         self._closed = threading.Event()
-        self._feed: Feed | None = None
 
-    def __iter__(self) -> Iterator[Connected | Change]:
-        """Yield `Connected` for each connection, followed by its events.
+    def __iter__(self) -> Iterator[Change | None]:
+        """Yield None for each connection, followed by its events, until `close`.
 
         Raises:
-            CursorTooOld: see there.
             ServerError: the first attempt has failed, or another one would fail again.
         """
-        was_connected, pause_seconds = False, RETRY_SECONDS_MIN
+        was_connected, failures = False, 0
         while not self._closed.is_set():
+            query = {name: value for name, value in (self._query | {"cursor": self._reader.cursor}).items() if value}
             try:
-                for item in self._read():
-                    was_connected, pause_seconds = True, RETRY_SECONDS_MIN
-                    yield item
+                for change in self._reader.read(
+                    self._client.feed(self._path, query), lambda: not self._closed.is_set()
+                ):
+                    was_connected, failures = True, 0
+                    yield change
             except ServerError as error:
                 if self._closed.is_set():
                     return
-                if isinstance(error, Rejected) and error.status == HTTPStatus.GONE:
-                    raise CursorTooOld(str(error), status=error.status, messages=error.messages) from None
-                if not (self._reconnects and was_connected and _is_temporary(error)):
+                if not (was_connected and self._reader.cursor and _is_temporary(error)):
                     raise
                 self._on_failure(error)
-            self._closed.wait(pause_seconds * random.uniform(0.5, 1))
-            pause_seconds = min(2 * pause_seconds, RETRY_SECONDS_MAX)
+            failures += 1
+            self._closed.wait(backoff_seconds(failures, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX))
 
     def close(self) -> None:
         """End the iteration; any thread may call this."""
         self._closed.set()
-        if (feed := self._feed) is not None:
-            feed.close()
-
-    def _read(self) -> Iterator[Connected | Change]:
-        """Yield the items of one connection. Unless `close` ends it, it ends with an error."""
-        feed = self._feed = self._connect()
-        try:
-            if not feed.content_type.startswith(EVENT_STREAM):
-                raise ServerError("the server does not send events as server-sent events")
-            reader, is_connected = FrameReader(), False
-            for piece in () if self._closed.is_set() else feed:
-                for frame in reader.feed(piece):
-                    if frame.name == "error":
-                        raise _rejection(json_object(frame.data.encode()))
-                    self.cursor = frame.id or self.cursor
-                    if frame.data:
-                        yield _change(frame)
-                    elif not is_connected:
-                        yield Connected(self.cursor)
-                    is_connected = True
-        finally:
-            self._feed = None
-            feed.release()
-        raise NoResponse("GET", feed.url, "the stream of events has ended")
-
-    def _connect(self) -> Feed:
-        client = self._client if isinstance(self._client, Client) else self._client()
-        headers = (*client.settings.headers, ("Accept", EVENT_STREAM))
-        query = {name: value for name, value in (self._query | {"cursor": self.cursor}).items() if value}
-        return client.replaced(headers=headers, timeout_seconds=SILENCE_SECONDS_MAX).feed(self._path, query)
+        self._reader.interrupt()
 
 
 def _is_temporary(error: ServerError) -> bool:
@@ -189,8 +178,10 @@ def _rejection(content: Mapping[str, Any]) -> Rejected:
 def _change(frame: Frame) -> Change:
     try:
         data = json_object(frame.data.encode())["data"]
-        metadata = data["event"]["metadata"]
-        path = metadata.get("data_path") or metadata["path"]
-        return Change(frame.id, data["event_type"], path, data.get("namespace", ""), metadata, frame.data)
+        event_type, metadata = data["event_type"], data["event"]["metadata"]
+        name, mount = metadata["path"], (data.get("plugin_info") or {}).get("mount_path", "")
+        if name.startswith(mount) and not event_type.startswith("kv-v1/") and mount:
+            name = f"{mount}+/{name.removeprefix(mount).partition('/')[2]}"
+        return Change(event_type, name, metadata, frame.data)
     except (AttributeError, KeyError, TypeError):
         raise ServerError("the server has sent an event in an unknown format") from None

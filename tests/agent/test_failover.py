@@ -4,8 +4,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from conclave.agent.errors import AgentError, Rejected
 from conclave.agent.failover import Failover, Nodes
+from conclave.client.errors import CommandError, Rejected
 from tests.agent.stand import upstream
 from tests.support.outside import outside_server
 
@@ -83,7 +83,7 @@ def test_a_request_without_a_response_is_not_repeated_but_the_next_avoids_the_no
 
     stubs[1].respond = hang_up
 
-    with pytest.raises(AgentError, match="no response"):
+    with pytest.raises(CommandError, match="no response"):
         failover.call("PUT", "a")
     failover.call("PUT", "b")
 

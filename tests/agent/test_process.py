@@ -175,7 +175,7 @@ def test_an_endless_response_is_passed_on_as_it_arrives(place: str, server: Serv
     server.write("sys/rotate")
 
     with closing(stream):
-        assert b"[" in next(stream)
+        assert b"[" in next(iter(stream))
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from conclave.agent.mounts import Subject
-from conclave.agent.subscription import Change, Subscription
+from conclave.agent.subscription import Subscription
 from tests.agent.stand import upstream
 
 A, B = Subject(("secret/+/a",)), Subject(("secret/+/b",))
@@ -62,7 +62,7 @@ def test_a_new_stream_continues_the_last_and_only_new_subjects_have_a_gap(world)
 
     assert world.requests == [("*", None), ("*", "2"), ("*", "2")]
     assert world.gaps == [{A}, {B}]
-    assert world.changes[0] == Change("kv-v2/data-write", "secret/+/a", {"path": "secret/data/a"})
+    assert world.changes[0][:3] == ("kv-v2/data-write", "secret/+/a", {"path": "secret/data/a"})
 
 
 def test_everything_has_a_gap_after_a_new_token_or_an_expired_cursor(world):

@@ -2,9 +2,9 @@
 
 import pytest
 
-from conclave.agent.errors import AgentError
 from conclave.agent.server_settings import proxy_for
 from conclave.agent.upstream import TlsContextCache, Upstream
+from conclave.client.errors import CommandError, Rejected
 from conclave.client.settings import Settings
 from tests.agent.stand import Server, upstream
 from tests.support.outside import OutsideServer
@@ -17,19 +17,21 @@ def test_a_redirect_to_the_leader_is_followed(stub: OutsideServer, server: Serve
 
 
 def test_an_unknown_authority_is_rejected(peer: Server) -> None:
-    with pytest.raises(AgentError, match="failed to verify certificate"):
+    with pytest.raises(CommandError, match="failed to verify certificate"):
         upstream(peer.address).call("GET", "sys/health")
 
 
 def test_a_token_with_a_line_break_is_not_shown(stub: OutsideServer) -> None:
-    with pytest.raises(AgentError, match=r"^the token, a header or the path has characters that HTTP does not allow$"):
+    with pytest.raises(
+        CommandError, match=r"^the token, a header or the path has characters that HTTP does not allow$"
+    ):
         upstream(stub.address).call("GET", "a", "one\ntwo")
 
 
 def test_a_proxy_is_asked_for_a_tunnel(stub: OutsideServer, peer: Server) -> None:
     stub.respond = lambda _: (403, None)
 
-    with pytest.raises(AgentError, match="Tunnel connection failed: 403"):
+    with pytest.raises(CommandError, match="Tunnel connection failed: 403"):
         Upstream(TlsContextCache(Settings(peer.address)), proxy=stub.address.replace("//", "//a:b@")).call(
             "GET", "a", "root"
         )
@@ -45,3 +47,11 @@ def test_exceptions_bypass_the_proxy(host: str, is_direct: bool) -> None:
     variables = {"HTTPS_PROXY": "proxy:3128", "no_proxy": ".svc, 192.0.2.0/24,b:8200,"}
 
     assert proxy_for(f"https://{host}", variables) == ("" if is_direct else "http://proxy:3128")
+
+
+def test_a_rejection_is_one_line_without_credentials(stub: OutsideServer) -> None:
+    stub.respond = lambda _: (400, {"errors": ["cannot reach\n amqp://app:canary@host"]})
+
+    with pytest.raises(Rejected, match=r"^GET a: 400 cannot reach amqp://host$") as raised:
+        upstream(stub.address).call("GET", "a")
+    assert raised.value.cause == "cannot reach amqp://host"

@@ -19,7 +19,7 @@ from conclave.cli.commands.events import subscribe
 from conclave.cli.flags import parse_flags
 from conclave.client.api import Client
 from conclave.client.errors import Rejected
-from conclave.client.events import Change, Connected, CursorTooOld, FrameReader, Subscription
+from conclave.client.events import FrameReader, Subscription
 from conclave.client.settings import Settings
 from conclave.formats.protobuf import message
 from conclave.system.events import hub
@@ -175,8 +175,8 @@ async def test_a_client_that_reads_nothing_is_disconnected(monkeypatch):
 async def test_the_client_reconnects_with_its_cursor_until_its_token_is_revoked(monkeypatch):
     async with served() as fake:
         token = await new_token(fake, ROUTE + rule("secret/*"))
-        items = iter(Subscription(client_of(fake, token), "kv*"))
-        assert isinstance(await asyncio.to_thread(next, items), Connected)
+        items = iter(Subscription(client_of(fake, token), "kv*", print))
+        assert await asyncio.to_thread(next, items) is None
         with monkeypatch.context() as patch:
             patch.setattr(hub, "WAITING_MAX", 0)
             await put(fake, "a", "b")
@@ -184,8 +184,8 @@ async def test_the_client_reconnects_with_its_cursor_until_its_token_is_revoked(
         again, *changes = [await asyncio.to_thread(next, items) for _ in range(3)]
         await fake.write("auth/token/revoke", {"token": token})
 
-        assert [type(each) for each in (again, *changes)] == [Connected, Change, Change]
-        assert [each.path for each in changes] == ["secret/data/a", "secret/data/b"]
+        assert again is None
+        assert [each.metadata["path"] for each in changes] == ["secret/data/a", "secret/data/b"]
         with pytest.raises(Rejected, match="code 403"):
             await asyncio.to_thread(next, items)
 
@@ -193,8 +193,8 @@ async def test_the_client_reconnects_with_its_cursor_until_its_token_is_revoked(
 @on_loop
 async def test_the_client_reports_a_cursor_that_is_too_old():
     async with served() as fake:
-        with pytest.raises(CursorTooOld, match="Code: 410"):
-            await asyncio.to_thread(list, Subscription(client_of(fake), cursor="0" * 16 + "-1"))
+        with pytest.raises(Rejected, match="Code: 410"):
+            await asyncio.to_thread(list, Subscription(client_of(fake), "*", print, cursor="0" * 16 + "-1"))
 
 
 @on_loop

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import text
 
-from conclave.agent.errors import Rejected
+from conclave.agent.errors import AgentError
 from conclave.formats.redaction import CHARACTERS_MAX, redacted, shown_address
 from conclave.sdk.errors import Unavailable
 
@@ -85,4 +85,4 @@ def test_errors_of_the_server_and_of_the_agent_lose_credentials() -> None:
     message = "cannot reach amqp://app:canary@host"
 
     assert Unavailable(message).messages == (str(Unavailable(message)),) == ("cannot reach amqp://host",)
-    assert str(Rejected(message, 500)) == "cannot reach amqp://host"
+    assert str(AgentError(message)) == "cannot reach amqp://host"

@@ -10,11 +10,12 @@ from typing_extensions import override
 
 from conclave.agent import config
 from conclave.agent.auth.logins import Login
-from conclave.agent.errors import AgentError, Rejected, is_final
+from conclave.agent.errors import AgentError, is_final
 from conclave.agent.leases import Lease, lease_of, renewed
 from conclave.agent.metrics import Metrics
 from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import Document, Upstream
+from conclave.client.errors import CommandError, Rejected
 from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
@@ -38,7 +39,7 @@ class AutoAuth(Worker):
         self, settings: config.AutoAuth, upstream: Upstream, metrics: Metrics, *, is_urgent: bool = False
     ) -> None:
         super().__init__()
-        self.failure: AgentError | None = None
+        self.failure: CommandError | None = None
         self.token = ""
         self.accessor = ""
         self.lease: Lease | None = None
@@ -92,7 +93,7 @@ class AutoAuth(Worker):
         for path in ("auth/token/lookup-self", "sys/internal/ui/mounts"):
             try:
                 self._upstream.call("GET", path, token)
-            except AgentError as error:
+            except CommandError as error:
                 if isinstance(error, Rejected) and error.status == 403:
                     if "invalid token" in str(error):
                         break
@@ -108,15 +109,15 @@ class AutoAuth(Worker):
             auth = response.get("auth") or {}
             token = wrapping_text(response) if method.wrap_seconds else auth.get("client_token")
             if not token:
-                raise AgentError("the response has no token; the login may need a second factor")  # noqa: TRY301  (one more failure)
-        except AgentError as error:
+                raise AgentError("the response has no token; the login may need a second factor")
+        except CommandError as error:
             self._back_off(error)
             return
         log.info("authentication successful", extra={"method": method.type})
         self._metrics.count("auth.success")
         self._adopt(token, auth.get("accessor") or "", lease_of(response, token, now))
 
-    def _back_off(self, error: AgentError) -> None:
+    def _back_off(self, error: CommandError) -> None:
         method = self._settings.method
         self._metrics.count("auth.failure")
         self._metrics.is_authenticated = False

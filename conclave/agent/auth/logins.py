@@ -43,11 +43,11 @@ class Credential:
         """Return the newest value.
 
         Raises:
-            AgentError: none was delivered yet, or the new one cannot be opened.
+            CommandError: none was delivered yet, or the new one cannot be opened.
         """
         try:
             content = files.read_value(self._path)
-        except AgentError:
+        except CommandError:
             if not self._value:
                 raise
             return self._value
@@ -60,7 +60,7 @@ class Credential:
     def has_changed(self) -> bool:
         """Read the file, and tell whether it has a new value."""
         before = self._value
-        with suppress(AgentError):  # the next login reports it
+        with suppress(CommandError):  # the next login reports it
             self.read()
         return self._value != before
 
@@ -127,7 +127,7 @@ class Login:
         """Log in, and return the server's response.
 
         Raises:
-            AgentError: a credential is missing, or the login failed.
+            CommandError: a credential is missing, or the login failed.
         """
         method = self._method
         path = (method.mount_path.strip("/") or f"auth/{method.type}") + "/login"

@@ -18,6 +18,7 @@ from conclave.agent.auth.auto_auth import AutoAuth, wrapping_text
 from conclave.agent.errors import AgentError
 from conclave.agent.threads import NEVER, Worker
 from conclave.agent.upstream import Upstream
+from conclave.client.errors import CommandError
 from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
@@ -62,7 +63,7 @@ class Sink(Worker):
             return NEVER
         try:
             files.write(self._path, self._content(token), file.mode, file.owner, file.group)
-        except AgentError as error:
+        except CommandError as error:
             log.warning("cannot write the token", extra={"path": file.path, "reason": str(error)})
             self._failures += 1
             return time.time() + backoff_seconds(self._failures, longest_seconds=RETRY_SECONDS_MAX)

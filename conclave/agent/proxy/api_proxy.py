@@ -9,11 +9,12 @@ from urllib.parse import parse_qs
 
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.config import Config, Listener
-from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
 from conclave.agent.proxy.cache import Cache
 from conclave.agent.proxy.static_cache import StaticCache
-from conclave.agent.upstream import Reply, Request, Upstream
+from conclave.agent.upstream import Request, Upstream
+from conclave.client.connection import Reply
+from conclave.client.errors import CommandError
 from conclave.client.responses import json_object
 
 log = logging.getLogger(__name__)
@@ -89,7 +90,7 @@ class ApiProxy:
         try:
             if self._cache:
                 self._cache.clear(*(str(fields.get(name) or "") for name in ("type", "value", "namespace")))
-        except AgentError as error:
+        except CommandError as error:
             return rejection(400, str(error))
         if self._static_cache:
             self._static_cache.clear()
@@ -111,7 +112,7 @@ class ApiProxy:
             headers["x-vault-namespace"] = self._namespace + inner
         try:
             reply = self._send(request._replace(headers=headers))
-        except AgentError as error:
+        except CommandError as error:
             self._metrics.count("proxy.error")
             log.warning("cannot forward a request", extra={"reason": str(error)})
             return rejection(500, f"failed to get the response: {error}")

@@ -23,9 +23,11 @@ from conclave.agent.errors import AgentError
 from conclave.agent.leases import Lease, lease_of, renewed
 from conclave.agent.metrics import Metrics
 from conclave.agent.mounts import Subject
-from conclave.agent.subscription import Change, Subscription
+from conclave.agent.subscription import Subscription
 from conclave.agent.threads import NEVER, Worker
-from conclave.agent.upstream import Reply, Request, Upstream
+from conclave.agent.upstream import Request, Upstream
+from conclave.client.connection import Reply
+from conclave.client.events import Change
 from conclave.client.responses import json_object
 
 log = logging.getLogger(__name__)
@@ -89,7 +91,7 @@ class Cache(Worker):
         """Serve a request from the cache or the server. Identical requests wait for the first, and share its lease.
 
         Raises:
-            AgentError: the server does not respond.
+            CommandError: the server does not respond.
         """
         key, own = key_of(request), threading.Event()
         first = self._in_flight.setdefault(key, own)

@@ -18,9 +18,10 @@ from conclave.agent import config
 from conclave.agent.errors import AgentError
 from conclave.agent.proxy.api_proxy import rejection
 from conclave.agent.threads import described
-from conclave.agent.upstream import EVENTS_PATH, Reply, Request
+from conclave.agent.upstream import Request
 from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, tcp_sockets, unix_socket
-from conclave.client.connection import COPY_BYTES, Exchange
+from conclave.client.connection import COPY_BYTES, Exchange, Reply
+from conclave.client.events import EVENTS_PATH
 from conclave.config.addresses import split
 
 log = logging.getLogger(__name__)
@@ -59,7 +60,7 @@ class Listener:
             raise AgentError(f"cannot listen on {self._address}: {error}") from error
 
     def reload(self) -> None:
-        """Read the certificate files; after an `AgentError`, the old ones stay in use."""
+        """Read the certificate files; after an `CommandError`, the old ones stay in use."""
         given = self._settings
         if given.tls_disable or not given.tls_cert_file:
             return
@@ -145,10 +146,10 @@ class Listener:
             while request := connection.receive():
                 self._busy.add(sock)
                 reply = self._respond(self._settings, request)
-                if reply.stream or reply.tunnel:  # it may never end, so `close` does not wait for it
+                if reply.stream:  # it may never end, so `close` does not wait for it
                     self._busy.discard(sock)
-                if reply.tunnel:
-                    connection.relay(reply, reply.tunnel)
+                if reply.stream and reply.status == 101:
+                    connection.relay(reply, reply.stream)
                     return
                 connection.send(reply, has_body=request.method != "HEAD")
                 self._busy.discard(sock)
@@ -215,7 +216,7 @@ class _Connection:
 
     def relay(self, reply: Reply, tunnel: Exchange) -> None:
         """Confirm a switch to WebSocket, and pass bytes both ways until one side closes."""
-        with closing(tunnel.connection), closing(tunnel.response):
+        with closing(tunnel):
             headers = [(name.encode(), value.strip().encode("latin-1")) for name, value in reply.headers]
             self._put(h11.InformationalResponse(status_code=101, headers=headers, reason="Switching Protocols"))
             tunnel.sock.setblocking(False)

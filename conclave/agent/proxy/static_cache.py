@@ -14,13 +14,14 @@ from typing import Final, NamedTuple, TypeAlias
 from urllib.parse import quote, unquote
 
 from conclave.agent import config
-from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
 from conclave.agent.mounts import EVERYTHING, Mount, Subject
 from conclave.agent.proxy.cache import BYTES_MAX, ENTRIES_MAX, hit, key_of
 from conclave.agent.subscription import Subscription
 from conclave.agent.threads import NEVER
-from conclave.agent.upstream import Reply, Request, Upstream
+from conclave.agent.upstream import Request, Upstream
+from conclave.client.connection import Reply
+from conclave.client.errors import CommandError
 from conclave.client.responses import json_object
 
 log = logging.getLogger(__name__)
@@ -74,7 +75,7 @@ class StaticCache:
         """Serve a request from the cache or the server.
 
         Raises:
-            AgentError: the server does not respond.
+            CommandError: the server does not respond.
         """
         if request.method == "GET" and _READ.fullmatch(request.target):
             return self._read(request)
@@ -98,7 +99,7 @@ class StaticCache:
             return hit(self._metrics, entry.body, entry.stored_at)
         try:
             reply = self._forward(request)
-        except AgentError:
+        except CommandError:
             if stale := self._during_outage(key):
                 return stale
             raise
@@ -129,7 +130,7 @@ class StaticCache:
             if (subject := self._subject(namespace, _path_of(request), token)) is None:
                 return None
             limits = self._upstream.call("GET", "sys/internal/ui/token", token, namespace=namespace)["data"]
-        except AgentError:
+        except CommandError:
             return None
         token_seconds = NEVER if limits["ttl"] is None else limits["ttl"] - 1  # it is rounded
         seconds = min(token_seconds, self._settings.refresh_seconds + OUTAGE_SECONDS_MAX)

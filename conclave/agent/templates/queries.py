@@ -13,12 +13,13 @@ from typing import Final, Literal
 from msgspec import Struct, field
 
 from conclave.agent.config import TemplateConfig
-from conclave.agent.errors import AgentError, Rejected, is_final
+from conclave.agent.errors import AgentError, is_final
 from conclave.agent.failover import Failover
 from conclave.agent.leases import Lease, lease_of
 from conclave.agent.mounts import Mount, Subject
 from conclave.agent.templates.certificates import rendered_certificate
 from conclave.agent.upstream import Document, Upstream
+from conclave.client.errors import CommandError, Rejected
 from conclave.formats.gotemplate.values import text_of
 from conclave.formats.text import TextError, read_file
 
@@ -67,7 +68,7 @@ class Fetcher:
         """Return the current result of a query. `on_subject` gets its subject, even if the secret is missing.
 
         Raises:
-            AgentError: there is none.
+            CommandError: there is none.
         """
         now = time.time()
         if query.kind == "file":
@@ -101,7 +102,7 @@ class Fetcher:
         try:
             target = f"sys/internal/ui/mounts/{path}"
             return Mount.of(self._upstream.call("GET", target, token, timeout_seconds=self._quick_seconds))
-        except AgentError as error:
+        except CommandError as error:
             if not is_final(error):
                 raise
             return Mount()  # the request for the secret reports the cause

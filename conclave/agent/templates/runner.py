@@ -20,6 +20,7 @@ from conclave.agent.templates.queries import Query
 from conclave.agent.templates.rendering import Rendering
 from conclave.agent.templates.sources import Sources, Unavailable
 from conclave.agent.threads import NEVER, Worker
+from conclave.client.errors import CommandError
 from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
@@ -109,9 +110,9 @@ class Templates(Worker):
         try:
             output = rendering.render()
             has_changed = rendering.write_side_files() | self._deliver(job.settings, output)
-        except (Unavailable, AgentError) as error:
+        except (Unavailable, CommandError) as error:
             job.used |= rendering.used  # the last good output still needs its leases
-            if isinstance(error, AgentError):
+            if isinstance(error, CommandError):
                 self._fail(job, error)
             return False
         job.used, job.is_delivered, job.failures = rendering.used, True, 0
@@ -138,7 +139,7 @@ class Templates(Worker):
         self._variables[to.name.encode()] = output
         return output != before
 
-    def _fail(self, job: _Job, error: AgentError) -> None:
+    def _fail(self, job: _Job, error: CommandError) -> None:
         self._metrics.count("template.failure")
         if self._gives_up and (isinstance(job.settings, EnvTemplate) or job.settings.error_fatal):
             raise AgentError(f"{job.target}: {error}")

@@ -14,7 +14,6 @@ from msgspec import Struct
 
 from conclave.agent.auth.auto_auth import AutoAuth
 from conclave.agent.config import Config
-from conclave.agent.errors import AgentError, Rejected
 from conclave.agent.leases import renewed
 from conclave.agent.metrics import Metrics
 from conclave.agent.mounts import Subject
@@ -22,6 +21,7 @@ from conclave.agent.subscription import Subscription
 from conclave.agent.templates.queries import Fetcher, Query, Result
 from conclave.agent.threads import NEVER
 from conclave.agent.upstream import Document, Upstream
+from conclave.client.errors import CommandError, Rejected
 from conclave.formats.backoff import backoff_seconds
 
 log = logging.getLogger(__name__)
@@ -158,7 +158,7 @@ class Sources:
         token, entry.fetched_at = self._auth.token, time.time()
         try:
             entry.result = self._fetcher.fetch(query, token, is_first=entry.result is None, on_subject=on_subject)
-        except AgentError as error:
+        except CommandError as error:
             entry.failures += 1
             pause = backoff_seconds(entry.failures)
             entry.due_at, entry.fault = time.time() + pause, str(error)

@@ -63,7 +63,6 @@ def _run(name: str, call: Call) -> int:
 
 def run_process(name: str, call: Call, run: "Callable[[Options], int]", overrides: dict[str, object]) -> int:
     """Run an agent or one of its relatives with the options of a command that has `CONFIG_FLAG` and `LOG_FLAGS`."""
-    from conclave.agent.errors import AgentError
     from conclave.agent.options import Options
     from conclave.cli.settings import client_settings
 
@@ -81,5 +80,5 @@ def run_process(name: str, call: Call, run: "Callable[[Options], int]", override
     is_tls_checked = client.is_tls_checked if flags.is_given("tls-skip-verify") else None
     try:
         return run(Options(name, paths, overrides, client, address, is_tls_checked, call.environment))
-    except AgentError as error:
+    except CommandError as error:
         raise CommandError(f"Error: {error}") from error

@@ -17,7 +17,8 @@ import conclave
 from conclave.cli.command import Call, command
 from conclave.cli.commands.monitor import LOG_FORMAT
 from conclave.cli.flags import Flag, Kind
-from conclave.client.api import Client, Feed
+from conclave.client.api import Client
+from conclave.client.connection import Exchange
 from conclave.client.errors import EXIT_OK, CommandError, ServerError, UsageError
 from conclave.formats.documents import pretty_json
 from conclave.formats.durations import NANOSECONDS, parse_strict_duration_ns
@@ -168,7 +169,7 @@ class _Log:
 
     def __init__(self, client: Client, form: str) -> None:
         self._pieces: list[bytes] = []
-        self._feed: Feed | None = None
+        self._feed: Exchange | None = None
         self._error = ""
         try:
             wanted = {"log_level": "debug", "log_format": form.lower()}
@@ -179,9 +180,9 @@ class _Log:
         self._thread = threading.Thread(target=self._read, args=(self._feed,), daemon=True)
         self._thread.start()
 
-    def _read(self, feed: Feed) -> None:
+    def _read(self, feed: Exchange) -> None:
         length = 0
-        for piece in feed:
+        for piece in feed.until_closed():
             length += len(piece)
             if length > LOG_BYTES_MAX:
                 self._error = f"the log is cut off after {LOG_BYTES_MAX} bytes"
@@ -191,7 +192,7 @@ class _Log:
     def end(self, errors: dict[str, str]) -> bytes:
         """Return what was read."""
         if self._feed is not None:
-            self._feed.close()
+            self._feed.interrupt()
             self._thread.join()
         if self._error:
             errors["log: sys/monitor"] = self._error

@@ -5,7 +5,7 @@ import threading
 from conclave.cli.command import FORMAT, Call, command, doing
 from conclave.cli.flags import Flag, Kind
 from conclave.client.errors import EXIT_OK, ServerError, UsageError
-from conclave.client.events import Change, Subscription
+from conclave.client.events import Subscription
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.text import printable
 
@@ -37,9 +37,9 @@ def subscribe(call: Call) -> int:
     subscription = Subscription(
         call.client,
         call.arguments[0],
-        paths=call.flags.strings("path"),
+        path=call.flags.strings("path"),
         namespaces=call.flags.strings("namespaces"),
-        expression=call.flags.text("filter"),
+        filter=call.flags.text("filter"),
         cursor=call.flags.text("cursor"),
         on_failure=report,
     )
@@ -49,10 +49,9 @@ def subscribe(call: Call) -> int:
         timer.start()
     try:
         with doing("Error subscribing to events"):
-            for item in subscription:
-                if isinstance(item, Change):
-                    call.out(item.text)
-                    call.stdout.flush()
+            for change in filter(None, subscription):
+                call.out(change.text)
+                call.stdout.flush()
     except KeyboardInterrupt:
         subscription.close()
     finally:

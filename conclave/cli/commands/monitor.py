@@ -21,7 +21,7 @@ def monitor(call: Call) -> int:
     with doing("Error starting monitor"):
         feed = call.client.replaced(timeout_seconds=None).feed("sys/monitor", wanted)
     try:
-        for piece in feed:
+        for piece in feed.until_closed():
             call.out(piece.decode(errors="replace"), end="")
             call.stdout.flush()
     except KeyboardInterrupt:

@@ -16,6 +16,7 @@ from typing_extensions import override
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
 from conclave.agent.threads import Worker
+from conclave.client.errors import CommandError
 from conclave.formats.backoff import backoff_seconds
 from conclave.kubernetes.plugins.transit_key import TransitKey, Version
 
@@ -90,18 +91,20 @@ class KeyStatus(Worker):
                 return time.time() + self._due_at - time.monotonic()
             self._begun += 1
         began_at = time.monotonic()
-        outcome: Version | AgentError
+        outcome: Version | CommandError
         try:
             outcome = self._key.check(began_at + CHECK_SECONDS_MAX)
-        except AgentError as error:
+        except CommandError as error:
             outcome = error
         with self._checked:
-            pause_seconds = self._fail(outcome, began_at) if isinstance(outcome, AgentError) else self._succeed(outcome)
+            pause_seconds = (
+                self._fail(outcome, began_at) if isinstance(outcome, CommandError) else self._succeed(outcome)
+            )
             self._finished, self._due_at = self._begun, time.monotonic() + pause_seconds
             self._checked.notify_all()
         return time.time() + pause_seconds
 
-    def _fail(self, error: AgentError, began_at: float) -> float:
+    def _fail(self, error: CommandError, began_at: float) -> float:
         """Record a failure, and return the pause. It is short, or two elections could look like one long outage."""
         self._metrics.count("key.check.failure")
         if not self._failures:

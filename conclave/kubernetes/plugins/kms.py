@@ -9,9 +9,10 @@ Source: KEP-3299, and `k8s.io/kms/apis/v2/api.proto`.
 import re
 from typing import Any, Final
 
-from conclave.agent.errors import AgentError, Rejected
+from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
 from conclave.agent.options import Options
+from conclave.client.errors import CommandError, Rejected
 from conclave.formats.protobuf import message
 from conclave.kubernetes.plugins.config import Config
 from conclave.kubernetes.plugins.key_status import Current, KeyStatus
@@ -36,7 +37,7 @@ def run(options: Options) -> int:
     """Run the KMS plugin, and return the exit code.
 
     Raises:
-        AgentError: it cannot start.
+        CommandError: it cannot start.
     """
     return serve(options, "Kubernetes KMS plugin", _plugin)
 
@@ -67,7 +68,7 @@ class Provider:
         """Return "ok" and the key id, or the reason of a lasting failure."""
         try:
             return StatusResponse(version="v2", healthz="ok", key_id=self._status.report(deadline).key_id)
-        except AgentError as error:
+        except CommandError as error:
             last = self._status.reported  # without an id, the API server would log a second, misleading error
             return StatusResponse(version="v2", healthz=str(error)[:ERROR_CHARACTERS_MAX], key_id=last and last.key_id)
 

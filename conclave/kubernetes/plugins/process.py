@@ -11,7 +11,8 @@ from conclave.agent.options import Options
 from conclave.agent.process import Process, start_logging
 from conclave.agent.server_settings import Upstreams
 from conclave.agent.threads import Worker
-from conclave.agent.upstream import Reply, Request
+from conclave.agent.upstream import Request
+from conclave.client.connection import Reply
 from conclave.kubernetes.plugins.config import Config, load
 from conclave.kubernetes.plugins.rpc import Method, Server
 from conclave.kubernetes.plugins.vault import Vault
@@ -42,7 +43,7 @@ def serve(options: Options, title: str, build: Callable[[Config, Vault, Metrics]
     """Run the plugin that `build` returns, and return the exit code. The block that `options` names is in the configuration.
 
     Raises:
-        AgentError: it cannot start.
+        CommandError: it cannot start.
     """
     config, warnings = load(options)
     start_logging(options.name, config, warnings)

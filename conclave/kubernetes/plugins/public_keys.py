@@ -20,6 +20,7 @@ from conclave.agent import files
 from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
 from conclave.agent.threads import NEVER, Worker
+from conclave.client.errors import CommandError
 from conclave.formats.backoff import backoff_seconds
 from conclave.kubernetes.plugins.vault import Vault
 
@@ -136,7 +137,7 @@ class PublicKeys(Worker):
         try:
             with self._refreshing:  # an older response must not replace a newer one
                 return time.time() + self._refresh(NEVER).refresh_seconds
-        except AgentError as error:
+        except CommandError as error:
             self._metrics.count("keys.refresh.failure")
             if not self._failures % 30:  # about once a minute
                 log.warning("cannot refresh the keys", extra={"reason": str(error)})
@@ -170,7 +171,7 @@ class PublicKeys(Worker):
             self.fetched_at = modified_at
         except FileNotFoundError:
             return
-        except (AgentError, OSError, RecursionError, msgspec.DecodeError) as error:
+        except (CommandError, OSError, RecursionError, msgspec.DecodeError) as error:
             self._metrics.count("keys.file.failure")
             log.warning("ignoring the keys file", extra={"path": self._file, "reason": str(error)})
 
@@ -182,7 +183,7 @@ class PublicKeys(Worker):
             content = msgspec.json.format(msgspec.json.encode(keys)) + b"\n"
             files.write(Path(self._file), content, 0o600, creates_directories=True)
             self._file_failure = ""
-        except AgentError as error:
+        except CommandError as error:
             self._metrics.count("keys.file.failure")
             if str(error) != self._file_failure:
                 log.warning("cannot save the keys", extra={"reason": str(error)})

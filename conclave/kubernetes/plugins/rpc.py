@@ -16,10 +16,11 @@ from urllib.parse import quote
 
 import grpc
 
-from conclave.agent.errors import AgentError, Rejected, is_final
+from conclave.agent.errors import AgentError, is_final
 from conclave.agent.metrics import Metrics
 from conclave.agent.threads import described
 from conclave.api.sockets.listening import remove_stale
+from conclave.client.errors import CommandError, Rejected
 from conclave.formats.protobuf import DecodeError
 
 log = logging.getLogger(__name__)
@@ -48,7 +49,7 @@ class Method(NamedTuple):
     Attributes:
         name: as in the protocol: "FetchKeys".
         request: the class of its request.
-        handle: takes the request and a deadline of `time.monotonic`, and returns the response or raises `AgentError`.
+        handle: takes the request and a deadline of `time.monotonic`, and returns the response or raises `CommandError`.
     """
 
     name: str
@@ -152,4 +153,6 @@ def _status(error: Exception) -> tuple[Any, str]:
         return _REFUSALS.get(error.status, grpc.StatusCode.FAILED_PRECONDITION), (
             error.cause if error.status == 400 and error.cause else str(error)  # a rule's refusal is for kubectl's user
         )
-    return grpc.StatusCode.UNAVAILABLE if isinstance(error, AgentError) else grpc.StatusCode.INTERNAL, described(error)
+    return grpc.StatusCode.UNAVAILABLE if isinstance(error, CommandError) else grpc.StatusCode.INTERNAL, described(
+        error
+    )

@@ -31,7 +31,7 @@ def run(options: Options) -> int:
     """Run the signer, and return the exit code.
 
     Raises:
-        AgentError: it cannot start.
+        CommandError: it cannot start.
     """
     return serve(options, "Kubernetes signer", _plugin)
 

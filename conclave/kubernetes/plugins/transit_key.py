@@ -10,7 +10,8 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from conclave.agent.errors import AgentError, Rejected
+from conclave.agent.errors import AgentError
+from conclave.client.errors import Rejected
 from conclave.kubernetes.plugins.vault import Vault
 
 LABEL: Final = b"conclave kubernetes kms key id"
@@ -43,7 +44,7 @@ class Version(NamedTuple):
 class TransitKey:
     """A key in the vault; for any thread. Deadlines are times of `time.monotonic`.
 
-    Each method raises `Rejected` if the request is refused, and `AgentError` if the vault is unavailable.
+    Each method raises `Rejected` if the request is refused, and `CommandError` if the vault is unavailable.
     """
 
     def __init__(self, vault: Vault, mount: str, name: str) -> None:

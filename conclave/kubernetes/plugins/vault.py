@@ -9,10 +9,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from conclave.agent.auth.auto_auth import AutoAuth
-from conclave.agent.errors import AgentError, Rejected, is_final
+from conclave.agent.errors import AgentError, is_final
 from conclave.agent.failover import SEALED, Failover, Node
 from conclave.agent.threads import NEVER
 from conclave.agent.upstream import Document
+from conclave.client.errors import CommandError, Rejected
 from conclave.formats.backoff import backoff_seconds
 from conclave.formats.redaction import shown_address
 
@@ -98,7 +99,7 @@ class Vault:
             try:
                 limit = max(min(timeout_seconds, left_seconds), ATTEMPT_SECONDS_MIN)
                 response = self._upstreams[node.address].call(method, path, token, body, timeout_seconds=limit)
-            except AgentError as error:
+            except CommandError as error:
                 if isinstance(error, Rejected) and error.status == 403 and "permission denied" in error.cause:
                     self._auth.report_denied(token)
                     if "invalid token" in error.cause:
@@ -110,7 +111,7 @@ class Vault:
                 return dict(response.get("data") or {})
         return "; ".join(reasons)
 
-    def _note_failure(self, node: Node, error: AgentError) -> str:
+    def _note_failure(self, node: Node, error: CommandError) -> str:
         reason = error.cause if isinstance(error, Rejected) else str(error)
         if not isinstance(error, Rejected) or SEALED in error.cause:  # an election is no fault of this node
             self._nodes.report_failed(node, reason)

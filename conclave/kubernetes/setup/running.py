@@ -6,9 +6,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from conclave.agent.errors import AgentError
 from conclave.client.api import Client
-from conclave.client.errors import CommandError
 from conclave.kubernetes.setup import manifests
 from conclave.kubernetes.setup.directory import Directory
 from conclave.kubernetes.setup.location import locate
@@ -37,10 +35,7 @@ def set_up(client: Client, plan: Plan, output: Path | None, environment: Mapping
     flags = manifests.api_server_flags(plan, vault.prepare())
     result = Result(flags, manifests.files(plan, server), _next_steps(plan, output))
     if directory:
-        try:
-            _save(directory, vault, plan, result)
-        except AgentError as error:
-            raise CommandError(str(error)) from error
+        _save(directory, vault, plan, result)
     return result
 
 

@@ -9,8 +9,8 @@ import pytest
 
 from conclave.agent.metrics import Metrics
 from conclave.agent.proxy.cache import Cache
-from conclave.agent.subscription import Change
 from conclave.agent.upstream import Request
+from conclave.client.events import Change
 from tests.agent.stand import upstream
 from tests.support.outside import OutsideServer
 

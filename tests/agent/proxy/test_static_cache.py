@@ -8,8 +8,9 @@ import pytest
 from conclave.agent import config
 from conclave.agent.metrics import Metrics
 from conclave.agent.proxy.static_cache import StaticCache
-from conclave.agent.subscription import Change, Subscription
+from conclave.agent.subscription import Subscription
 from conclave.agent.upstream import Request
+from conclave.client.events import Change
 from tests.agent.stand import upstream
 
 PATH = "secret/data/app"

@@ -11,8 +11,9 @@ from pathlib import Path
 import grpc
 import pytest
 
-from conclave.agent.errors import AgentError, Rejected
+from conclave.agent.errors import AgentError
 from conclave.agent.metrics import Metrics
+from conclave.client.errors import Rejected
 from conclave.kubernetes.plugins import key_status, kms
 from conclave.kubernetes.plugins.transit_key import TransitKey
 from tests.agent.stand import dev_server

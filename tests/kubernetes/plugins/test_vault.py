@@ -9,10 +9,11 @@ import pytest
 
 from conclave.agent import config
 from conclave.agent.auth.auto_auth import AutoAuth
-from conclave.agent.errors import AgentError, Rejected
+from conclave.agent.errors import AgentError
 from conclave.agent.failover import Failover, Nodes, State
 from conclave.agent.metrics import Metrics
 from conclave.agent.upstream import TlsContextCache, Upstream
+from conclave.client.errors import Rejected
 from conclave.client.settings import Settings
 from conclave.kubernetes.plugins import vault as module
 from conclave.kubernetes.plugins.vault import Vault

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from conclave.cluster.external.stores.etcd import EtcdSettings, EtcdStore
-from conclave.cluster.external.stores.memory import MemoryStore
 from conclave.cluster.external.stores.postgresql import PostgreSqlStore
 from conclave.cluster.external.stores.store import Store
+from tests.support.memory_store import MemoryStore
 from tests.support.stores.etcd import EtcdCluster, etcd_cluster
 from tests.support.stores.postgresql import PostgresStore
 

@@ -103,11 +103,6 @@ def hold_events(view: StateView, holder: str, cursor: Cursor | None) -> None:
         _store(view, structs.replace(demand, holds=holds))
 
 
-def release_events(view: StateView, holder: str) -> None:
-    """End a hold, if it exists."""
-    release_holds(view, {(view.namespace.id, holder)})
-
-
 def release_holds(view: StateView, holders: set[tuple[str, str]]) -> None:
     """End holds of any namespace."""
     demand = demand_of(view)

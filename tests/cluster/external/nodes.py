@@ -12,7 +12,6 @@ from conclave.cluster.errors import ClusterError
 from conclave.cluster.external import records
 from conclave.cluster.external.node import ExternalNode, StoreSettings
 from conclave.cluster.external.records import HEAD_KEY, Head
-from conclave.cluster.external.stores.memory import MemoryStore
 from conclave.cluster.external.stores.store import Change, Store
 from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.membership.records import Identity
@@ -24,6 +23,7 @@ from conclave.storage.state.memory import MemoryState
 from tests.cluster.cluster_of_nodes import FakeMachine, until
 from tests.simulator.nodes.loop import VirtualLoop
 from tests.support.loopback import LoopbackNetwork, LoopbackTransport
+from tests.support.memory_store import MemoryStore
 
 P = ParamSpec("P")
 TIMING = StoreTiming()

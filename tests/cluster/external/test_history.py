@@ -9,11 +9,11 @@ from msgspec import structs
 from conclave.cluster.errors import JoinRejected, NoQuorum
 from conclave.cluster.external import history, records
 from conclave.cluster.external.records import HEAD_KEY
-from conclave.cluster.external.stores.memory import MemoryStore
 from conclave.cluster.external.stores.store import StoreError
 from conclave.cluster.features import PROTOCOL
 from tests.cluster.cluster_of_nodes import until
 from tests.cluster.external.nodes import StoreCluster, on_virtual_time, read
+from tests.support.memory_store import MemoryStore
 
 
 async def with_backup():

@@ -5,8 +5,8 @@ from typing_extensions import override
 
 from conclave.cluster.external.log import RANGE_ENTRIES_MAX, StoredLog
 from conclave.cluster.external.records import Batch, Term, batch_key, encode, number_in
-from conclave.cluster.external.stores.memory import MemoryStore
 from tests.support.fakes import on_loop
+from tests.support.memory_store import MemoryStore
 
 
 class WatchedStore(MemoryStore):

@@ -3,7 +3,7 @@
 import pytest
 
 from conclave.core.events import demand
-from conclave.core.events.demand import LogSettings, configure_log, hold_events, release_events, want_events
+from conclave.core.events.demand import LogSettings, configure_log, hold_events, release_holds, want_events
 from conclave.core.events.emitting import emit, is_recording
 from conclave.core.events.log import CursorExpired
 from conclave.core.events.trimming import trim
@@ -88,7 +88,7 @@ def test_a_hold_keeps_its_cursor_and_the_recording_until_it_is_released(vault):
     change(vault, lambda view: hold_events(view, "hook", cursor))
     wait(vault, 2)
     assert kept(vault) == ["b", "c", "d"]
-    change(vault, lambda view: release_events(view, "hook"))
+    change(vault, lambda view: release_holds(view, {(view.namespace.id, "hook")}))
     wait(vault, HOUR + 1)
     assert not is_recording(view_of(vault))
 

@@ -15,9 +15,9 @@ from typing_extensions import override
 
 from conclave.cluster.external import records
 from conclave.cluster.external.records import HEAD_KEY, Head
-from conclave.cluster.external.stores.memory import MemoryStore
 from conclave.cluster.external.stores.store import Change, Store, StoreError
 from tests.simulator.nodes.network import Network
+from tests.support.memory_store import MemoryStore
 
 NAME: Final = "store"
 """Of its machine in the network."""

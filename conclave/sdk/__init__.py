@@ -2,7 +2,7 @@
 
     from conclave.sdk import Context, Engine, Response, operation
 
-This module has what nearly every engine needs: declarations, the context, responses, errors and listings. The rest is in:
+This module has what nearly every engine needs: declarations, collections, contexts, responses, errors and listings. The rest is in:
 
 * `formats`: durations (`Seconds`), times, Base64, PEM, globs and templates
 * `crypto`, `x509`, `jwt`, `totp`: ids, hashes and keys; certificates; signed tokens; one-time codes
@@ -21,6 +21,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 Start reading with `engine/`.
 """
 
+from conclave.sdk.collection import Collection, exists_in
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import (
     CALL_SECONDS_MAX,
@@ -60,6 +61,7 @@ from conclave.sdk.errors import (
     TooManyRequests,
     Unavailable,
     UnsupportedOperation,
+    or_not_found,
     unsupported_operation,
     unsupported_path,
 )
@@ -79,7 +81,17 @@ from conclave.sdk.fields.marks import (
     redacted_in_reads,
 )
 from conclave.sdk.hints import hints
-from conclave.sdk.listing import PIECE_NAMES, Page, all_paths, list_merged, list_names, list_renamed, scan_names
+from conclave.sdk.listing import (
+    PIECE_NAMES,
+    Page,
+    all_paths,
+    list_details,
+    list_keys,
+    list_merged,
+    list_names,
+    list_renamed,
+    scan_names,
+)
 from conclave.sdk.records import Records
 
 __all__ = [
@@ -89,6 +101,7 @@ __all__ = [
     "NOT_SECRET",
     "PIECE_NAMES",
     "REQUESTED",
+    "Collection",
     "Context",
     "Engine",
     "Feature",
@@ -127,14 +140,18 @@ __all__ = [
     "common",
     "confidential",
     "cooperatively",
+    "exists_in",
     "hints",
     "ignored",
     "keeps_omitted",
+    "list_details",
+    "list_keys",
     "list_merged",
     "list_names",
     "list_renamed",
     "needs",
     "operation",
+    "or_not_found",
     "raw_json",
     "read_as",
     "read_as_map",

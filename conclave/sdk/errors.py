@@ -5,8 +5,11 @@ quoted addresses and headers are removed here (`formats/redaction.py`).
 """
 
 from collections.abc import Mapping
+from typing import TypeVar
 
 from conclave.formats.redaction import redacted
+
+T = TypeVar("T")
 
 
 class RequestError(Exception):
@@ -140,6 +143,13 @@ def permission_denied() -> PermissionDenied:
 def invalid_token() -> PermissionDenied:
     """Return the rejection of a token that is expired, revoked or unknown; `vault agent` logs in again at these words."""
     return PermissionDenied("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n")
+
+
+def or_not_found(record: T | None) -> T:
+    """Return a record, or raise `NotFound` if it is None."""
+    if record is None:
+        raise NotFound
+    return record
 
 
 def unsupported_path() -> NotFound:

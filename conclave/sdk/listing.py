@@ -9,7 +9,7 @@ existed throughout, and none that never existed.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import merge
 from itertools import chain, groupby, islice
 from typing import Annotated, Final, TypeAlias
@@ -44,6 +44,17 @@ def list_page(storage: Storage, directory: str, page: Page) -> Response:
         NotFound: there are none; like Vault, this does not distinguish an empty directory from a missing one.
     """
     return _listed(storage.list(directory.rstrip("/"), after=page.after, limit=_limit_of(page)))
+
+
+def list_keys(names: Iterable[str], page: Page) -> Response:
+    """Respond like `list_page`, with names that are in memory. A page is sorted; a whole listing keeps their order."""
+    return _listed(list(_paged(iter(sorted(names)), page) if page.after or page.limit > 0 else names))
+
+
+def list_details(details: Mapping[str, object], page: Page) -> Response:
+    """Respond like `list_keys`, with the details of each name in `key_info`."""
+    names = list_keys(details, page).data["keys"]
+    return Response({"key_info": {name: details[name] for name in names}, "keys": names})
 
 
 def _listed(names: list[str]) -> Response:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import ClassVar
 
+from msgspec import structs
+
 from conclave.cluster.features import Feature
 from conclave.sdk.engine.contexts import Context, HeldLease, JobResult, MountContext
 from conclave.sdk.engine.declarations import Declaration, Match, compile_pattern, declared_on, generality
@@ -65,9 +67,10 @@ class Engine:
             cls.has_lockout = True
         routes: dict[str, dict[Operation, Declaration]] = {}
         for base in reversed(cls.__mro__):
-            for member in vars(base).values():
+            for name, member in vars(base).items():
                 for declared in declared_on(member):
-                    routes.setdefault(declared.pattern, {})[declared.operation] = declared
+                    named = declared if declared.handler_name else structs.replace(declared, handler_name=name)
+                    routes.setdefault(declared.pattern, {})[declared.operation] = named
         patterns = sorted(routes, key=generality) if cls.prefers_specific_patterns else routes
         cls._routes = [(pattern.partition("{")[0], pattern, routes[pattern]) for pattern in patterns]
 

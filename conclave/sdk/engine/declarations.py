@@ -21,7 +21,7 @@ class Declaration(Struct, frozen=True):
 
     pattern: str
     operation: Operation
-    handler_name: str
+    handler_name: str = ""  # empty until `Engine` finds a derived handler among its attributes
     fields: type[Struct] | None = None  # the fields of the body or query; None if there are none
     writes: bool = False  # runs on the leader, may change state
     only_creates: bool = False  # changes nothing if `Engine.exists` returns True
@@ -139,10 +139,16 @@ def operation(
                 person_seconds=person_seconds,
             )
             _check(declared, handler)
-            handler.__dict__.setdefault(_DECLARATIONS, []).append(declared)
+            with_declarations(handler, declared)
         return handler
 
     return declare
+
+
+def with_declarations(handler: Handler, *declarations: Declaration) -> Handler:
+    """Mark a function as the handler of these operations, and return it."""
+    handler.__dict__.setdefault(_DECLARATIONS, []).extend(declarations)
+    return handler
 
 
 def _check(declared: Declaration, handler: Callable[..., Any]) -> None:

@@ -1,0 +1,98 @@
+"""A collection of named records, declared once. Its usual handlers and `Engine.exists` are derived from that.
+
+    ROLES = Collection("roles/{name}", "role", Role)
+
+    class Chat(Engine):
+        exists = exists_in(ROLES)
+        read_role = ROLES.reader("Return a role.", structs.asdict)
+        delete_role = ROLES.deleter("Delete a role.")
+        list_roles = ROLES.lister("List the roles.")
+
+The write, and any handler that does more than these, is an ordinary `@operation` that uses `path` and `get`.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Generic, TypeVar
+
+from conclave.sdk.engine import PLACEHOLDER, Context, Declaration, Engine, Later, Operation, Response, compile_pattern
+from conclave.sdk.engine.declarations import with_declarations
+from conclave.sdk.errors import or_not_found
+from conclave.sdk.hints import hints
+from conclave.sdk.listing import Page, list_names
+
+R = TypeVar("R")
+
+
+class Collection(Generic[R]):
+    """The records of one type in one directory of a mount's storage.
+
+    Args:
+        pattern: of one record in the API. Its last segment is its only placeholder.
+        directory: in the storage, without a trailing slash.
+        record_type: what is stored.
+        stored_name: converts a name for the storage, as `str.lower` does. It may reject the name.
+    """
+
+    def __init__(
+        self, pattern: str, directory: str, record_type: type[R], stored_name: Callable[[str], str] = str
+    ) -> None:
+        self._list_pattern, _, last = pattern.rpartition("/")
+        placeholder = PLACEHOLDER.fullmatch(last)
+        if placeholder is None or "{" in self._list_pattern:
+            raise TypeError(f"{pattern!r}: the last segment of a collection must be its only placeholder")
+        self._pattern, self._placeholder = pattern, placeholder[1]
+        self._record_type, self._stored_name = record_type, stored_name
+        self.directory = directory
+
+    def path(self, name: str) -> str:
+        """Return the storage path of a record."""
+        return f"{self.directory}/{self._stored_name(name)}"
+
+    def get(self, ctx: Context, name: str) -> R | None:
+        """Return a record; None if it does not exist."""
+        return ctx.storage.get(self.path(name), self._record_type)
+
+    def exists(self, ctx: Context, path: str) -> bool | None:
+        """Tell whether the record at a path of the API exists; None for a path outside the collection."""
+        found = compile_pattern(self._pattern).fullmatch(path)
+        return ctx.storage.exists(self.path(found[1])) if found else None
+
+    def reader(self, summary: str, describe: Callable[[R], Mapping[str, object]]) -> Callable[..., Response]:
+        """Return the handler of a read, which responds with the fields from `describe`, or with `NotFound`."""
+
+        def read(_: Engine, ctx: Context, name: str = "", **placeholders: str) -> Response:
+            return Response(describe(or_not_found(self.get(ctx, placeholders.get(self._placeholder, name)))))
+
+        return with_declarations(read, Declaration(self._pattern, Operation.READ, summary=summary))
+
+    def deleter(self, summary: str) -> Callable[..., Response]:
+        """Return the handler of a delete, which also succeeds for a missing record."""
+
+        def delete(_: Engine, ctx: Context, name: str = "", **placeholders: str) -> Response:
+            ctx.storage.delete(self.path(placeholders.get(self._placeholder, name)))
+            return Response()
+
+        return with_declarations(delete, Declaration(self._pattern, Operation.DELETE, writes=True, summary=summary))
+
+    def lister(self, summary: str, *, at: tuple[str, ...] = (), title: str = "") -> Callable[..., Response | Later]:
+        """Return the handler of a LIST with paging. `at` replaces its usual path; `title` is for the web interface."""
+
+        @hints(title=title)
+        def names(_: Engine, ctx: Context, body: Page) -> Response | Later:
+            return list_names(ctx.storage, self.directory, body)
+
+        paths = at or (self._list_pattern,)
+        return with_declarations(
+            names, *(Declaration(each, Operation.LIST, fields=Page, summary=summary) for each in paths)
+        )
+
+
+def exists_in(*collections: Collection[Any], setting: str | None = None) -> Callable[..., bool | None]:
+    """Return `Engine.exists` for these collections, and for a setting that is stored at its path in the API."""
+
+    def exists(_: Engine, ctx: Context, path: str) -> bool | None:
+        if path == setting:
+            return ctx.storage.exists(path)
+        return next((found for each in collections if (found := each.exists(ctx, path)) is not None), None)
+
+    return exists

@@ -2,7 +2,7 @@
 
     from conclave.sdk import Context, Engine, Response, operation
 
-This module has what nearly every engine needs: declarations, collections, contexts, responses, errors and listings. The rest is in:
+This module has what nearly every engine needs: declarations, the context, responses, errors and listings. The rest is in:
 
 * `formats`: durations (`Seconds`), times, Base64, PEM, globs and templates
 * `crypto`, `x509`, `jwt`, `totp`: ids, hashes and keys; certificates; signed tokens; one-time codes

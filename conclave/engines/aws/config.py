@@ -13,13 +13,13 @@ from conclave.sdk import (
     Engine,
     InvalidRequest,
     MountContext,
-    NotFound,
     Response,
     common,
     confidential,
     hints,
     keeps_omitted,
     operation,
+    or_not_found,
 )
 from conclave.sdk.connectors.aws import AwsClient, AwsSettings, Endpoint, Key, RootKey, check_settings
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
@@ -139,9 +139,7 @@ class ConfigOperations(Engine):
     @hints(title="Access to AWS")
     def read_root(self, ctx: Context) -> Response:
         """Return the configuration, without the secret key."""
-        config = ctx.storage.get("config/root", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config/root", Config))
         data = {name: getattr(config, name) for name in Config.__struct_fields__ if name != "secret_key"}
         data["username_template"] = config.username_template or DEFAULT_TEMPLATE
         data |= {"identity_token_audience": "", "identity_token_ttl": 0, "role_arn": ""}
@@ -166,9 +164,7 @@ class ConfigOperations(Engine):
     @hints(title="Lifetime of users")
     def read_lease(self, ctx: Context) -> Response:
         """Return the lifetime of IAM users."""
-        times = ctx.storage.get("config/lease", LeaseTimes)
-        if times is None:
-            raise NotFound
+        times = or_not_found(ctx.storage.get("config/lease", LeaseTimes))
         return Response(
             {"lease": format_duration(times.ttl_seconds), "lease_max": format_duration(times.max_ttl_seconds)}
         )

@@ -7,9 +7,9 @@ from typing_extensions import override
 
 from conclave.engines.aws import static_roles, users
 from conclave.engines.aws.config import ROOT_KEY, ConfigOperations, lease_times
-from conclave.engines.aws.roles import IAM_USER, Role, RoleOperations, credential_type
+from conclave.engines.aws.roles import IAM_USER, ROLES, RoleOperations, credential_type
 from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
-from conclave.sdk import Context, Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, hints, operation
+from conclave.sdk import Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, exists_in, hints, operation
 from conclave.sdk.connectors.aws import ROOT_TASK
 from conclave.sdk.engine.reports import roles_in
 
@@ -37,9 +37,7 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
         """Create credentials like `creds/`; a role that was written with `policy` gives a federation token here."""
         return await _issue(ctx, name, body, is_sts=True)
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        return ctx.storage.exists(path) if path == "config/root" else None
+    exists = exists_in(setting="config/root")
 
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
@@ -63,7 +61,7 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
 
 
 async def _issue(ctx: MountContext, name: str, body: Issue, *, is_sts: bool) -> Step:
-    role = ctx.storage.get(f"role/{name}", Role)
+    role = ROLES.get(ctx, name)
     if role is None:
         raise InvalidRequest(f'Role "{name}" not found')
     ctx.note_use(REPORTED_ROLES, name)

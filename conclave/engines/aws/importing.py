@@ -7,7 +7,7 @@ from typing_extensions import override
 
 from conclave.engines.aws import static_roles, users
 from conclave.engines.aws.config import Config, LeaseTimes, check_config
-from conclave.engines.aws.roles import Role, legacy_role
+from conclave.engines.aws.roles import ROLES, Role, legacy_role
 from conclave.engines.aws.sessions import Session
 from conclave.sdk.connectors.aws import Key
 from conclave.sdk.connectors.aws.root_key import TARGET
@@ -32,11 +32,11 @@ class AwsImporter(Importer):
                 ctx.storage.put("config/lease", LeaseTimes(times.seconds("Lease"), times.seconds("LeaseMax")))
         for name, record in ctx.source.records("role/"):
             with ctx.item(f"roles/{name}", "aws_roles", record):
-                ctx.storage.put(f"role/{name}", _role(record))
+                ctx.storage.put(ROLES.path(name), _role(record))
         for name, text in ctx.source.items("policy/"):  # Vault converts these at their first use.
-            if not ctx.storage.exists(f"role/{name}"):
+            if not ctx.storage.exists(ROLES.path(name)):
                 with ctx.item(f"roles/{name}", "aws_roles"):
-                    ctx.storage.put(f"role/{name}", legacy_role(text.decode()))
+                    ctx.storage.put(ROLES.path(name), legacy_role(text.decode()))
         for name, record in ctx.source.records("static-roles/"):
             current = ctx.source.record(f"static-creds/{name}") or Record({})
             with ctx.item(f"static-roles/{name}", "aws_static_roles", record, current):

@@ -11,17 +11,15 @@ from msgspec.structs import replace
 from conclave.sdk import (
     HIDDEN,
     MULTILINE,
+    Collection,
     Context,
     Engine,
     InvalidRequest,
-    Later,
-    NotFound,
-    Page,
     Response,
     common,
     keeps_omitted,
-    list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.formats import Seconds, clean_value
 
@@ -69,6 +67,9 @@ class Role(Struct, frozen=True, array_like=True):
     user_path: str = ""
     permissions_boundary_arn: str = ""
     mfa_serial_number: str = ""
+
+
+ROLES: Final = Collection("roles/{name}", "role", Role)
 
 
 _SETTINGS: Final = Role.__struct_fields__[2:]
@@ -132,34 +133,24 @@ class RoleOperations(Engine):
                 sent["types"] = [body.credential_type]
             if body.policy_document is not None:
                 sent["policy_document"] = _compact(body.policy_document)
-            role = replace(ctx.storage.get(f"role/{name}", Role) or Role(), is_legacy=False, **sent)
+            role = replace(ROLES.get(ctx, name) or Role(), is_legacy=False, **sent)
         if faults := list(_faults(role)):
             raise InvalidRequest(f"error(s) validating supplied role data: {'; '.join(faults)}")
         _check_size(role)
         for field, types in _USED_BY.items():
             if getattr(role, field) and role.types[0] not in types:
                 ctx.warn(f"{field} has no effect on the credential type {role.types[0]}")
-        ctx.storage.put(f"role/{name}", role)
+        ctx.storage.put(ROLES.path(name), role)
         return Response()
 
     @operation("roles/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = ctx.storage.get(f"role/{name}", Role)
-        if role is None:
-            raise NotFound
+        role = or_not_found(ROLES.get(ctx, name))
         return Response({"credential_type": ",".join(role.types)} | {each: getattr(role, each) for each in _SETTINGS})
 
-    @operation("roles/{name}", delete=True)
-    def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its users stay until their leases expire or are revoked."""
-        ctx.storage.delete(f"role/{name}")
-        return Response()
-
-    @operation("roles", list=Page)
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "role", body)
+    delete_role = ROLES.deleter("Delete a role. Its users stay until their leases expire or are revoked.")
+    list_roles = ROLES.lister("List the roles.")
 
 
 def credential_type(role: Role, *, is_sts: bool) -> str:

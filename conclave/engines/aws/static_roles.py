@@ -12,19 +12,18 @@ from msgspec.structs import replace
 from conclave.engines.aws.config import client_of, configured
 from conclave.engines.aws.roles import TEXT_CHARACTERS_MAX
 from conclave.sdk import (
+    Collection,
     Context,
     Engine,
     InvalidRequest,
-    Later,
     MountContext,
     NotFound,
-    Page,
     Response,
     common,
     hints,
     keeps_omitted,
-    list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.connectors.aws import AwsClient, AwsError, Key
 from conclave.sdk.connectors.aws.access_keys import (
@@ -45,13 +44,13 @@ from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
 
 T = TypeVar("T")
 
-ROLES: Final = "static-role/"
+_DIRECTORY: Final = "static-role"
 PERIOD_SECONDS_MIN: Final = 60
 PERIOD_SECONDS_MAX: Final = 100 * 365 * 24 * 3600
 _ATTEMPTS: Final = "static-attempt/"
 _OWNERS: Final = "static-user/"
 _SUBJECT: Final = "the static role"
-REPORTED_STATIC_ROLES: Final = roles_in(ROLES, area="static-roles/")
+REPORTED_STATIC_ROLES: Final = roles_in(f"{_DIRECTORY}/", area="static-roles/")
 
 
 class StaticRole(Struct, frozen=True, array_like=True):
@@ -86,6 +85,9 @@ class StaticRole(Struct, frozen=True, array_like=True):
         if not self.assume_role_arn:
             return client
         return client.assuming(self.assume_role_arn, self.external_id, self.assume_role_session_name or "conclave")
+
+
+STATIC_ROLES: Final = Collection("static-roles/{name}", _DIRECTORY, StaticRole)
 
 
 class Attempt(Struct, frozen=True, array_like=True):
@@ -123,8 +125,8 @@ class StaticRoleOperations(Engine):
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
         """Create a static role and its first key, or change it. If the user has two keys, the older one is deleted."""
         client = client_of(ctx)
-        async with locked(ctx, [ROLES + name], _SUBJECT):
-            role = _changed(await _latest(ctx, ROLES + name, StaticRole), body)
+        async with locked(ctx, [STATIC_ROLES.path(name)], _SUBJECT):
+            role = _changed(await _latest(ctx, STATIC_ROLES.path(name), StaticRole), body)
             role = replace(role, user_id=await _user_id(client, role))
             if role.key is None:
                 await _rotate(ctx, client, name, role)
@@ -136,36 +138,31 @@ class StaticRoleOperations(Engine):
     @operation("static-roles/{name}", read=True)
     def read_static_role(self, ctx: Context, name: str) -> Response:
         """Return a static role."""
-        role = ctx.storage.get(ROLES + name, StaticRole)
-        if role is None:
-            raise NotFound
+        role = or_not_found(STATIC_ROLES.get(ctx, name))
         return Response(_described(name, role))
 
     @operation("static-roles/{name}", delete=True)
     @hints(destroys="The role's access keys stop working.")
     async def delete_static_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a static role and its keys; the IAM user stays."""
-        if not ctx.storage.exists(ROLES + name):
+        if not ctx.storage.exists(STATIC_ROLES.path(name)):
             return Response()
         client = client_of(ctx)
-        async with locked(ctx, [ROLES + name], _SUBJECT):
-            role = await _latest(ctx, ROLES + name, StaticRole)
+        async with locked(ctx, [STATIC_ROLES.path(name)], _SUBJECT):
+            role = await _latest(ctx, STATIC_ROLES.path(name), StaticRole)
             if role is None or role.key is None:
                 return Response()
             for key_id in filter(None, (role.previous_id, role.key.access_key)):
                 await delete_key(role.acting(client), role.username, key_id)
-            return await ctx.atomically(lambda step: _forget(step, ROLES + name, role.owner_path))
+            return await ctx.atomically(lambda step: _forget(step, STATIC_ROLES.path(name), role.owner_path))
 
-    @operation("static-roles", list=Page)
-    def list_static_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the static roles."""
-        return list_names(ctx.storage, ROLES.rstrip("/"), body)
+    list_static_roles = STATIC_ROLES.lister("List the static roles.")
 
     @operation("static-creds/{name}", read=True)
     @hints(title="Current key", belongs_to="static-roles", is_viewable=False)
     def read_static_credentials(self, ctx: Context, name: str) -> Response:
         """Return the current key of a static role, and the time of its next rotation."""
-        role = ctx.storage.get(ROLES + name, StaticRole)
+        role = STATIC_ROLES.get(ctx, name)
         if role is None or role.key is None:
             raise NotFound
         ctx.note_use(REPORTED_STATIC_ROLES, name)
@@ -186,7 +183,7 @@ async def run_task(ctx: MountContext, path: str) -> None:
             await _settle(ctx, client, path)
             await ctx.atomically(lambda step: _forget(step, path))
             return
-        name, role = path.removeprefix(ROLES), await _latest(ctx, path, StaticRole)
+        name, role = path.removeprefix(f"{_DIRECTORY}/"), await _latest(ctx, path, StaticRole)
         if role is None:
             return
         if role.due_ns > ctx.now_ns:
@@ -199,9 +196,9 @@ async def run_task(ctx: MountContext, path: str) -> None:
 
 def save(ctx: MountContext, name: str, role: StaticRole) -> Response:
     """Store a role, and schedule its next rotation."""
-    ctx.storage.put(ROLES + name, role)
+    ctx.storage.put(STATIC_ROLES.path(name), role)
     ctx.storage.put(role.owner_path, name.encode())
-    ctx.schedule(ROLES + name, role.due_ns, target=TARGET)
+    ctx.schedule(STATIC_ROLES.path(name), role.due_ns, target=TARGET)
     return Response()
 
 

@@ -18,7 +18,7 @@ from msgspec import Meta, Struct, structs
 
 from conclave.engines.azure import grants
 from conclave.engines.azure.grants import Grant
-from conclave.engines.azure.roles import AUDIENCES, Role, role_path
+from conclave.engines.azure.roles import AUDIENCES, ROLES, Role
 from conclave.sdk import InvalidRequest, MountContext, RequestError, Response, Unavailable
 from conclave.sdk.connectors.azure.passwords import NewPassword, Registration, password_fields
 from conclave.sdk.connectors.azure.resource_ids import Guid
@@ -285,7 +285,7 @@ async def continue_work(azure: Session, name: str) -> None:
             if application.object_id and not application.is_revoked:  # Otherwise, its lease removes it.
                 await Work(azure, application).complete()
             return
-        role = await latest(ctx, role_path(application.role), Role)
+        role = await latest(ctx, ROLES.path(application.role), Role)
         if role is None or role.application != name or application.is_revoked:
             await Work(azure, application).remove()
         else:
@@ -300,7 +300,7 @@ async def latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
 
 def role_lock(ctx: MountContext, name: str) -> AbstractAsyncContextManager[None]:
     """Lock a role together with its application."""
-    return locked(ctx, [role_path(name)], "the role")
+    return locked(ctx, [ROLES.path(name)], "the role")
 
 
 def _lock(ctx: MountContext, application: Application) -> AbstractAsyncContextManager[None]:

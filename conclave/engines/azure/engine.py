@@ -7,23 +7,19 @@ from typing_extensions import override
 
 from conclave.engines.azure import applications, passwords
 from conclave.engines.azure.applications import APPLICATIONS, Application, Work
-from conclave.engines.azure.roles import Role, WriteRole, changed, described, resolved, role_path
+from conclave.engines.azure.roles import ROLES, Role, WriteRole, changed, described, resolved
 from conclave.sdk import (
     Context,
     Engine,
     Feature,
     HeldLease,
     InvalidRequest,
-    Later,
     Lease,
     MountContext,
-    NotFound,
-    Page,
     Response,
     common,
     hints,
     keeps_omitted,
-    list_names,
     operation,
 )
 from conclave.sdk.connectors.azure.account import (
@@ -120,7 +116,7 @@ class Azure(Engine):
         """Create or change a role. The Azure roles, groups and application that it names must exist."""
         azure = _session(ctx)
         async with applications.role_lock(ctx, name):
-            before = await applications.latest(ctx, role_path(name), Role) or Role()
+            before = await applications.latest(ctx, ROLES.path(name), Role) or Role()
             role = await resolved(azure, _subscription(ctx), changed(before, body))
             if role.is_static and (role.azure_roles or role.azure_groups):
                 ctx.warn("azure_roles and azure_groups have no effect with application_object_id")
@@ -128,43 +124,31 @@ class Azure(Engine):
                 role = await applications.persist(azure, name.lower(), role, before)
 
             def store(step: MountContext) -> Response:
-                step.storage.put(role_path(name), role)
+                step.storage.put(ROLES.path(name), role)
                 if before.application and not role.application:
                     step.schedule(APPLICATIONS + before.application, step.now_ns, is_cleanup=True)
                 return Response()
 
             return await ctx.atomically(store)
 
-    @operation("roles/{name}", read=True)
-    def read_role(self, ctx: Context, name: str) -> Response:
-        """Return a role."""
-        role = ctx.storage.get(role_path(name), Role)
-        if role is None:
-            raise NotFound
-        return Response(described(role))
+    read_role = ROLES.reader("Return a role.", described)
 
     @operation("roles/{name}", delete=True)
     @hints(destroys="With persist_app, the role's application is deleted, and its passwords stop working.")
     async def delete_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a role, and its application if it has `persist_app`. Other credentials stay until their leases end."""
         async with applications.role_lock(ctx, name):
-            role = await applications.latest(ctx, role_path(name), Role)
+            role = await applications.latest(ctx, ROLES.path(name), Role)
             if role is not None and role.application:
                 await applications.release(_session(ctx), role.application)
-            await ctx.atomically(lambda step: Response(step.storage.delete(role_path(name))))
+            await ctx.atomically(lambda step: Response(step.storage.delete(ROLES.path(name))))
         return Response()
 
-    @operation("roles", list=Page)
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "roles", body)
+    list_roles = ROLES.lister("List the roles.")
 
     @override
     def exists(self, ctx: Context, path: str) -> bool | None:
-        area, _, name = path.partition("/")
-        if area == "roles" and name and "/" not in name:
-            return ctx.storage.exists(role_path(name))
-        return ctx.storage.exists(ACCOUNT_PATH) if path == "config" else None
+        return ctx.storage.exists(ACCOUNT_PATH) if path == "config" else ROLES.exists(ctx, path)
 
     # -- credentials --
 
@@ -172,7 +156,7 @@ class Azure(Engine):
     @hints(title="Generate credentials")
     async def credentials(self, ctx: MountContext, name: str) -> Response:
         """Create a service principal or a password for a role; it is deleted when its lease ends."""
-        role = ctx.storage.get(role_path(name), Role)
+        role = ROLES.get(ctx, name)
         if role is None:
             raise InvalidRequest(f"role '{name.lower()}' does not exist")
         ctx.note_use(REPORTED_ROLES, name)
@@ -196,7 +180,7 @@ class Azure(Engine):
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
         """Renew a lease, but not beyond the expiry of its password in Azure."""
         held = lease.read(Credential)
-        role = ctx.storage.get(role_path(held.role), Role)
+        role = ROLES.get(ctx, held.role)
         if role is None:
             raise InvalidRequest(f"role '{held.role}' does not exist during renewal")
         max_ttl = role.lease_max_ttl or ctx.mount.max_lease_ttl_seconds

@@ -10,7 +10,7 @@ from conclave.engines.azure.applications import Application
 from conclave.engines.azure.engine import TARGET, Config, Credential
 from conclave.engines.azure.grants import Grant
 from conclave.engines.azure.passwords import PASSWORDS, Password
-from conclave.engines.azure.roles import AzureGroup, AzureRole, Role, role_path
+from conclave.engines.azure.roles import ROLES, AzureGroup, AzureRole, Role
 from conclave.sdk.connectors.azure.resource_ids import check_guid, check_id
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
 from conclave.sdk.importing.azure import import_account
@@ -29,7 +29,7 @@ class AzureImporter(Importer):
                 ctx.storage.put("config", Config(record.text("subscription_id")))
         for name, record in ctx.source.records("roles/"):
             with ctx.item(f"roles/{name}", "azure_roles", record):
-                ctx.storage.put(role_path(name), _role(ctx, name, record))
+                ctx.storage.put(ROLES.path(name), _role(ctx, name, record))
         for name, record in ctx.source.records("wal/"):
             with ctx.item(f"wal/{name}"):
                 data = record.child("data")

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec import Meta, Struct, structs
 
-from conclave.sdk import InvalidRequest, common
+from conclave.sdk import Collection, InvalidRequest, common
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.connectors.azure.account import PASSWORD_SECONDS_MAX
 from conclave.sdk.connectors.azure.passwords import Registration
@@ -76,6 +76,9 @@ class Role(Struct, frozen=True, array_like=True):
         return min(filter(None, (self.max_ttl, self.explicit_max_ttl)), default=0)
 
 
+ROLES: Final = Collection("roles/{name}", "roles", Role, str.lower)
+
+
 @common("azure_roles", "azure_groups", "application_object_id", "ttl", "max_ttl")
 class WriteRole(Struct):
     """The fields of a role. Fields that are left out keep their values, except `permanently_delete`."""
@@ -114,11 +117,6 @@ class _Definition(Struct):
 class _Group(Struct, rename="camel"):
     id: Guid
     display_name: str
-
-
-def role_path(name: str) -> str:
-    """Return the storage path of a role."""
-    return f"roles/{name.lower()}"
 
 
 def described(role: Role) -> dict[str, Any]:

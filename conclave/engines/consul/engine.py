@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 from msgspec import Meta, Struct, structs
 from typing_extensions import override
 
-from conclave.engines.consul.roles import Role, WriteRole, described_role, new_role, token_fields
+from conclave.engines.consul.roles import ROLES, Role, WriteRole, described_role, new_role, token_fields
 from conclave.sdk import (
     MULTILINE,
     Context,
@@ -21,18 +21,14 @@ from conclave.sdk import (
     Feature,
     HeldLease,
     InvalidRequest,
-    Later,
     Lease,
     MountContext,
-    NotFound,
-    Page,
     Response,
     Step,
     Unavailable,
     common,
     confidential,
     hints,
-    list_names,
     operation,
 )
 from conclave.sdk.connectors.acl_client import BOOTSTRAP_PATH, Access, AclClient, Id, bootstrap, checked_access
@@ -138,33 +134,18 @@ class Consul(Engine):
     @operation("roles/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or replace a role."""
-        ctx.storage.put(f"role/{name}", new_role(body))
+        ctx.storage.put(ROLES.path(name), new_role(body))
         return Response()
 
-    @operation("roles/{name}", read=True)
-    def read_role(self, ctx: Context, name: str) -> Response:
-        """Return a role."""
-        role = ctx.storage.get(f"role/{name}", Role)
-        if role is None:
-            raise NotFound
-        return Response(described_role(role))
-
-    @operation("roles/{name}", delete=True)
-    def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its tokens stay until their leases expire or are revoked."""
-        ctx.storage.delete(f"role/{name}")
-        return Response()
-
-    @operation("roles", list=Page)
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "role", body)
+    read_role = ROLES.reader("Return a role.", described_role)
+    delete_role = ROLES.deleter("Delete a role. Its tokens stay until their leases expire or are revoked.")
+    list_roles = ROLES.lister("List the roles.")
 
     @operation("creds/{name}", read=True, writes=True)
     @hints(title="Generate a token")
     async def credentials(self, ctx: MountContext, name: str) -> Response:
         """Create a token for a role; it is deleted when its lease expires or is revoked."""
-        role = ctx.storage.get(f"role/{name}", Role)
+        role = ROLES.get(ctx, name)
         if role is None:
             raise InvalidRequest(f'role "{name}" not found')
         ctx.note_use(REPORTED_ROLES, name)
@@ -186,7 +167,7 @@ class Consul(Engine):
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
         """Renew the lease; the token has no expiry time of its own."""
         name = lease.read(Token).role
-        role = ctx.storage.get(f"role/{name}", Role) if name else Role()
+        role = ROLES.get(ctx, name) if name else Role()
         if role is None:
             raise InvalidRequest(f'issuing role "{name}" not found')
         return ctx.renewed(lease, ttl_seconds=role.ttl_seconds, max_ttl_seconds=role.max_ttl_seconds)

@@ -3,7 +3,7 @@
 from typing_extensions import override
 
 from conclave.engines.consul.engine import TARGET, Token, WriteAccess, new_config
-from conclave.engines.consul.roles import CLIENT, Role
+from conclave.engines.consul.roles import CLIENT, ROLES, Role
 from conclave.sdk.connectors.acl_client import checked_access
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
@@ -23,7 +23,7 @@ class ConsulImporter(Importer):
                     checked_access(config.access)
         for name, record in ctx.source.records("policy/"):
             with ctx.item(f"roles/{name}", "consul_roles", record):
-                ctx.storage.put(f"role/{name}", _role(record))
+                ctx.storage.put(ROLES.path(name), _role(record))
 
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:

@@ -4,7 +4,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from conclave.sdk import HIDDEN, NOT_SECRET, InvalidRequest, common
+from conclave.sdk import HIDDEN, NOT_SECRET, Collection, InvalidRequest, common
 from conclave.sdk.formats import Seconds, base64_text, clean_value
 
 CLIENT: Final = "client"
@@ -36,6 +36,9 @@ class Role(Struct, frozen=True, array_like=True):
     def is_legacy(self) -> bool:
         """Whether its tokens come from the API that Consul 1.11 has removed; the rule is Vault's."""
         return bool(self.rules) == (self.token_type == CLIENT)
+
+
+ROLES: Final = Collection("roles/{name}", "role", Role)
 
 
 @common("consul_policies", "consul_roles", "service_identities", "node_identities", "ttl", "max_ttl")

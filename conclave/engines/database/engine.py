@@ -1,6 +1,6 @@
 """The operations of the database engine."""
 
-from typing import Any, Final
+from typing import Final
 
 from msgspec import structs
 from typing_extensions import override
@@ -21,8 +21,16 @@ from conclave.engines.database.fields import (
     is_allowed,
 )
 from conclave.engines.database.plugins import check_name, load_plugin, open_plugin, plugin_class
-from conclave.engines.database.records import Account, Connection, PreexistingAccount, Role, StaticRole
-from conclave.engines.database.rotation import connection_path, database, settings_of, static_path
+from conclave.engines.database.records import (
+    CONNECTIONS,
+    ROLES,
+    STATIC_ROLES,
+    Account,
+    Connection,
+    PreexistingAccount,
+    Role,
+)
+from conclave.engines.database.rotation import database, settings_of
 from conclave.sdk import (
     Context,
     Engine,
@@ -32,7 +40,6 @@ from conclave.sdk import (
     InvalidRequest,
     Lease,
     MountContext,
-    NotFound,
     RequestError,
     Response,
     Step,
@@ -70,11 +77,11 @@ class Database(Engine):
     @operation("config/{name}", update=WriteConnection)
     async def configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Response:
         """Create or change a connection."""
-        async with rotation.lock(ctx, connection_path(name)):
+        async with rotation.lock(ctx, CONNECTIONS.path(name)):
             return await self._configure(ctx, name, body)
 
     async def _configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Response:
-        before = ctx.storage.get(connection_path(name), Connection)
+        before = CONNECTIONS.get(ctx, name)
         await DATABASES.load(body.plugin_name or (before.plugin if before else ""))
         connection = changed_connection(before, body)
         if (feature := plugin_class(connection.plugin).feature) is not None:
@@ -102,43 +109,36 @@ class Database(Engine):
             )
 
         def keep(step: MountContext) -> Response:
-            step.storage.put(connection_path(name), connection)
+            step.storage.put(CONNECTIONS.path(name), connection)
             step.emit("database/config-write", f"config/{name}", name=name)
             return Response()
 
         return await ctx.atomically(keep)
 
-    @operation("config/{name}", read=True)
-    def read_connection(self, ctx: Context, name: str) -> Response:
-        """Return a connection without its password."""
-        return Response(described_connection(_found(ctx, connection_path(name), Connection)))
+    read_connection = CONNECTIONS.reader("Return a connection without its password.", described_connection)
 
     @operation("config/{name}", delete=True)
     async def delete_connection(self, ctx: MountContext, name: str) -> Response:
         """Delete a connection. Accounts that were created through it cannot be deleted any more."""
 
         def delete(step: MountContext) -> Response:
-            if step.storage.delete(connection_path(name)):
+            if step.storage.delete(CONNECTIONS.path(name)):
                 step.emit("database/config-delete", f"config/{name}", name=name)
             return Response()
 
-        async with rotation.lock(ctx, connection_path(name)):
+        async with rotation.lock(ctx, CONNECTIONS.path(name)):
             return await ctx.atomically(delete)
 
-    @operation("config", list=True)
-    @hints(title="Connections")
-    def list_connections(self, ctx: Context) -> Response:
-        """List the connections."""
-        return _listed(ctx, "config")
+    list_connections = CONNECTIONS.lister("List the connections.", title="Connections")
 
     @operation("reset/{name}", update=True)
     @hints(title="Reconnect", belongs_to="config", destroys="")
     def reset(self, ctx: Context, name: str) -> Response:
         """Close a connection and open it again."""
-        connection = ctx.storage.get(connection_path(name), Connection)
+        connection = CONNECTIONS.get(ctx, name)
         if connection is None:
             raise InvalidRequest(f"failed to find entry for connection with name: {name!r}")
-        ctx.storage.put(connection_path(name), structs.replace(connection, opened=connection.opened + 1))
+        ctx.storage.put(CONNECTIONS.path(name), structs.replace(connection, opened=connection.opened + 1))
         ctx.emit("database/reset", f"config/{name}", name=name)
         return Response()
 
@@ -148,7 +148,7 @@ class Database(Engine):
         check_name(plugin)
         names = []
         for name in ctx.storage.list("config"):
-            connection = ctx.storage.get(connection_path(name), Connection)
+            connection = CONNECTIONS.get(ctx, name)
             if connection is not None and connection.plugin == plugin:
                 self.reset(ctx, name)
                 names.append(name)
@@ -168,7 +168,7 @@ class Database(Engine):
     )
     async def rotate_root(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of the engine's own account. Nobody can read the new one."""
-        async with rotation.lock(ctx, connection_path(name)):
+        async with rotation.lock(ctx, CONNECTIONS.path(name)):
             return await rotation.rotate_root(ctx, name)
 
     # -- dynamic accounts --
@@ -176,37 +176,31 @@ class Database(Engine):
     @operation("roles/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or change a role."""
-        if ctx.storage.exists(static_path(name)):
+        if ctx.storage.exists(STATIC_ROLES.path(name)):
             raise InvalidRequest(UNIQUE)
-        before = ctx.storage.get(f"role/{name}", Role)
+        before = ROLES.get(ctx, name)
         role = changed_role(before, body)
         _check_creation(ctx, role, body)
-        ctx.storage.put(f"role/{name}", role)
+        ctx.storage.put(ROLES.path(name), role)
         ctx.emit("database/role-create" if before is None else "database/role-update", f"roles/{name}", name=name)
         return Response()
 
-    @operation("roles/{name}", read=True)
-    def read_role(self, ctx: Context, name: str) -> Response:
-        """Return a role."""
-        return Response(described_role(_found(ctx, f"role/{name}", Role)))
+    read_role = ROLES.reader("Return a role.", described_role)
 
     @operation("roles/{name}", delete=True)
     def delete_role(self, ctx: Context, name: str) -> Response:
         """Delete a role. Its accounts stay until their leases expire or are revoked."""
-        if ctx.storage.delete(f"role/{name}"):
+        if ctx.storage.delete(ROLES.path(name)):
             ctx.emit("database/role-delete", f"roles/{name}", name=name)
         return Response()
 
-    @operation("roles", list=True)
-    def list_roles(self, ctx: Context) -> Response:
-        """List the roles."""
-        return _listed(ctx, "role")
+    list_roles = ROLES.lister("List the roles.")
 
     @operation("creds/{name}", read=True, writes=True)
     @hints(title="Generate credentials", belongs_to="roles")
     async def credentials(self, ctx: MountContext, name: str) -> Step:
         """Create an account for a role; it is deleted when its lease expires or is revoked."""
-        role = ctx.storage.get(f"role/{name}", Role)
+        role = ROLES.get(ctx, name)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
         ctx.note_use(REPORTED_ROLES, name)
@@ -244,7 +238,7 @@ class Database(Engine):
         if ctx.storage.exists(_preexisting_path(lease.id)):
             return
         account = lease.read(Account)
-        role = ctx.storage.get(f"role/{account.role}", Role)
+        role = ROLES.get(ctx, account.role)
         if role is None or role.db_name != account.db_name:  # statements for another database do not count
             role = Role(account.db_name, revocation_statements=account.revocation_statements)
         opened, creation = await self._open(ctx, account.db_name), role.creation_statements
@@ -255,7 +249,7 @@ class Database(Engine):
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
         account = lease.read(Account)
-        role = ctx.storage.get(f"role/{account.role}", Role)
+        role = ROLES.get(ctx, account.role)
         if role is None:
             raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
         renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
@@ -270,7 +264,7 @@ class Database(Engine):
             storage.delete(path)
 
     async def _open(self, ctx: MountContext, name: str) -> Plugin:
-        connection = ctx.storage.get(connection_path(name), Connection)
+        connection = CONNECTIONS.get(ctx, name)
         if connection is None:
             raise InvalidRequest(f"failed to find entry for connection with name: {name!r}")
         await load_plugin(connection.plugin)
@@ -281,10 +275,10 @@ class Database(Engine):
     @operation("static-roles/{name}", update=WriteStaticRole)
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
         """Create a static role, which takes over an account's password, or change it."""
-        async with rotation.lock(ctx, static_path(name)):
-            if ctx.storage.exists(f"role/{name}"):
+        async with rotation.lock(ctx, STATIC_ROLES.path(name)):
+            if ctx.storage.exists(ROLES.path(name)):
                 raise InvalidRequest(UNIQUE)
-            before = ctx.storage.get(static_path(name), StaticRole)
+            before = STATIC_ROLES.get(ctx, name)
             role = changed_static_role(before, body)
             if is_new_form(body.rotation_schedule or ""):
                 ctx.require(Feature.VAULT_FIELDS)
@@ -306,23 +300,20 @@ class Database(Engine):
 
         def delete(step: MountContext) -> Response:
             step.unschedule(rotation.STATIC_TASK + name)
-            if step.storage.delete(static_path(name)):
+            if step.storage.delete(STATIC_ROLES.path(name)):
                 step.emit("database/static-role-delete", f"static-roles/{name}", name=name)
             return Response()
 
-        async with rotation.lock(ctx, static_path(name)):
+        async with rotation.lock(ctx, STATIC_ROLES.path(name)):
             return await ctx.atomically(delete)
 
-    @operation("static-roles", list=True)
-    def list_static_roles(self, ctx: Context) -> Response:
-        """List the static roles."""
-        return _listed(ctx, "static-role")
+    list_static_roles = STATIC_ROLES.lister("List the static roles.")
 
     @operation("static-creds/{name}", read=True)
     @hints(title="Show the credentials", belongs_to="static-roles")
     def static_credentials(self, ctx: Context, name: str) -> Response:
         """Return the current password of an account."""
-        role = ctx.storage.get(static_path(name), StaticRole)
+        role = STATIC_ROLES.get(ctx, name)
         if role is None or not role.rotated_ns:
             raise InvalidRequest(f"unknown role: {name}")
         ctx.note_use(REPORTED_STATIC_ROLES, name)
@@ -334,8 +325,8 @@ class Database(Engine):
     )
     async def rotate_role(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of a static role now."""
-        async with rotation.lock(ctx, static_path(name)):
-            role = ctx.storage.get(static_path(name), StaticRole)
+        async with rotation.lock(ctx, STATIC_ROLES.path(name)):
+            role = STATIC_ROLES.get(ctx, name)
             if role is None or not role.rotated_ns:
                 raise InvalidRequest("no static role found for role name")
             return await rotation.rotate(ctx, name)
@@ -344,20 +335,6 @@ class Database(Engine):
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Change a password that is due, or finish what was interrupted."""
         await rotation.run_task(ctx, task)
-
-
-def _found(ctx: Context, path: str, as_type: Any) -> Any:
-    found = ctx.storage.get(path, as_type)
-    if found is None:
-        raise NotFound
-    return found
-
-
-def _listed(ctx: Context, directory: str) -> Response:
-    names = ctx.storage.list(directory)
-    if not names:
-        raise NotFound
-    return Response({"keys": names})
 
 
 def _preexisting_path(lease_id: str) -> str:
@@ -373,7 +350,7 @@ def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:
     """Reject statements that were sent but are empty, as an empty file gives them."""
     if sent.creation_statements is None or has_statements(role.creation_statements):
         return
-    connection = ctx.storage.get(connection_path(role.db_name), Connection)
+    connection = CONNECTIONS.get(ctx, role.db_name)
     has_default = connection is not None and plugin_class(connection.plugin).default_creation
     if not has_default and (connection is not None or sent.creation_statements != []):
         raise InvalidRequest("empty creation statements: creation_statements contains no statement")

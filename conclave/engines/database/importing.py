@@ -16,8 +16,8 @@ from conclave.engines.database.fields import (
     changed_static_role,
 )
 from conclave.engines.database.plugins import check_driver, open_plugin, plugin_class
-from conclave.engines.database.records import Account, Connection, Role, StaticRole
-from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, connection_path, due_ns, settings_of, static_path
+from conclave.engines.database.records import CONNECTIONS, ROLES, STATIC_ROLES, Account, Connection, Role, StaticRole
+from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, due_ns, settings_of
 from conclave.sdk.databases.statements import statement_list
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.cron import next_ns
@@ -39,7 +39,7 @@ class DatabaseImporter(Importer):
                 _import_connection(ctx, name, record)
         for name, record in ctx.source.records("role/"):
             with ctx.item(f"roles/{name}", "database_roles", record):
-                ctx.storage.put(f"role/{name}", _role(ctx, record))
+                ctx.storage.put(ROLES.path(name), _role(ctx, record))
         for name, record in ctx.source.records("static-role/"):
             with ctx.item(f"static-roles/{name}", "database_static_roles", record):
                 _import_static_role(ctx, name, record)
@@ -67,7 +67,7 @@ class DatabaseImporter(Importer):
 
 
 def _import_connection(ctx: ImportContext, name: str, record: Record) -> None:
-    path, plugin = connection_path(name), record.text("plugin_name")
+    path, plugin = CONNECTIONS.path(name), record.text("plugin_name")
     if plugin not in DATABASES:
         raise Unsupported(f"Conclave has no plugin {plugin}", _KEEP_SOURCE)
     details = record.child("connection_details")
@@ -99,8 +99,8 @@ def _connection(ctx: ImportContext, name: str, remedy: str) -> Connection | None
     Raises:
         Unsupported: it was left out.
     """
-    connection = ctx.storage.get(connection_path(name), Connection)
-    if connection is None and ctx.source.get(connection_path(name)) is not None:
+    connection = ctx.storage.get(CONNECTIONS.path(name), Connection)
+    if connection is None and ctx.source.get(CONNECTIONS.path(name)) is not None:
         raise Unsupported(f"its connection {name!r} is not imported", remedy)
     return connection
 
@@ -149,7 +149,7 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
     created_ns = planned_ns - role.period_seconds * NANOSECONDS if planned_ns and not role.schedule else ctx.wall_ns
     rotated_ns = ctx.from_wall(account.time_ns("last_vault_rotation") or created_ns)
     role = structs.replace(role, password=account.text("password"), rotated_ns=rotated_ns)
-    ctx.storage.put(static_path(name), role)
+    ctx.storage.put(STATIC_ROLES.path(name), role)
     ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
     if role.schedule and planned_ns and next_ns(role.schedule, planned_ns - 1) != planned_ns:
         text = "the old server read its schedule in another time zone; Conclave reads it in UTC"
@@ -157,14 +157,14 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
 
 
 def _resume_root_rotation(ctx: ImportContext, name: str, rotation: Record) -> None:
-    connection = ctx.storage.get(connection_path(name), Connection)
+    connection = ctx.storage.get(CONNECTIONS.path(name), Connection)
     if connection is not None and connection.password == rotation.text("OldPassword"):
-        ctx.storage.put(connection_path(name), structs.replace(connection, next_password=rotation.text("NewPassword")))
+        ctx.storage.put(CONNECTIONS.path(name), structs.replace(connection, next_password=rotation.text("NewPassword")))
         ctx.schedule(ROOT_TASK + name, ctx.now_ns, target=name)
 
 
 def _resume_rotation(ctx: ImportContext, name: str, rotation: Record) -> None:
-    role = ctx.storage.get(static_path(name), StaticRole)
+    role = ctx.storage.get(STATIC_ROLES.path(name), StaticRole)
     if role is not None and (password := pending_password(rotation, role.username, ctx.to_wall(role.rotated_ns))):
-        ctx.storage.put(static_path(name), structs.replace(role, next_password=password))
+        ctx.storage.put(STATIC_ROLES.path(name), structs.replace(role, next_password=password))
         ctx.schedule(STATIC_TASK + name, ctx.now_ns, target=role.db_name)

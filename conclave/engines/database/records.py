@@ -1,8 +1,10 @@
 """What the database engine stores. New fields come last, with defaults."""
 
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
+
+from conclave.sdk import Collection
 
 
 class Connection(Struct, frozen=True, array_like=True):
@@ -37,6 +39,9 @@ class Connection(Struct, frozen=True, array_like=True):
         return f"Connection({self.plugin!r})"
 
 
+CONNECTIONS: Final = Collection("config/{name}", "config", Connection)
+
+
 class Role(Struct, frozen=True, array_like=True):
     """The settings of dynamic accounts."""
 
@@ -49,6 +54,9 @@ class Role(Struct, frozen=True, array_like=True):
     max_ttl: int = 0
     credential_type: str = "password"
     credential_config: dict[str, str] = {}
+
+
+ROLES: Final = Collection("roles/{name}", "role", Role)
 
 
 class Account(Struct, frozen=True, array_like=True):
@@ -102,3 +110,6 @@ class StaticRole(Struct, frozen=True, array_like=True):
 
     def __repr__(self) -> str:
         return f"StaticRole({self.username!r})"
+
+
+STATIC_ROLES: Final = Collection("static-roles/{name}", "static-role", StaticRole)

@@ -17,7 +17,7 @@ from msgspec import structs
 
 from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
 from conclave.engines.database.plugins import load_plugin, open_plugin
-from conclave.engines.database.records import Connection, StaticRole
+from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, Connection, StaticRole
 from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Response
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.databases import NotReached, Plugin, Rejected, Settings
@@ -31,16 +31,6 @@ RESUME_NS: Final = 10 * NANOSECONDS
 SAME_ATTEMPTS_MAX: Final = 2
 LOCK_SECONDS_MAX: Final = 7.0
 """Longer than an attempt to connect, so that an operator can correct a connection whose rotation keeps failing."""
-
-
-def connection_path(name: str) -> str:
-    """Return where a connection is stored."""
-    return f"config/{name}"
-
-
-def static_path(name: str) -> str:
-    """Return where a static role is stored."""
-    return f"static-role/{name}"
 
 
 def lock(ctx: MountContext, path: str) -> AbstractAsyncContextManager[None]:
@@ -59,7 +49,7 @@ def settings_of(ctx: Context, connection: Connection) -> Settings:
 
 def database(ctx: MountContext, name: str, connection: Connection) -> Plugin:
     """Return the open database of a connection."""
-    return ctx.resource(connection_path(name), settings_of(ctx, connection), open_plugin)
+    return ctx.resource(CONNECTIONS.path(name), settings_of(ctx, connection), open_plugin)
 
 
 def connection_of(ctx: Context, name: str, role: str) -> Connection:
@@ -69,7 +59,7 @@ def connection_of(ctx: Context, name: str, role: str) -> Connection:
         InvalidRequest: there is none.
         InternalError: the role may not use it.
     """
-    connection = ctx.storage.get(connection_path(name), Connection)
+    connection = CONNECTIONS.get(ctx, name)
     if connection is None:
         raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
     if not is_allowed(connection, role):
@@ -83,7 +73,7 @@ def static_role(ctx: Context, name: str) -> StaticRole:
     Raises:
         NotFound: there is none.
     """
-    role = ctx.storage.get(static_path(name), StaticRole)
+    role = STATIC_ROLES.get(ctx, name)
     if role is None or not role.rotated_ns:
         raise NotFound
     return role
@@ -105,7 +95,7 @@ async def rotate(
     """
 
     def write_down(step: MountContext) -> Response:
-        role = new_role or step.storage.get(static_path(name), StaticRole)
+        role = new_role or STATIC_ROLES.get(step, name)
         if role is None:
             raise InvalidRequest("no static role found for role name")
         connection = connection_of(step, role.db_name, name)
@@ -114,12 +104,12 @@ async def rotate(
         else:
             policy = role.credential_config.get("password_policy") or connection.password_policy
             role = structs.replace(role, next_password=step.password(policy), attempts=1)
-        step.storage.put(static_path(name), role)
+        step.storage.put(STATIC_ROLES.path(name), role)
         if not is_task:
             step.schedule(STATIC_TASK + name, step.now_ns + RESUME_NS, target=role.db_name)
         return Response(role)
 
-    known = new_role or ctx.storage.get(static_path(name), StaticRole)
+    known = new_role or STATIC_ROLES.get(ctx, name)
     if known is not None:  # without its plugin, a rotation does not even begin
         ctx.emit_on_failure(
             "database/rotate-fail" if known.rotated_ns else "database/static-creds-create-fail",
@@ -141,15 +131,15 @@ async def rotate(
 
 def _forget(ctx: MountContext, name: str, role: StaticRole) -> Response:
     """Remove a role whose account was not touched."""
-    if ctx.storage.get(static_path(name), StaticRole) == role:
-        ctx.storage.delete(static_path(name))
+    if STATIC_ROLES.get(ctx, name) == role:
+        ctx.storage.delete(STATIC_ROLES.path(name))
         ctx.unschedule(STATIC_TASK + name)
     return Response()
 
 
 def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
     """Replace the old password with the new one, and schedule the next rotation."""
-    role = ctx.storage.get(static_path(name), StaticRole)
+    role = STATIC_ROLES.get(ctx, name)
     if role is not None and role.next_password == changed.next_password:
         if not role.rotated_ns:
             ctx.emit("database/static-role-create", f"static-roles/{name}", name=name)
@@ -157,14 +147,14 @@ def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
             "database/rotate" if role.rotated_ns else "database/static-creds-create", f"static-creds/{name}", name=name
         )
         role = structs.replace(role, password=role.next_password, next_password="", attempts=0, rotated_ns=ctx.now_ns)
-        ctx.storage.put(static_path(name), role)
+        ctx.storage.put(STATIC_ROLES.path(name), role)
         ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
     return Response()
 
 
 def keep_changed(ctx: MountContext, name: str, role: StaticRole) -> Response:
     """Store a role whose fields have changed."""
-    ctx.storage.put(static_path(name), role)
+    ctx.storage.put(STATIC_ROLES.path(name), role)
     ctx.emit("database/static-role-update", f"static-roles/{name}", name=name)
     if not role.next_password:
         ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
@@ -174,7 +164,7 @@ def keep_changed(ctx: MountContext, name: str, role: StaticRole) -> Response:
 def keep_imported(ctx: MountContext, name: str, role: StaticRole) -> Response:
     """Store a new role whose account keeps its password until the first change is due."""
     role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
-    ctx.storage.put(static_path(name), role)
+    ctx.storage.put(STATIC_ROLES.path(name), role)
     ctx.emit("database/static-role-create", f"static-roles/{name}", name=name)
     ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
     return Response()
@@ -214,7 +204,7 @@ def shown_credentials(ctx: Context, role: StaticRole) -> dict[str, Any]:
 
 async def rotate_root(ctx: MountContext, name: str) -> Response:
     """Rotate the password of the engine's own account. The caller holds the connection's lock."""
-    connection = ctx.storage.get(connection_path(name), Connection)
+    connection = CONNECTIONS.get(ctx, name)
     if connection is None:
         raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
     if not connection.username or not connection.password:
@@ -226,11 +216,11 @@ async def rotate_root(ctx: MountContext, name: str) -> Response:
     valid = await database(ctx, name, connection).verify()
 
     def write_down(step: MountContext) -> Response:
-        found = step.storage.get(connection_path(name), Connection)
+        found = CONNECTIONS.get(step, name)
         if found != connection:
             raise InvalidRequest("the connection has changed meanwhile; try again")
         changed = structs.replace(found, password=valid, next_password=step.password(found.password_policy))
-        step.storage.put(connection_path(name), changed)
+        step.storage.put(CONNECTIONS.path(name), changed)
         step.schedule(ROOT_TASK + name, step.now_ns + RESUME_NS, target=name)
         return Response(changed)
 
@@ -242,10 +232,10 @@ async def rotate_root(ctx: MountContext, name: str) -> Response:
 
 def _commit_root(ctx: MountContext, name: str, changed: Connection, valid: str) -> Response:
     """Keep the one password of the engine's account that is valid."""
-    found = ctx.storage.get(connection_path(name), Connection)
+    found = CONNECTIONS.get(ctx, name)
     if found is not None and found.next_password == changed.next_password:
         settled = structs.replace(found, password=valid, next_password="", opened=found.opened + 1)
-        ctx.storage.put(connection_path(name), settled)
+        ctx.storage.put(CONNECTIONS.path(name), settled)
         if valid == changed.next_password:
             ctx.emit("database/root-rotate", f"config/{name}", name=name)
     ctx.unschedule(ROOT_TASK + name)
@@ -259,16 +249,16 @@ async def run_task(ctx: MountContext, task: str) -> None:
     """Do what is due: change a static role's password, or find out which password of the engine's account is valid."""
     if task.startswith(ROOT_TASK):
         name = task.removeprefix(ROOT_TASK)
-        async with lock(ctx, connection_path(name)):
+        async with lock(ctx, CONNECTIONS.path(name)):
             await _resume_root(ctx, name)
     else:
         name = task.removeprefix(STATIC_TASK)
-        async with lock(ctx, static_path(name)):
+        async with lock(ctx, STATIC_ROLES.path(name)):
             await _rotate_if_due(ctx, name)
 
 
 async def _resume_root(ctx: MountContext, name: str) -> None:
-    connection = ctx.storage.get(connection_path(name), Connection)
+    connection = CONNECTIONS.get(ctx, name)
     if connection is not None and connection.next_password:
         ctx.emit_on_failure("database/root-rotate-fail", f"config/{name}", name=name)
         await load_plugin(connection.plugin)
@@ -277,7 +267,7 @@ async def _resume_root(ctx: MountContext, name: str) -> None:
 
 
 async def _rotate_if_due(ctx: MountContext, name: str) -> None:
-    role = ctx.storage.get(static_path(name), StaticRole)
+    role = STATIC_ROLES.get(ctx, name)
     if role is None:
         return
     if not role.next_password and due_ns(ctx, role) > ctx.now_ns:  # A request had the lock first.

@@ -9,16 +9,7 @@ from msgspec import Meta, Struct, structs
 from conclave.engines.gcp import cleanups, records
 from conclave.engines.gcp.bindings import as_text, read_bindings
 from conclave.engines.gcp.records import KEYS, ROLESET, TOKENS, Account, TokenKey
-from conclave.sdk import (
-    CALL_SECONDS_MAX,
-    MULTILINE,
-    NOT_SECRET,
-    Context,
-    InvalidRequest,
-    MountContext,
-    Response,
-    read_as_map,
-)
+from conclave.sdk import CALL_SECONDS_MAX, MULTILINE, NOT_SECRET, InvalidRequest, MountContext, Response, read_as_map
 from conclave.sdk.connectors.google.api import SETTLE_SECONDS, Google, ServiceAccount, is_temporary_or_missing, result
 from conclave.sdk.connectors.google.credentials import ACCOUNT_ID, account_name
 from conclave.sdk.connectors.google.keys import adopt, create_key, retire
@@ -151,11 +142,8 @@ def replace(step: MountContext, path: str, old: Account | None, new: Account | N
     return Response(tasks)
 
 
-def described(ctx: Context, path: str, project_field: str) -> dict[str, object] | None:
+def described(account: Account, project_field: str) -> dict[str, object]:
     """Return the fields of a record for a read."""
-    account = ctx.storage.get(path, Account)
-    if account is None:
-        return None
     optional = {"bindings": account.bindings, "token_scopes": account.scopes}
     shown = {"secret_type": account.secret_type, "service_account_email": account.email, project_field: account.project}
     return {**shown, **{name: value for name, value in optional.items() if value}}

@@ -3,13 +3,13 @@
 from typing_extensions import override
 
 from conclave.engines.gcp.cleanups import CLEANUP_TASK, clean_up
-from conclave.engines.gcp.impersonated import IMPERSONATED, REPORTED_IMPERSONATED, ImpersonatedOperations
+from conclave.engines.gcp.impersonated import IMPERSONATED_ACCOUNTS, REPORTED_IMPERSONATED, ImpersonatedOperations
 from conclave.engines.gcp.issuing import IssuingOperations
-from conclave.engines.gcp.records import REPORTED, ROLESET, STATIC
+from conclave.engines.gcp.records import REPORTED, ROLESETS, STATIC_ACCOUNTS
 from conclave.engines.gcp.rolesets import RolesetOperations
 from conclave.engines.gcp.settings import ConfigOperations
 from conclave.engines.gcp.static_accounts import StaticAccountOperations
-from conclave.sdk import Context, MountContext, Step
+from conclave.sdk import MountContext, Step, exists_in
 
 
 class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, RolesetOperations, ConfigOperations):
@@ -20,12 +20,7 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
     importer = "conclave.engines.gcp.importing:GcpImporter"
     unlisted = ("token/", "key/", "rolesets", "static-accounts", "impersonated-accounts")
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        kind, _, name = path.partition("/")
-        return (
-            ctx.storage.exists(path) if kind in (ROLESET, STATIC, IMPERSONATED) and name and "/" not in name else None
-        )
+    exists = exists_in(ROLESETS, STATIC_ACCOUNTS, IMPERSONATED_ACCOUNTS)
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> Step:

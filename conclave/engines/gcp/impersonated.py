@@ -13,18 +13,14 @@ from conclave.engines.gcp.issuing import token_response
 from conclave.engines.gcp.settings import config_of
 from conclave.sdk import (
     NOT_SECRET,
-    Context,
+    Collection,
     Engine,
     InvalidRequest,
-    Later,
     MountContext,
-    NotFound,
-    Page,
     Response,
     Step,
     hints,
     keeps_omitted,
-    list_names,
     operation,
 )
 from conclave.sdk.connectors.google.api import Bearer, result
@@ -47,6 +43,9 @@ class Impersonated(Struct, frozen=True, array_like=True):
     service_account_project: str
     token_scopes: list[str] = []
     ttl: int = 0
+
+
+IMPERSONATED_ACCOUNTS: Final = Collection("impersonated-account/{name}", IMPERSONATED, Impersonated)
 
 
 @keeps_omitted
@@ -91,32 +90,21 @@ class ImpersonatedOperations(Engine):
 
         return store
 
-    @operation("impersonated-account/{name}", read=True)
-    def read_impersonated(self, ctx: Context, name: str) -> Response:
-        """Return an impersonated account."""
-        account = ctx.storage.get(f"{IMPERSONATED}/{name}", Impersonated)
-        if account is None:
-            raise NotFound
-        return Response(structs.asdict(account))
-
-    @operation("impersonated-account/{name}", delete=True)
-    def delete_impersonated(self, ctx: Context, name: str) -> Response:
-        """Delete an impersonated account. The service account stays, and its tokens stay valid."""
-        ctx.storage.delete(f"{IMPERSONATED}/{name}")
-        return Response()
-
-    @operation("impersonated-accounts", list=Page)
-    @operation("impersonated-account", list=Page)
-    @hints(title="Impersonated accounts")
-    def list_impersonated(self, ctx: Context, body: Page) -> Response | Later:
-        """List the impersonated accounts."""
-        return list_names(ctx.storage, IMPERSONATED, body)
+    read_impersonated = IMPERSONATED_ACCOUNTS.reader("Return an impersonated account.", structs.asdict)
+    delete_impersonated = IMPERSONATED_ACCOUNTS.deleter(
+        "Delete an impersonated account. The service account stays, and its tokens stay valid."
+    )
+    list_impersonated = IMPERSONATED_ACCOUNTS.lister(
+        "List the impersonated accounts.",
+        at=("impersonated-account", "impersonated-accounts"),
+        title="Impersonated accounts",
+    )
 
     @operation("impersonated-account/{name}/token", read=True, update=True, writes=True)
     @hints(title="Generate an access token")
     async def impersonated_token(self, ctx: MountContext, name: str) -> Response:
         """Generate an access token. It has no lease, because Google cannot revoke it."""
-        account, config = ctx.storage.get(f"{IMPERSONATED}/{name}", Impersonated), config_of(ctx)
+        account, config = IMPERSONATED_ACCOUNTS.get(ctx, name), config_of(ctx)
         if account is None:
             raise accounts.missing(f"{IMPERSONATED}/{name}")
         ctx.note_use(REPORTED_IMPERSONATED, name)

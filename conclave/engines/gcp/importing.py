@@ -8,7 +8,7 @@ from typing_extensions import override
 
 from conclave.engines.gcp import cleanups, records
 from conclave.engines.gcp.bindings import by_resource
-from conclave.engines.gcp.impersonated import IMPERSONATED, Impersonated
+from conclave.engines.gcp.impersonated import IMPERSONATED, IMPERSONATED_ACCOUNTS, Impersonated
 from conclave.engines.gcp.issuing import KeyLease
 from conclave.engines.gcp.records import ROLESET, STATIC, Account, TokenKey
 from conclave.engines.gcp.settings import Config
@@ -41,7 +41,7 @@ class GcpImporter(Importer):
                 record.ignore("Name")
                 email, project = record.text("EmailOrId"), record.text("Project")
                 account = Impersonated(email, project, record.texts("TokenScopes"), record.integer("Ttl"))
-                ctx.storage.put(f"{IMPERSONATED}/{name}", account)
+                ctx.storage.put(IMPERSONATED_ACCOUNTS.path(name), account)
         for name, record in ctx.source.records("wal/"):
             with ctx.item(f"wal/{name}"):
                 _import_removal(ctx, record.text("type"), record.child("data"))

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from conclave.engines.gcp.bindings import Bindings, by_resource
 from conclave.engines.gcp.resources import Resource
-from conclave.sdk import Storage
+from conclave.sdk import Collection, Storage
 from conclave.sdk.connectors.google.api import ServiceAccount
 from conclave.sdk.connectors.google.credentials import Credentials
 from conclave.sdk.connectors.google.keys import Key
@@ -58,6 +58,10 @@ class Account(Struct, frozen=True, array_like=True):
         return hash_text(msgspec.json.encode((self.email, self.bindings), order="sorted").decode(), "gcp account")
 
 
+ROLESETS: Final = Collection("roleset/{name}", ROLESET, Account)
+STATIC_ACCOUNTS: Final = Collection("static-account/{name}", STATIC, Account)
+
+
 def save(storage: Storage, path: str, account: Account) -> None:
     """Store a roleset or a static account."""
     storage.put(path, account)
@@ -78,7 +82,7 @@ def wanted_roles(storage: Storage, email: str) -> dict[Resource, set[str]]:
     """Return the roles that static accounts give a service account."""
     wanted: dict[Resource, set[str]] = {}
     for name in storage.list(f"holder/{email}"):
-        account = storage.get(f"{STATIC}/{name}", Account)
+        account = storage.get(STATIC_ACCOUNTS.path(name), Account)
         for resource, granted in by_resource(account.bindings if account else {}).items():
             wanted.setdefault(resource, set()).update(granted)
     return wanted

@@ -14,21 +14,8 @@ from conclave.engines.gcp import accounts, cleanups
 from conclave.engines.gcp.accounts import AccountFields, AccountOperations
 from conclave.engines.gcp.cleanups import Cleanup
 from conclave.engines.gcp.policies import grant, held_roles
-from conclave.engines.gcp.records import ROLESET, Account
-from conclave.sdk import (
-    Context,
-    InvalidRequest,
-    Later,
-    MountContext,
-    NotFound,
-    Page,
-    Response,
-    common,
-    hints,
-    keeps_omitted,
-    list_names,
-    operation,
-)
+from conclave.engines.gcp.records import ROLESET, ROLESETS, Account
+from conclave.sdk import Context, InvalidRequest, MountContext, Response, common, hints, keeps_omitted, operation
 from conclave.sdk.connectors.google.api import (
     SETTLE_SECONDS,
     Google,
@@ -76,25 +63,14 @@ class RolesetOperations(AccountOperations):
                 done = await _with_new_account(ctx, name, old, new)
         return Response(warnings=await self.finish_now(ctx, done.data))
 
-    @operation("roleset/{name}", read=True)
-    def read_roleset(self, ctx: Context, name: str) -> Response:
-        """Return a roleset."""
-        fields = accounts.described(ctx, f"{ROLESET}/{name}", "project")
-        if fields is None:
-            raise NotFound
-        return Response(fields)
+    read_roleset = ROLESETS.reader("Return a roleset.", lambda account: accounts.described(account, "project"))
 
     @operation("roleset/{name}", delete=True)
     async def delete_roleset(self, ctx: MountContext, name: str) -> Response:
         """Delete a roleset with its service account and bindings. Its keys and tokens stop working."""
         return await self.delete_account(ctx, f"{ROLESET}/{name}")
 
-    @operation("rolesets", list=Page)
-    @operation("roleset", list=Page)
-    @hints(title="Rolesets")
-    def list_rolesets(self, ctx: Context, body: Page) -> Response | Later:
-        """List the rolesets."""
-        return list_names(ctx.storage, ROLESET, body)
+    list_rolesets = ROLESETS.lister("List the rolesets.", at=("roleset", "rolesets"), title="Rolesets")
 
     @operation("roleset/{name}/rotate", update=True)
     @hints(title="Rotate the account", destroys="All keys and access tokens of this roleset stop working.")

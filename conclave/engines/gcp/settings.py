@@ -5,7 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from conclave.engines.gcp.resources import SERVICES
-from conclave.sdk import Context, MountContext, NotFound, Response, Step, common, keeps_omitted, operation
+from conclave.sdk import Context, MountContext, Response, Step, common, keeps_omitted, operation, or_not_found
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.connectors.google.mounts import AccessFields, GoogleMount, access_change, access_of, described_access
 from conclave.sdk.formats import Seconds
@@ -50,8 +50,6 @@ class ConfigOperations(GoogleMount):
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without the credentials."""
-        config = ctx.storage.get("config", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config", Config))
         shared = described_access(access_of(ctx), is_rotation_disabled=config.disable_automated_rotation)
         return Response({"ttl": config.ttl, "max_ttl": config.max_ttl, "service_account_email": ""} | shared)

@@ -11,20 +11,8 @@ from conclave.engines.gcp import accounts, cleanups
 from conclave.engines.gcp.accounts import AccountFields, AccountOperations
 from conclave.engines.gcp.bindings import without
 from conclave.engines.gcp.policies import grant, held_roles
-from conclave.engines.gcp.records import STATIC, Account
-from conclave.sdk import (
-    Context,
-    Later,
-    MountContext,
-    NotFound,
-    Page,
-    Response,
-    common,
-    hints,
-    keeps_omitted,
-    list_names,
-    operation,
-)
+from conclave.engines.gcp.records import STATIC, STATIC_ACCOUNTS, Account
+from conclave.sdk import MountContext, Response, common, hints, keeps_omitted, operation
 from conclave.sdk.connectors.google.api import SETTLE_SECONDS
 from conclave.sdk.connectors.google.keys import ABANDONED_SECONDS
 from conclave.sdk.connectors.google.mounts import google_of
@@ -60,25 +48,18 @@ class StaticAccountOperations(AccountOperations):
                 done = await _apply(ctx, path, old, new)
         return Response(warnings=await self.finish_now(ctx, done.data))
 
-    @operation("static-account/{name}", read=True)
-    def read_static_account(self, ctx: Context, name: str) -> Response:
-        """Return a static account."""
-        fields = accounts.described(ctx, f"{STATIC}/{name}", "service_account_project")
-        if fields is None:
-            raise NotFound
-        return Response(fields)
+    read_static_account = STATIC_ACCOUNTS.reader(
+        "Return a static account.", lambda account: accounts.described(account, "service_account_project")
+    )
 
     @operation("static-account/{name}", delete=True)
     async def delete_static_account(self, ctx: MountContext, name: str) -> Response:
         """Delete a static account with its bindings. The service account stays, and so do keys until their leases end."""
         return await self.delete_account(ctx, f"{STATIC}/{name}")
 
-    @operation("static-accounts", list=Page)
-    @operation("static-account", list=Page)
-    @hints(title="Static accounts")
-    def list_static_accounts(self, ctx: Context, body: Page) -> Response | Later:
-        """List the static accounts."""
-        return list_names(ctx.storage, STATIC, body)
+    list_static_accounts = STATIC_ACCOUNTS.lister(
+        "List the static accounts.", at=("static-account", "static-accounts"), title="Static accounts"
+    )
 
     @operation("static-account/{name}/rotate-key", update=True)
     @hints(title="Rotate the key", destroys="")

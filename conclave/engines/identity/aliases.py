@@ -9,7 +9,7 @@ from msgspec import Meta
 from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.routing.mounts import Mount
-from conclave.engines.identity.records import TrimmedIds, auth_mounts, identities, in_pieces, listed
+from conclave.engines.identity.records import TrimmedIds, auth_mounts, identities, in_pieces
 from conclave.engines.identity.settings import Name
 from conclave.sdk import (
     HIDDEN,
@@ -17,12 +17,14 @@ from conclave.sdk import (
     Feature,
     InvalidRequest,
     Later,
-    NotFound,
+    Page,
     Response,
     common,
     hints,
+    list_details,
     needs,
     operation,
+    or_not_found,
 )
 from conclave.sdk.formats import rfc3339
 
@@ -59,14 +61,14 @@ class AliasOperations(Engine):
         existing = identities(ctx).alias_named(body.mount_accessor, body.name)
         return _create_alias(ctx, body) if existing is None else _change_alias(ctx, existing.id, body)
 
-    @operation("persona/id", list=True)
-    @operation("alias/id", list=True)
-    @operation("entity-alias/id", list=True)
-    @operation("entity-alias/id/", list=True)
+    @operation("persona/id", list=Page)
+    @operation("alias/id", list=Page)
+    @operation("entity-alias/id", list=Page)
+    @operation("entity-alias/id/", list=Page)
     @hints(title="Entity aliases", is_viewable=False)
-    def list_aliases(self, ctx: RequestContext) -> Later:
+    def list_aliases(self, ctx: RequestContext, body: Page) -> Later:
         """List the ids of all aliases, with their details."""
-        return _listed(ctx)
+        return _listed(ctx, body)
 
     @operation("persona/id/{alias_id}", read=True)
     @operation("alias/id/{alias_id}", read=True)
@@ -74,9 +76,7 @@ class AliasOperations(Engine):
     @hints(is_viewable=False)  # the name of an AppRole's alias is its role id
     def read_alias(self, ctx: RequestContext, alias_id: str) -> Response:
         """Show an alias."""
-        alias = identities(ctx).alias(alias_id)
-        if alias is None:
-            raise NotFound
+        alias = or_not_found(identities(ctx).alias(alias_id))
         return read_response(ctx, alias)
 
     @operation("persona/id/{alias_id}", update=WriteAlias)
@@ -99,9 +99,11 @@ class AliasOperations(Engine):
         return Response()
 
 
-async def _listed(ctx: RequestContext) -> Response:
+async def _listed(ctx: RequestContext, page: Page) -> Response:
     mounts = auth_mounts(ctx)
-    return listed({alias.id: summary(alias, mounts) async for alias in in_pieces(identities(ctx).aliases())})
+    return list_details(
+        {alias.id: summary(alias, mounts) async for alias in in_pieces(identities(ctx).aliases())}, page
+    )
 
 
 def _create_alias(ctx: RequestContext, body: WriteAlias) -> Response:

@@ -14,7 +14,7 @@ from conclave.core.routing.namespaces import namespace_id_in
 from conclave.engines.identity.aliases import described_alias, mount_fields
 from conclave.engines.identity.records import Records, TrimmedIds, WriteRecord, auth_mounts, changes, identities
 from conclave.engines.identity.settings import Name
-from conclave.sdk import HIDDEN, Engine, Feature, InvalidRequest, Later, Response, common, hints, needs, operation
+from conclave.sdk import HIDDEN, Engine, Feature, InvalidRequest, Later, Page, Response, common, hints, needs, operation
 from conclave.sdk.formats import rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -136,19 +136,19 @@ class EntityOperations(Engine):
         known = None if body.id else entities.store.entity_by_external_id(body.external_id or "")
         return entities.write(body) if known is None else entities.save(known, body)
 
-    @operation("entity/id", list=True)
-    @operation("entity/id/", list=True)
+    @operation("entity/id", list=Page)
+    @operation("entity/id/", list=Page)
     @hints(title="Entities")
-    def list_entities(self, ctx: RequestContext) -> Later:
+    def list_entities(self, ctx: RequestContext, body: Page) -> Later:
         """List the ids of all entities, with their details."""
-        return Entities(ctx).list_ids()
+        return Entities(ctx).list_ids(body)
 
-    @operation("entity/name", list=True)
-    @operation("entity/name/", list=True)
+    @operation("entity/name", list=Page)
+    @operation("entity/name/", list=Page)
     @hints(title="Entities")
-    def list_entity_names(self, ctx: RequestContext) -> Later:
+    def list_entity_names(self, ctx: RequestContext, body: Page) -> Later:
         """List the names of all entities."""
-        return Entities(ctx).list_names()
+        return Entities(ctx).list_names(body)
 
     @operation("entity/id/{entity_id}", read=True)
     def read_entity(self, ctx: RequestContext, entity_id: str) -> Response | Later:

@@ -9,16 +9,20 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import Alias
 from conclave.core.identity.groups import EXTERNAL, Group
 from conclave.engines.identity.aliases import check_accessor, ids_response, read_response, summary
-from conclave.engines.identity.records import (
-    TrimmedIds,
-    auth_mounts,
-    group_aliases,
-    identities,
-    in_pieces,
-    listed,
-    new_group,
+from conclave.engines.identity.records import TrimmedIds, auth_mounts, group_aliases, identities, in_pieces, new_group
+from conclave.sdk import (
+    HIDDEN,
+    Engine,
+    InvalidRequest,
+    Later,
+    Page,
+    Response,
+    common,
+    hints,
+    list_details,
+    operation,
+    or_not_found,
 )
-from conclave.sdk import HIDDEN, Engine, InvalidRequest, Later, NotFound, Response, common, hints, operation
 
 
 @common("name", "mount_accessor", "canonical_id")
@@ -35,19 +39,17 @@ class GroupAliasOperations(Engine):
         """Create a group alias, with a group of its own if none is named, or change the one with this id."""
         return _save(ctx, body, body.id)
 
-    @operation("group-alias/id", list=True)
-    @operation("group-alias/id/", list=True)
+    @operation("group-alias/id", list=Page)
+    @operation("group-alias/id/", list=Page)
     @hints(title="Group aliases")
-    def list_group_aliases(self, ctx: RequestContext) -> Later:
+    def list_group_aliases(self, ctx: RequestContext, body: Page) -> Later:
         """List the ids of all group aliases, with their details."""
-        return _listed(ctx)
+        return _listed(ctx, body)
 
     @operation("group-alias/id/{alias_id}", read=True)
     def read_group_alias(self, ctx: RequestContext, alias_id: str) -> Response:
         """Show a group alias."""
-        alias = group_aliases(ctx).find(alias_id)
-        if alias is None:
-            raise NotFound
+        alias = or_not_found(group_aliases(ctx).find(alias_id))
         return read_response(ctx, alias)
 
     @operation("group-alias/id/{alias_id}", update=WriteGroupAlias)
@@ -65,9 +67,9 @@ class GroupAliasOperations(Engine):
         return Response()
 
 
-async def _listed(ctx: RequestContext) -> Response:
+async def _listed(ctx: RequestContext, page: Page) -> Response:
     mounts = auth_mounts(ctx)
-    return listed({alias.id: summary(alias, mounts) async for alias in in_pieces(group_aliases(ctx).all())})
+    return list_details({alias.id: summary(alias, mounts) async for alias in in_pieces(group_aliases(ctx).all())}, page)
 
 
 def _save(ctx: RequestContext, body: WriteGroupAlias, alias_id: str) -> Response:

@@ -24,10 +24,9 @@ from conclave.engines.identity.records import (
     changes,
     group_aliases,
     in_pieces,
-    listed,
     new_group,
 )
-from conclave.sdk import HIDDEN, Engine, InvalidRequest, Later, Response, common, hints, operation
+from conclave.sdk import HIDDEN, Engine, InvalidRequest, Later, Page, Response, common, hints, list_details, operation
 from conclave.sdk.formats import DATA_KIND, clean_value, rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -89,7 +88,7 @@ class Groups(Records[Group, WriteGroup]):
     ) -> Response:
         return _saved(await replace_members(self.ctx, group, entity_ids, changed), is_new=is_new)
 
-    async def list_ids(self) -> Response:
+    async def list_ids(self, page: Page) -> Response:
         """List the ids of all groups, with a summary of each."""
         groups, info = self.store.groups, {}
         searched: Counter[str] | None = None
@@ -100,7 +99,7 @@ class Groups(Records[Group, WriteGroup]):
                 searched = await self._count_all() if searched is None else searched
                 count = searched[group.id]
             info[group.id] = self.summary(group) | {"num_member_entities": count}
-        return listed(info)
+        return list_details(info, page)
 
     async def _count(self, group: Group) -> int:
         count = self.store.groups.index.count(group.id, COUNTED_AT_ONCE_MAX)
@@ -189,19 +188,19 @@ class GroupOperations(Engine):
         """Create a group, or change the one with this id or name."""
         return Groups(ctx).write(body)
 
-    @operation("group/id", list=True)
-    @operation("group/id/", list=True)
+    @operation("group/id", list=Page)
+    @operation("group/id/", list=Page)
     @hints(title="Groups")
-    def list_groups(self, ctx: RequestContext) -> Later:
+    def list_groups(self, ctx: RequestContext, body: Page) -> Later:
         """List the ids of all groups, with their details."""
-        return Groups(ctx).list_ids()
+        return Groups(ctx).list_ids(body)
 
-    @operation("group/name", list=True)
-    @operation("group/name/", list=True)
+    @operation("group/name", list=Page)
+    @operation("group/name/", list=Page)
     @hints(title="Groups")
-    def list_group_names(self, ctx: RequestContext) -> Later:
+    def list_group_names(self, ctx: RequestContext, body: Page) -> Later:
         """List the names of all groups."""
-        return Groups(ctx).list_names()
+        return Groups(ctx).list_names(body)
 
     @operation("group/id/{group_id}", read=True)
     def read_group(self, ctx: RequestContext, group_id: str) -> Response | Later:

@@ -9,9 +9,19 @@ from conclave.core.context.request_context import RequestContext
 from conclave.core.identity.attributes import check_name
 from conclave.core.identity.mfa import Enforcement
 from conclave.core.routing.mounts import TOKEN_PATH
-from conclave.engines.identity.records import auth_mounts, identities, listed, namespace_fields
+from conclave.engines.identity.records import auth_mounts, identities, namespace_fields
 from conclave.engines.identity.settings import Names, shown, updated
-from conclave.sdk import Engine, Feature, InvalidRequest, NotFound, Response, keeps_omitted, operation
+from conclave.sdk import (
+    Engine,
+    Feature,
+    InvalidRequest,
+    Page,
+    Response,
+    keeps_omitted,
+    list_details,
+    operation,
+    or_not_found,
+)
 from conclave.sdk.crypto import new_uuid
 
 
@@ -27,17 +37,17 @@ class WriteEnforcement(Struct):
 
 
 class MfaEnforcementOperations(Engine):
-    @operation("mfa/login-enforcement", list=True)
-    def list_enforcements(self, ctx: RequestContext) -> Response:
+    @operation("mfa/login-enforcement", list=Page)
+    def list_enforcements(self, ctx: RequestContext, body: Page) -> Response:
         """List the enforcements, with their settings."""
-        return listed({name: _described(ctx, name, each) for name, each in identities(ctx).mfa.enforcements().items()})
+        return list_details(
+            {name: _described(ctx, name, each) for name, each in identities(ctx).mfa.enforcements().items()}, body
+        )
 
     @operation("mfa/login-enforcement/{name}", read=True)
     def read_enforcement(self, ctx: RequestContext, name: str) -> Response:
         """Show an enforcement."""
-        enforcement = identities(ctx).mfa.enforcements().get(name)
-        if enforcement is None:
-            raise NotFound
+        enforcement = or_not_found(identities(ctx).mfa.enforcements().get(name))
         return Response(_described(ctx, name, enforcement))
 
     @operation("mfa/login-enforcement/{name}", update=WriteEnforcement)

@@ -10,19 +10,21 @@ from msgspec import Meta, Struct, field
 
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.mfa import TOTP, Authenticator, Method
-from conclave.engines.identity.records import TrimmedIds, caller, identities, listed, namespace_fields
+from conclave.engines.identity.records import TrimmedIds, caller, identities, namespace_fields
 from conclave.engines.identity.settings import Duration, Name, shown, updated
 from conclave.sdk import (
     HIDDEN,
     Engine,
     InvalidRequest,
     MountContext,
-    NotFound,
+    Page,
     Response,
     Step,
     common,
     hints,
+    list_details,
     operation,
+    or_not_found,
     read_as,
 )
 from conclave.sdk.crypto import new_uuid
@@ -125,20 +127,20 @@ class MfaMethodOperations(Engine):
         _save(ctx, updated(_known(ctx, method_id), body.settings()))
         return Response()
 
-    @operation("mfa/method", list=True)
-    @operation("mfa/method/totp", list=True)
+    @operation("mfa/method", list=Page)
+    @operation("mfa/method/totp", list=Page)
     @hints(title="MFA methods")
-    def list_methods(self, ctx: RequestContext) -> Response:
+    def list_methods(self, ctx: RequestContext, body: Page) -> Response:
         """List the MFA methods, with their settings."""
-        return listed({method.id: _described(ctx, method) for method in identities(ctx).mfa.methods().values()})
+        return list_details(
+            {method.id: _described(ctx, method) for method in identities(ctx).mfa.methods().values()}, body
+        )
 
     @operation("mfa/method/{method_id}", read=True)
     @operation("mfa/method/totp/{method_id}", read=True)
     def read_method(self, ctx: RequestContext, method_id: str) -> Response:
         """Show an MFA method."""
-        method = identities(ctx).mfa.methods().get(method_id)
-        if method is None:
-            raise NotFound
+        method = or_not_found(identities(ctx).mfa.methods().get(method_id))
         return Response(_described(ctx, method))
 
     @operation("mfa/method/totp/{method_id}", delete=True)

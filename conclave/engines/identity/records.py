@@ -19,7 +19,18 @@ from conclave.core.identity.templates import TemplateEntity
 from conclave.core.policy.policies import RESERVED
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import AREA_IDENTITY
-from conclave.sdk import HIDDEN, Feature, InvalidRequest, Later, NotFound, Response, cooperatively
+from conclave.sdk import (
+    HIDDEN,
+    Feature,
+    InvalidRequest,
+    Later,
+    NotFound,
+    Page,
+    Response,
+    cooperatively,
+    list_details,
+    list_keys,
+)
 from conclave.sdk.formats import clean_value
 
 PIECE: Final = 128
@@ -186,16 +197,13 @@ class Records(ABC, Generic[Record, Fields]):
     def _deleted(self, record: Record | None) -> Response | Later:
         return Response() if record is None else self.remove(record)
 
-    async def list_ids(self) -> Response:
+    async def list_ids(self, page: Page) -> Response:
         """List the ids of all records, with a summary of each."""
-        return listed({record.id: self.summary(record) async for record in in_pieces(self.all())})
+        return list_details({record.id: self.summary(record) async for record in in_pieces(self.all())}, page)
 
-    async def list_names(self) -> Response:
+    async def list_names(self, page: Page) -> Response:
         """List the names of all records, sorted."""
-        names = sorted([record.name async for record in in_pieces(self.all())])
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
+        return list_keys(sorted([record.name async for record in in_pieces(self.all())]), page)
 
 
 def in_pieces(records: Iterable[T]) -> AsyncIterator[T]:
@@ -263,14 +271,3 @@ def group_aliases(ctx: RequestContext) -> GroupAliases:
 def auth_mounts(ctx: RequestContext) -> Mapping[str, Mount]:
     """Return the auth mounts by their accessors."""
     return ctx.view.router.auth_mounts
-
-
-def listed(info: dict[str, Any]) -> Response:
-    """Return the response to a listing of ids, with details.
-
-    Raises:
-        NotFound: there are none.
-    """
-    if not info:
-        raise NotFound
-    return Response({"key_info": info, "keys": list(info)})

@@ -11,6 +11,7 @@ from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, Leas
 from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described, parsed_rules, parsed_selector
 from conclave.sdk import (
     MULTILINE,
+    Collection,
     Context,
     Engine,
     HeldLease,
@@ -18,7 +19,6 @@ from conclave.sdk import (
     InvalidRequest,
     Lease,
     MountContext,
-    NotFound,
     RequestError,
     Response,
     Step,
@@ -28,6 +28,7 @@ from conclave.sdk import (
     hints,
     keeps_omitted,
     operation,
+    or_not_found,
 )
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
 from conclave.sdk.connectors.kubernetes_client import (
@@ -53,6 +54,7 @@ _NO_HOST: Final = (
 )
 
 REPORTED_ROLES: Final = roles_in("role/", area="roles/", is_lower_case=True)
+ROLES: Final = Collection("roles/{name}", "role", Role, str.lower)
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -143,9 +145,7 @@ class Kubernetes(Engine):
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return how the cluster is reached, without the token."""
-        config = ctx.storage.get("config", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config", Config))
         return Response(
             {
                 "disable_local_ca_jwt": config.ignores_pod,
@@ -172,8 +172,8 @@ class Kubernetes(Engine):
             account_name(ctx, body.name_template, name)
 
         def write(step: MountContext) -> Response:
-            before = step.storage.get(role_path(name), Role) or Role()
-            step.storage.put(role_path(name), changed(before, body, selector, rules))
+            before = ROLES.get(step, name) or Role()
+            step.storage.put(ROLES.path(name), changed(before, body, selector, rules))
             return Response()
 
         return write
@@ -181,30 +181,19 @@ class Kubernetes(Engine):
     @operation("roles/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = ctx.storage.get(role_path(name), Role)
-        if role is None:
-            raise NotFound
+        role = or_not_found(ROLES.get(ctx, name))
         return Response({"name": name.lower(), **described(role)})
 
-    @operation("roles/{name}", delete=True)
-    def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. The objects created for it stay until their leases expire or are revoked."""
-        ctx.storage.delete(role_path(name))
-        return Response()
-
-    @operation("roles", list=True)
-    def list_roles(self, ctx: Context) -> Response:
-        """List the roles."""
-        names = ctx.storage.list("role")
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
+    delete_role = ROLES.deleter(
+        "Delete a role. The objects created for it stay until their leases expire or are revoked."
+    )
+    list_roles = ROLES.lister("List the roles.")
 
     @operation("creds/{name}", update=CredentialsRequest)
     @hints(title="Generate credentials")
     async def credentials(self, ctx: MountContext, name: str, body: CredentialsRequest) -> Step:
         """Return a token of a service account."""
-        role = ctx.storage.get(role_path(name), Role)
+        role = ROLES.get(ctx, name)
         if role is None:
             raise InvalidRequest(f"role '{name.lower()}' does not exist")
         ctx.note_use(REPORTED_ROLES, name)
@@ -351,10 +340,6 @@ def _own_address() -> str:
     if not address:
         raise InternalError(_NO_HOST)
     return address
-
-
-def role_path(name: str) -> str:
-    return f"role/{name.lower()}"
 
 
 def _ttl(ctx: MountContext, role: Role, requested_seconds: int) -> int:

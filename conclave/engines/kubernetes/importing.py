@@ -3,7 +3,7 @@
 from typing_extensions import override
 
 from conclave.engines.kubernetes.cluster import UNMARKED, LeasedObjects
-from conclave.engines.kubernetes.engine import Config, account_name, check_config, check_own_token, role_path
+from conclave.engines.kubernetes.engine import ROLES, Config, account_name, check_config, check_own_token
 from conclave.engines.kubernetes.roles import Role, WriteRole, changed, parsed_rules, parsed_selector
 from conclave.sdk.connectors.kubernetes_client import bearer_token, server_address
 from conclave.sdk.fields.bodies import convert_fields
@@ -67,7 +67,7 @@ def _import_role(ctx: ImportContext, name: str, record: Record) -> None:
     selector_text, rules_text = sent.allowed_kubernetes_namespace_selector, sent.generated_role_rules
     selector = parsed_selector(selector_text).value if selector_text else None
     rules = parsed_rules(rules_text).value if rules_text else None
-    ctx.storage.put(role_path(name), changed(Role(), sent, selector, rules))
+    ctx.storage.put(ROLES.path(name), changed(Role(), sent, selector, rules))
     if sent.name_template:
         with noting_rejection(ctx, f"roles/{name}"):
             account_name(ctx, sent.name_template, name)

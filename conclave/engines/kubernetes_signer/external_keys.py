@@ -9,19 +9,20 @@ from msgspec import Meta, Struct, structs
 
 from conclave.engines.kubernetes_signer.config import ALGORITHMS, Duration
 from conclave.engines.kubernetes_signer.keyring import Public
-from conclave.engines.kubernetes_signer.names import check_name, listed
+from conclave.engines.kubernetes_signer.names import check_name
 from conclave.sdk import (
     MULTILINE,
     NOT_SECRET,
     Context,
     Engine,
     InvalidRequest,
-    NotFound,
     Page,
     Response,
     Storage,
     keeps_omitted,
+    list_keys,
     operation,
+    or_not_found,
 )
 from conclave.sdk.formats import NANOSECONDS, TextError, pem, rfc3339
 from conclave.sdk.jwt import read_public_key
@@ -73,14 +74,12 @@ class ExternalKeyOperations(Engine):
     @operation("external-keys", list=Page)
     def list_external_keys(self, ctx: Context, body: Page) -> Response:
         """List the names of external keys, including expired ones."""
-        return listed(_entries(ctx.storage), body)
+        return list_keys(sorted(_entries(ctx.storage)), body)
 
     @operation("external-keys/{name}", read=True)
     def read_external_key(self, ctx: Context, name: str) -> Response:
         """Return external keys, their ids and their expiry."""
-        entry = _entries(ctx.storage).get(name)
-        if entry is None:
-            raise NotFound
+        entry = or_not_found(_entries(ctx.storage).get(name))
         return Response(
             {
                 "public_key": "".join(key.pem for key in entry.keys),

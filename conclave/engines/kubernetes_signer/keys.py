@@ -13,12 +13,12 @@ from conclave.sdk import (
     Engine,
     InvalidRequest,
     MountContext,
-    NotFound,
     Response,
     Step,
     Unavailable,
     hints,
     operation,
+    or_not_found,
 )
 from conclave.sdk.formats import rfc3339
 from conclave.sdk.jwt import PublicKey, read_public_key
@@ -44,9 +44,7 @@ class KeyOperations(Engine):
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return the settings."""
-        config = ctx.storage.recall(CONFIG, Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.recall(CONFIG, Config))
         return Response(config.describe())
 
     @operation("config", update=WriteConfig)

@@ -1,10 +1,9 @@
 """The names of rules and external keys. Each kind is one record, so their listings do not come from storage. Pure."""
 
 import re
-from collections.abc import Iterable
 from typing import Final
 
-from conclave.sdk import InvalidRequest, NotFound, Page, Response
+from conclave.sdk import InvalidRequest
 
 NAME_CHARACTERS_MAX: Final = 128
 _NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
@@ -14,11 +13,3 @@ def check_name(name: str) -> None:
     """Raise `InvalidRequest` unless a name is fit for messages and audit records."""
     if len(name) > NAME_CHARACTERS_MAX or not _NAME.fullmatch(name):
         raise InvalidRequest(f'a name has at most {NAME_CHARACTERS_MAX} letters, digits, "-", "_" and "."')
-
-
-def listed(names: Iterable[str], page: Page) -> Response:
-    """Return a page of names, or raise `NotFound` if it is empty."""
-    found = sorted(name for name in names if name > page.after)
-    if not found:
-        raise NotFound
-    return Response({"keys": found[: page.limit] if page.limit > 0 else found})

@@ -11,8 +11,19 @@ from msgspec import Meta, Struct, field, structs
 
 from conclave.engines.kubernetes_signer.claims import Claims, quoted
 from conclave.engines.kubernetes_signer.config import CONFIG, TOKEN_SECONDS_MIN, Config, Duration
-from conclave.engines.kubernetes_signer.names import check_name, listed
-from conclave.sdk import Context, Engine, InvalidRequest, NotFound, Page, Response, Storage, keeps_omitted, operation
+from conclave.engines.kubernetes_signer.names import check_name
+from conclave.sdk import (
+    Context,
+    Engine,
+    InvalidRequest,
+    Page,
+    Response,
+    Storage,
+    keeps_omitted,
+    list_keys,
+    operation,
+    or_not_found,
+)
 from conclave.sdk.formats import clean_value, format_duration, matches_glob
 
 PATTERNS_MAX: Final = 2048
@@ -125,14 +136,12 @@ class RuleOperations(Engine):
     @operation("rules", list=Page)
     def list_rules(self, ctx: Context, body: Page) -> Response:
         """List the rules."""
-        return listed(stored_rules(ctx.storage), body)
+        return list_keys(sorted(stored_rules(ctx.storage)), body)
 
     @operation("rules/{name}", read=True)
     def read_rule(self, ctx: Context, name: str) -> Response:
         """Return a rule."""
-        rule = stored_rules(ctx.storage).get(name)
-        if rule is None:
-            raise NotFound
+        rule = or_not_found(stored_rules(ctx.storage).get(name))
         return Response(rule.describe())
 
     @operation("rules/{name}", update=WriteRule)

@@ -19,7 +19,6 @@ from conclave.sdk import (
     Feature,
     InvalidRequest,
     MountContext,
-    NotFound,
     Response,
     Step,
     common,
@@ -27,6 +26,7 @@ from conclave.sdk import (
     hints,
     keeps_omitted,
     operation,
+    or_not_found,
 )
 from conclave.sdk.connectors.ldap_client import (
     CALL_SECONDS_MAX,
@@ -242,9 +242,7 @@ class ConfigOperations(Engine):
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return how the directory is reached, without passwords."""
-        config = ctx.storage.get("config", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config", Config))
         shown = {name: value for name, value in asdict(config).items() if name not in _SECRET}
         shown |= described_rotation(is_disabled=False) | ONLY_SHOWN | config.only_shown
         hidden = {name for name in ("length", "password_policy") if not shown[name]}

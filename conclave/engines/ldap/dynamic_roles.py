@@ -25,6 +25,7 @@ from conclave.engines.ldap.names import checked
 from conclave.engines.ldap.ownership import Claim, check_absent, failure_path, limited_to, owner_path, owns_entries
 from conclave.sdk import (
     MULTILINE,
+    Collection,
     Context,
     Engine,
     Feature,
@@ -33,7 +34,6 @@ from conclave.sdk import (
     Later,
     Lease,
     MountContext,
-    NotFound,
     Page,
     RequestError,
     Response,
@@ -44,6 +44,7 @@ from conclave.sdk import (
     list_names,
     needs,
     operation,
+    or_not_found,
 )
 from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, EntryChange, dn_value
 from conclave.sdk.connectors.locks import locked
@@ -74,6 +75,9 @@ class Role(Struct, frozen=True, array_like=True):
     default_ttl: int = 0
     max_ttl: int = 0
     password_policy: str = ""
+
+
+ROLES: Final = Collection("role/{name...}", "role", Role, checked)
 
 
 @common("creation_ldif", "deletion_ldif", "default_ttl", "max_ttl")
@@ -168,7 +172,7 @@ class DynamicRoleOperations(Engine):
     @operation("role/{name...}", update=WriteRole)
     def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
         """Create or change a role."""
-        path = f"role/{checked(name)}"
+        path = ROLES.path(name)
         sent = {field: value for field, value in asdict(body).items() if value is not None}
         for field in ("creation_ldif", "deletion_ldif", "rollback_ldif"):
             if field in sent:
@@ -183,23 +187,13 @@ class DynamicRoleOperations(Engine):
     @operation("role/{name...}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = ctx.storage.get(f"role/{checked(name)}", Role)
-        if role is None:
-            raise NotFound
+        role = or_not_found(ROLES.get(ctx, name))
         return Response(
             {field: value for field, value in sorted(asdict(role).items()) if value or field != "password_policy"}
         )
 
-    @operation("role/{name...}", delete=True)
-    def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its entries stay until their leases expire or are revoked."""
-        ctx.storage.delete(f"role/{checked(name)}")
-        return Response()
-
-    @operation("role", list=Page)
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "role", body)
+    delete_role = ROLES.deleter("Delete a role. Its entries stay until their leases expire or are revoked.")
+    list_roles = ROLES.lister("List the roles.")
 
     @operation("role/{path...}", list=Page)
     def list_roles_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
@@ -211,9 +205,7 @@ class DynamicRoleOperations(Engine):
     async def credentials(self, ctx: MountContext, name: str) -> Step:
         """Create the entries of a role for a new user."""
         name = checked(name)
-        role = ctx.storage.get(f"role/{name}", Role)
-        if role is None:
-            raise NotFound
+        role = or_not_found(ctx.storage.get(f"role/{name}", Role))
         ctx.note_use(REPORTED_ROLES, name)
         config = configured(ctx)
         subject = _subject(ctx, role, name, _writable_password(ctx, config, role))

@@ -12,7 +12,7 @@ from conclave.engines.ldap.config import ONLY_SHOWN, Config, WriteConfig, change
 from conclave.engines.ldap.dynamic_roles import DynamicLease, Role, TemplateData, check_role, deletion_hash
 from conclave.engines.ldap.library import Library, LibraryLease
 from conclave.engines.ldap.names import checked
-from conclave.engines.ldap.static_roles import StaticRole
+from conclave.engines.ldap.static_roles import STATIC_ROLES, StaticRole
 from conclave.sdk import InvalidRequest
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.formats import NANOSECONDS
@@ -103,7 +103,7 @@ def _import_static_role(ctx: ImportContext, name: str, record: Record) -> None:
 
 
 def _resume_rotation(ctx: ImportContext, name: str, rotation: Record) -> None:
-    role = ctx.storage.get(f"static-role/{name}", StaticRole)
+    role = ctx.storage.get(STATIC_ROLES.path(name), StaticRole)
     account = None if role is None else find(ctx.storage, role.username)
     if account is not None and (password := pending_password(rotation, account.username, account.rotated_ns)):
         save(ctx, replace(account, next_password=password))

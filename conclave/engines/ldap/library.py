@@ -15,6 +15,7 @@ from conclave.engines.ldap.calls import TARGET
 from conclave.engines.ldap.config import configured
 from conclave.engines.ldap.names import UserName, checked
 from conclave.sdk import (
+    Collection,
     Context,
     Engine,
     HeldLease,
@@ -22,7 +23,6 @@ from conclave.sdk import (
     Later,
     Lease,
     MountContext,
-    NotFound,
     Page,
     Response,
     Step,
@@ -30,6 +30,7 @@ from conclave.sdk import (
     keeps_omitted,
     list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
@@ -48,6 +49,9 @@ class Library(Struct, frozen=True, array_like=True):
     ttl: int = DAY_SECONDS
     max_ttl: int = DAY_SECONDS
     disable_check_in_enforcement: bool = False
+
+
+LIBRARIES: Final = Collection("library/{name...}", "library", Library, checked)
 
 
 class LibraryLease(Struct, frozen=True, array_like=True, tag="lent"):
@@ -159,9 +163,7 @@ class LibraryOperations(Engine):
     @operation("library/{name...}", read=True)
     def read_library(self, ctx: Context, name: str) -> Response:
         """Return a library."""
-        library = ctx.storage.get(f"library/{checked(name)}", Library)
-        if library is None:
-            raise NotFound
+        library = or_not_found(LIBRARIES.get(ctx, name))
         return Response(
             {
                 "disable_check_in_enforcement": library.disable_check_in_enforcement,
@@ -174,18 +176,14 @@ class LibraryOperations(Engine):
     @operation("library/{name...}", delete=True)
     def delete_library(self, ctx: MountContext, name: str) -> Response:
         """Delete a library of which nothing is borrowed."""
-        path = f"library/{checked(name)}"
+        path = LIBRARIES.path(name)
         library = ctx.storage.get(path, Library)
         if library is not None:
             _release(ctx, library.service_account_names)
             ctx.storage.delete(path)
         return Response()
 
-    @operation("library", list=Page)
-    @hints(title="Library sets")
-    def list_libraries(self, ctx: Context, body: Page) -> Response | Later:
-        """List the libraries."""
-        return list_names(ctx.storage, "library", body)
+    list_libraries = LIBRARIES.lister("List the libraries.", title="Library sets")
 
     @operation("library/{path...}", list=Page)
     def list_libraries_below(self, ctx: Context, path: str, body: Page) -> Response | Later:

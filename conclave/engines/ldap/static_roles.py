@@ -9,6 +9,7 @@ from conclave.engines.ldap.accounts import Account, change_passwords, check_free
 from conclave.engines.ldap.config import configured
 from conclave.engines.ldap.names import UserName, checked
 from conclave.sdk import (
+    Collection,
     Context,
     Engine,
     Feature,
@@ -16,7 +17,6 @@ from conclave.sdk import (
     InvalidRequest,
     Later,
     MountContext,
-    NotFound,
     Page,
     RequestError,
     Response,
@@ -27,6 +27,7 @@ from conclave.sdk import (
     list_names,
     needs,
     operation,
+    or_not_found,
 )
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
@@ -42,6 +43,9 @@ class StaticRole(Struct, frozen=True, array_like=True):
     """A role, as it is stored; the rest is in its account. New fields come last, with defaults."""
 
     username: str
+
+
+STATIC_ROLES: Final = Collection("static-role/{name...}", "static-role", StaticRole)
 
 
 @common("username", "dn", "rotation_period")
@@ -96,9 +100,7 @@ class StaticRoleOperations(Engine):
     @operation("static-role/{name...}", read=True)
     def read_static_role(self, ctx: Context, name: str) -> Response:
         """Return a static role, without the password."""
-        account = _account(ctx, checked(name))
-        if account is None:
-            raise NotFound
+        account = or_not_found(_account(ctx, checked(name)))
         data = {"dn": account.dn, "rotation_period": account.period_seconds, "username": account.username}
         if account.password_policy:
             data["password_policy"] = account.password_policy
@@ -109,10 +111,7 @@ class StaticRoleOperations(Engine):
         """Delete a static role. Its account keeps its last password."""
         return _remove(ctx, checked(name))
 
-    @operation("static-role", list=Page)
-    def list_static_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the static roles."""
-        return list_names(ctx.storage, "static-role", body)
+    list_static_roles = STATIC_ROLES.lister("List the static roles.")
 
     @operation("static-role/{path...}", list=Page)
     def list_static_roles_below(self, ctx: Context, path: str, body: Page) -> Response | Later:
@@ -165,7 +164,7 @@ class StaticRoleOperations(Engine):
 
 def _account(ctx: Context, name: str) -> Account | None:
     """Return the account of a role; None if there is no role, or its creation was interrupted."""
-    role = ctx.storage.get(f"static-role/{name}", StaticRole)
+    role = STATIC_ROLES.get(ctx, name)
     account = None if role is None else find(ctx.storage, role.username)
     return None if account is None or account.is_incomplete else account
 
@@ -198,7 +197,7 @@ def _create(ctx: MountContext, name: str, account: Account) -> Response:
         raise InvalidRequest("the role was created by another request meanwhile")
     check_free(ctx, account.username, account.owner)
     _remove(ctx, name)  # the remains of a creation that was interrupted
-    ctx.storage.put(f"static-role/{name}", StaticRole(account.username))
+    ctx.storage.put(STATIC_ROLES.path(name), StaticRole(account.username))
     save(ctx, account)
     return Response()
 
@@ -225,8 +224,8 @@ def _update(ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
 
 
 def _remove(ctx: MountContext, name: str) -> Response:
-    role = ctx.storage.get(f"static-role/{name}", StaticRole)
+    role = STATIC_ROLES.get(ctx, name)
     if role is not None:
         forget(ctx, role.username)
-        ctx.storage.delete(f"static-role/{name}")
+        ctx.storage.delete(STATIC_ROLES.path(name))
     return Response()

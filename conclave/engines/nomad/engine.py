@@ -16,24 +16,23 @@ from conclave.engines.nomad.tokens import NAME_BYTES_MAX, UNIQUE_CHARACTERS, Cre
 from conclave.sdk import (
     MULTILINE,
     NOT_SECRET,
+    Collection,
     Context,
     Engine,
     Feature,
     HeldLease,
     InternalError,
     InvalidRequest,
-    Later,
     Lease,
     MountContext,
-    NotFound,
-    Page,
     Response,
     Step,
     common,
     confidential,
+    exists_in,
     hints,
-    list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.connectors.acl_client import BOOTSTRAP_PATH, Access, AclClient, bootstrap, checked_access
 from conclave.sdk.engine.reports import roles_in
@@ -69,6 +68,9 @@ class Role(Struct, frozen=True, array_like=True):
     type: str = "client"
     policies: list[str] | None = None
     is_global: bool = False
+
+
+ROLES: Final = Collection("role/{name}", "role", Role)
 
 
 @common("address", "token")
@@ -124,9 +126,7 @@ class Nomad(Engine):
     feature = Feature.PROVIDERS
     calls_outside = True
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        return ctx.storage.exists(path) if path == "config/access" or path.startswith("role/") else None
+    exists = exists_in(ROLES, setting="config/access")
 
     @operation("config/access", update=WriteAccess)
     @hints(title="Connection")
@@ -149,9 +149,7 @@ class Nomad(Engine):
     @hints(title="Connection")
     def read_access(self, ctx: Context) -> Response:
         """Return how Nomad is reached, without the token and the key."""
-        config = ctx.storage.get("config/access", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config/access", Config))
         return Response(
             {
                 "address": shown_address(config.address),
@@ -176,9 +174,7 @@ class Nomad(Engine):
     @operation("config/lease", read=True)
     def read_lease(self, ctx: Context) -> Response:
         """Return the lifetime of tokens."""
-        times = ctx.storage.get("config/lease", LeaseTimes)
-        if times is None:
-            raise NotFound
+        times = or_not_found(ctx.storage.get("config/lease", LeaseTimes))
         return Response({"max_ttl": times.max_ttl_seconds, "ttl": times.ttl_seconds})
 
     @operation("config/lease", delete=True)
@@ -190,34 +186,20 @@ class Nomad(Engine):
     @operation("role/{name}", update=WriteRole)
     def write_role(self, ctx: Context, name: str, body: WriteRole) -> Response:
         """Create or change a role."""
-        ctx.storage.put(f"role/{name}", _changed_role(ctx.storage.get(f"role/{name}", Role) or Role(), body))
+        ctx.storage.put(ROLES.path(name), _changed_role(ROLES.get(ctx, name) or Role(), body))
         return Response()
 
-    @operation("role/{name}", read=True)
-    def read_role(self, ctx: Context, name: str) -> Response:
-        """Return a role."""
-        role = ctx.storage.get(f"role/{name}", Role)
-        if role is None:
-            raise NotFound
-        return Response({"global": role.is_global, "policies": role.policies, "type": role.type})
-
-    @operation("role/{name}", delete=True)
-    def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its tokens stay until their leases expire or are revoked."""
-        ctx.storage.delete(f"role/{name}")
-        return Response()
-
-    @operation("role", list=Page)
-    @hints(title="Roles")
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "role", body)
+    read_role = ROLES.reader(
+        "Return a role.", lambda role: {"global": role.is_global, "policies": role.policies, "type": role.type}
+    )
+    delete_role = ROLES.deleter("Delete a role. Its tokens stay until their leases expire or are revoked.")
+    list_roles = ROLES.lister("List the roles.", title="Roles")
 
     @operation("creds/{name}", read=True, writes=True)
     @hints(title="Generate a token")
     async def credentials(self, ctx: MountContext, name: str) -> Step:
         """Create a token for a role; it is deleted when its lease expires or is revoked."""
-        role = ctx.storage.get(f"role/{name}", Role)
+        role = ROLES.get(ctx, name)
         if role is None:
             raise InvalidRequest(f'role "{name}" not found')
         ctx.note_use(REPORTED_ROLES, name)

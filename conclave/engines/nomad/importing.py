@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from conclave.engines.nomad.engine import TARGET, LeaseTimes, Role, WriteAccess, changed_config
+from conclave.engines.nomad.engine import ROLES, TARGET, LeaseTimes, Role, WriteAccess, changed_config
 from conclave.engines.nomad.tokens import Token
 from conclave.sdk.connectors.acl_client import checked_access
 from conclave.sdk.fields.bodies import convert_fields
@@ -24,7 +24,7 @@ class NomadImporter(Importer):
         for name, record in ctx.source.records("role/"):
             with ctx.item(f"role/{name}", "nomad_roles", record):
                 policies = None if record.get("policies") is None else record.texts("policies")
-                ctx.storage.put(f"role/{name}", Role(record.text("type"), policies, record.flag("global")))
+                ctx.storage.put(ROLES.path(name), Role(record.text("type"), policies, record.flag("global")))
 
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:

@@ -17,13 +17,13 @@ from msgspec import Meta, Struct
 from typing_extensions import override
 
 from conclave.sdk import (
+    Collection,
     Context,
     Engine,
     HeldLease,
     InvalidRequest,
     Lease,
     MountContext,
-    NotFound,
     RequestError,
     Response,
     Step,
@@ -31,6 +31,7 @@ from conclave.sdk import (
     confidential,
     hints,
     operation,
+    or_not_found,
 )
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address, rejected
 from conclave.sdk.connectors.locks import locked
@@ -84,6 +85,9 @@ class Role(Struct, frozen=True, array_like=True):
     tags: str = ""
     vhosts: dict[str, Rights] = {}
     vhost_topics: dict[str, dict[str, TopicRights]] = {}
+
+
+ROLES: Final = Collection("roles/{name}", "role", Role)
 
 
 class Account(Struct, frozen=True, array_like=True):
@@ -171,9 +175,7 @@ class RabbitMq(Engine):
     @operation("config/lease", read=True)
     def read_lease(self, ctx: Context) -> Response:
         """Return the lifetime of accounts."""
-        times = ctx.storage.get("config/lease", LeaseTimes)
-        if times is None:
-            raise NotFound
+        times = or_not_found(ctx.storage.get("config/lease", LeaseTimes))
         return Response({"max_ttl": times.max_ttl_seconds, "ttl": times.ttl_seconds})
 
     @operation("config/lease", update=WriteLease)
@@ -189,38 +191,25 @@ class RabbitMq(Engine):
         topics = _json_field(body.vhost_topics, "vhost_topics", dict[str, dict[str, TopicRights]])
         if not body.tags and not vhosts:
             raise InvalidRequest("both tags and vhosts not specified")
-        ctx.storage.put(f"role/{name}", Role(body.tags, vhosts, topics))
+        ctx.storage.put(ROLES.path(name), Role(body.tags, vhosts, topics))
         return Response()
 
     @operation("roles/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = ctx.storage.get(f"role/{name}", Role)
-        if role is None:
-            raise NotFound
+        role = or_not_found(ROLES.get(ctx, name))
         return Response(
             msgspec.to_builtins({"tags": role.tags, "vhost_topics": role.vhost_topics, "vhosts": role.vhosts})
         )
 
-    @operation("roles/{name}", delete=True)
-    def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its accounts stay until their leases expire or are revoked."""
-        ctx.storage.delete(f"role/{name}")
-        return Response()
-
-    @operation("roles", list=True)
-    def list_roles(self, ctx: Context) -> Response:
-        """List the roles."""
-        names = ctx.storage.list("role")
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
+    delete_role = ROLES.deleter("Delete a role. Its accounts stay until their leases expire or are revoked.")
+    list_roles = ROLES.lister("List the roles.")
 
     @operation("creds/{name}", read=True, writes=True)
     @hints(title="Generate credentials")
     async def credentials(self, ctx: MountContext, name: str) -> Step:
         """Create an account for a role; it is deleted when its lease expires or is revoked."""
-        role = ctx.storage.get(f"role/{name}", Role)
+        role = ROLES.get(ctx, name)
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
         ctx.note_use(REPORTED_ROLES, name)

@@ -3,7 +3,16 @@
 import msgspec
 from typing_extensions import override
 
-from conclave.engines.rabbitmq.engine import Account, Connection, LeaseTimes, Rights, Role, TopicRights, check_template
+from conclave.engines.rabbitmq.engine import (
+    ROLES,
+    Account,
+    Connection,
+    LeaseTimes,
+    Rights,
+    Role,
+    TopicRights,
+    check_template,
+)
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease
 from conclave.sdk.importing.external import noting_rejection
@@ -24,7 +33,7 @@ class RabbitMqImporter(Importer):
             with ctx.item(f"roles/{name}", "rabbitmq_roles", record):
                 vhosts = msgspec.convert(record.get("vhosts") or {}, dict[str, Rights])
                 topics = msgspec.convert(record.get("vhost_topics") or {}, dict[str, dict[str, TopicRights]])
-                ctx.storage.put(f"role/{name}", Role(record.text("tags"), vhosts, topics))
+                ctx.storage.put(ROLES.path(name), Role(record.text("tags"), vhosts, topics))
 
     @override
     def import_lease(self, ctx: ImportContext, lease: SourceLease) -> ImportedLease:

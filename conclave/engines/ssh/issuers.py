@@ -18,13 +18,13 @@ from conclave.sdk import (
     Context,
     Engine,
     InvalidRequest,
-    NotFound,
     Page,
     Response,
     Step,
     common,
     confidential,
     hints,
+    list_details,
     operation,
 )
 from conclave.sdk.crypto import new_uuid
@@ -186,18 +186,15 @@ class IssuerOperations(Engine):
     def list_issuers(self, ctx: Context, body: Page) -> Response:
         """List the issuers with their names and public keys."""
         issuers = issuers_of(ctx)
-        ids = sorted(each for each in issuers.by_id if each > body.after)[: body.limit if body.limit > 0 else None]
-        if not ids:
-            raise NotFound
         info = {
             each.id: {
                 "is_default": each.id == issuers.default_id,
                 "issuer_name": each.name,
                 "public_key": each.public_text,
             }
-            for each in map(issuers.resolve, ids)
+            for each in map(issuers.resolve, sorted(issuers.by_id))
         }
-        return Response({"key_info": info, "keys": ids})
+        return list_details(info, body)
 
     @operation("issuer/{issuer_ref}", update=Name, patch=Name)
     @hints(creates=False)

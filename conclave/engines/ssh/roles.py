@@ -21,8 +21,10 @@ from conclave.sdk import (
     Response,
     common,
     hints,
+    list_details,
     list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cidrs import check_cidrs
@@ -160,9 +162,7 @@ class RoleOperations(Engine):
     @operation("roles/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Show a role."""
-        role = find_role(ctx, name)
-        if role is None:
-            raise NotFound
+        role = or_not_found(find_role(ctx, name))
         return Response({field: value for field, value in asdict(role).items() if _applies(field, role)})
 
     @operation("roles/{name}", delete=True)
@@ -211,9 +211,7 @@ async def _listed(ctx: Context, page: Page) -> Response:
         name: {"key_type": role.key_type} | ({"issuer_ref": role.issuer_ref} if role.key_type == "ca" else {})
         async for name, role in each_role(ctx, page)
     }
-    if not info:
-        raise NotFound
-    return Response({"key_info": info, "keys": list(info)})
+    return list_details(info, page)
 
 
 def _applies(field: str, role: Role) -> bool:

@@ -14,19 +14,17 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from conclave.sdk import (
+    Collection,
     Context,
     Engine,
     InvalidRequest,
-    Later,
-    NotFound,
-    Page,
     Response,
     Step,
     common,
     confidential,
     hints,
-    list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.formats import NANOSECONDS, Seconds, base64_text, clean_value, format_duration, one_word
 from conclave.sdk.totp import ALGORITHMS, DIGITS, CodeKey, qr_png
@@ -45,6 +43,9 @@ class Key(Struct, frozen=True, array_like=True):
     issuer: str
     account_name: str
     skew: int
+
+
+KEYS: Final = Collection("keys/{name}", "keys", Key)
 
 
 class UsedCodes(Struct, frozen=True, array_like=True):
@@ -99,7 +100,7 @@ class Totp(Engine):
                 shown["barcode"] = base64_text.encode(await ctx.in_thread(lambda: qr_png(url, body.qr_size)))
 
         def store(step: Context) -> Response:
-            step.storage.put(f"keys/{name}", Key(codes, body.issuer, body.account_name, body.skew))
+            step.storage.put(KEYS.path(name), Key(codes, body.issuer, body.account_name, body.skew))
             return Response(shown or None)
 
         return store
@@ -107,24 +108,18 @@ class Totp(Engine):
     @operation("keys/{name}", read=True)
     def read_key(self, ctx: Context, name: str) -> Response:
         """Show the settings of a key, without its secret."""
-        key = ctx.storage.get(f"keys/{name}", Key)
-        if key is None:
-            raise NotFound
+        key = or_not_found(KEYS.get(ctx, name))
         settings = {"algorithm": key.codes.algorithm, "digits": key.codes.digits, "period": key.codes.period_seconds}
         return Response({"account_name": key.account_name, "issuer": key.issuer, **settings})
 
     @operation("keys/{name}", delete=True)
     def delete_key(self, ctx: Context, name: str) -> Response:
         """Delete a key."""
-        ctx.storage.delete(f"keys/{name}")
+        ctx.storage.delete(KEYS.path(name))
         ctx.storage.delete(f"used/{name}")
         return Response()
 
-    @operation("keys", list=Page)
-    @operation("keys/", list=Page)
-    def list_keys(self, ctx: Context, body: Page) -> Response | Later:
-        """List the names of all keys."""
-        return list_names(ctx.storage, "keys", body)
+    list_keys = KEYS.lister("List the names of all keys.", at=("keys", "keys/"))
 
     @operation("code/{name}", read=True)
     @hints(title="Show the code")
@@ -163,7 +158,7 @@ class Totp(Engine):
 
 
 def _key(ctx: Context, name: str) -> Key:
-    key = ctx.storage.get(f"keys/{name}", Key)
+    key = KEYS.get(ctx, name)
     if key is None:
         raise InvalidRequest(f"unknown key: {name}")
     return key

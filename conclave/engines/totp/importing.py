@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from conclave.engines.totp.engine import Key
+from conclave.engines.totp.engine import KEYS, Key
 from conclave.sdk.importing import ImportContext, Importer
 from conclave.sdk.totp import STORED_ALGORITHMS, CodeKey, secret_of
 
@@ -17,4 +17,4 @@ class TotpImporter(Importer):
                 secret, algorithm = secret_of(record.text("key")), STORED_ALGORITHMS[record.integer("algorithm")]
                 codes = CodeKey(secret, algorithm, record.integer("digits"), record.integer("period"))
                 key = Key(codes, record.text("issuer"), record.text("account_name"), record.integer("skew"))
-                ctx.storage.put(f"keys/{name}", key)
+                ctx.storage.put(KEYS.path(name), key)

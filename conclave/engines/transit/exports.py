@@ -14,7 +14,7 @@ from conclave.engines.transit import batches, keyset
 from conclave.engines.transit.imports import oaep_hash
 from conclave.engines.transit.keyset import Key, KeyVersion
 from conclave.engines.transit.primitives import MlDsaPrivateKey, encode_base64
-from conclave.sdk import Context, Engine, InvalidRequest, Later, NotFound, Response, hints, operation
+from conclave.sdk import Context, Engine, InvalidRequest, Later, Response, hints, operation, or_not_found
 from conclave.sdk.crypto import seed_and_public, wrap_key
 
 EXPORT_MICROSECONDS: Final = 100
@@ -47,9 +47,7 @@ class ExportOperations(Engine):
         """Return all usable versions of an exportable key, one version, or the `latest`."""
         if kind not in _SECRET_KINDS + _PUBLIC_KINDS:
             raise InvalidRequest(f"invalid export type: {kind}")
-        key = keyset.find(ctx, name)
-        if key is None:
-            raise NotFound
+        key = or_not_found(keyset.find(ctx, name))
         _check_kind(keyset.checked(key), kind)
         _check_format(key, kind, body.format)
         return _respond(

@@ -6,7 +6,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.engines.transit import batches, keyset
-from conclave.engines.transit.keyset import Key
+from conclave.engines.transit.keyset import KEYS, Key
 from conclave.engines.transit.primitives import HMAC_BYTES_MAX, HMAC_BYTES_MIN, KeyType
 from conclave.engines.transit.rotation import check_period, described, forget, keep
 from conclave.sdk import (
@@ -14,18 +14,15 @@ from conclave.sdk import (
     Engine,
     Feature,
     InvalidRequest,
-    Later,
     MountContext,
-    NotFound,
-    Page,
     Response,
     Step,
     common,
     hints,
     ignored,
     keeps_omitted,
-    list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.formats import Seconds
@@ -113,18 +110,12 @@ class KeyOperations(Engine):
 
     type = "transit-keys"
 
-    @operation("keys", list=Page)
-    @operation("keys/", list=Page)
-    def list_keys(self, ctx: Context, body: Page) -> Response | Later:
-        """List the names of all keys."""
-        return list_names(ctx.storage, "key", body)
+    list_keys = KEYS.lister("List the names of all keys.", at=("keys", "keys/"))
 
     @operation("keys/{name}", read=ReadKey)
     def read_key(self, ctx: MountContext, name: str, body: ReadKey) -> Response:
         """Show a key: its settings and usable versions, and the public halves."""
-        key = keyset.find(ctx, name)
-        if key is None:
-            raise NotFound
+        key = or_not_found(keyset.find(ctx, name))
         return described(ctx, key, batches.decoded(body.context))
 
     @operation("keys/{name}", update=CreateKey)

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from conclave.engines.transit import primitives
 from conclave.engines.transit.primitives import KEY_TYPES, Cipher, KeyType, PrivateKey, PublicKey
-from conclave.sdk import Context, Feature, InvalidRequest
+from conclave.sdk import Collection, Context, Feature, InvalidRequest
 from conclave.sdk.crypto import ed25519_signer
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 
@@ -311,6 +311,9 @@ class Key(Struct, array_like=True, frozen=True, dict=True):
         return context
 
 
+KEYS: Final = Collection("keys/{name}", "key", Key)
+
+
 def check_capacity(versions: Sequence[KeyVersion]) -> None:
     """Reject more versions than the limits allow.
 
@@ -365,7 +368,7 @@ def version_of(ctx: Context, private: PrivateKey) -> KeyVersion:
 
 
 def find(ctx: Context, name: str) -> Key | None:
-    return ctx.storage.recall(f"key/{name}", Key)
+    return ctx.storage.recall(KEYS.path(name), Key)
 
 
 def usable(ctx: Context, name: str, missing: str = NOT_FOUND) -> Key:
@@ -391,7 +394,7 @@ def checked(key: Key | None, missing: str = NOT_FOUND) -> Key:
 
 
 def save(ctx: Context, key: Key) -> None:
-    ctx.storage.put(f"key/{key.name}", key)
+    ctx.storage.put(KEYS.path(key.name), key)
 
 
 def join(number: int, payload: bytes, alphabet: str = "") -> str:

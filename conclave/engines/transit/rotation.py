@@ -11,7 +11,7 @@ import msgspec
 from typing_extensions import override
 
 from conclave.engines.transit import keyset
-from conclave.engines.transit.keyset import Key
+from conclave.engines.transit.keyset import KEYS, Key
 from conclave.sdk import Context, Engine, Feature, InvalidRequest, MountContext, Response, Step, hints, operation
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
 from conclave.sdk.formats import NANOSECONDS
@@ -97,7 +97,7 @@ def keep(ctx: MountContext, key: Key) -> None:
 
 def forget(ctx: MountContext, key: Key) -> None:
     """Delete a key and its scheduled rotation."""
-    ctx.storage.delete(f"key/{key.name}")
+    ctx.storage.delete(KEYS.path(key.name))
     ctx.unschedule(_task(key.name))
 
 

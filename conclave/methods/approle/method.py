@@ -19,6 +19,7 @@ from typing_extensions import override
 
 from conclave.sdk import (
     HIDDEN,
+    Collection,
     Context,
     Engine,
     InvalidCredentials,
@@ -33,11 +34,13 @@ from conclave.sdk import (
     TokenParameters,
     common,
     confidential,
+    exists_in,
     hints,
     ignored,
     keeps_omitted,
     list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import check_unchanged
@@ -74,6 +77,9 @@ class Role(Struct, array_like=True, frozen=True):
     secret_id_ttl_seconds: int = 0
     has_local_secret_ids: bool = False
     imported_hmac_key: str = ""  # of the secret ids that came from Vault or OpenBao
+
+
+ROLES: Final = Collection("role/{role_name}", "role", Role, str.lower)
 
 
 class SecretId(Struct, array_like=True, frozen=True):
@@ -171,10 +177,7 @@ class AppRole(Engine):
         if is_orphaned and not storage.exists(f"secret/{role_key}/"):
             storage.delete(f"orphaned/{role_key}")
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        area, _, name = path.partition("/")
-        return _find(ctx, name) is not None if area == "role" and name and "/" not in name else None
+    exists = exists_in(ROLES)
 
     @override
     def login_alias(self, ctx: Context, path: str) -> str:
@@ -218,23 +221,17 @@ class AppRole(Engine):
             metadata = secret.metadata | metadata
             if secret.token_bound_cidrs:
                 parameters = msgspec.structs.replace(parameters, bound_cidrs=secret.token_bound_cidrs)
-        confirm = partial(check_unchanged, path=_path(name), record=role)  # It may wait for a second factor.
+        confirm = partial(check_unchanged, path=ROLES.path(name), record=role)  # It may wait for a second factor.
         return Response(login=Login(role.role_id, "", parameters, metadata, confirm=confirm, role=name))
 
     # roles
 
-    @operation("role", list=Page)
-    @operation("role/", list=Page)
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "role", body)
+    list_roles = ROLES.lister("List the roles.", at=("role", "role/"))
 
     @operation("role/{role_name}", read=True)
     def read_role(self, ctx: Context, role_name: str) -> Response:
         """Show a role."""
-        role = _find(ctx, role_name)
-        if role is None:
-            raise NotFound
+        role = or_not_found(_find(ctx, role_name))
         return Response(_describe(role))
 
     @operation("role/{role_name}", update=WriteRole)
@@ -261,7 +258,7 @@ class AppRole(Engine):
         """Remove a role with all its secret ids."""
         role = _find(ctx, role_name)
         if role is not None:
-            ctx.storage.delete(_path(role_name))
+            ctx.storage.delete(ROLES.path(role_name))
             ctx.storage.delete(f"role_id/{_hash(role.role_id)}")
             if ctx.storage.exists(f"secret/{role.key}/"):
                 ctx.storage.put(f"orphaned/{role.key}", b"")  # unusable from now on, and deleted in the background
@@ -437,10 +434,6 @@ def _names(field: str) -> tuple[str, ...]:
     return names
 
 
-def _path(role_name: str) -> str:
-    return f"role/{role_name.lower()}"
-
-
 def _hash(text: str, key: str = "") -> str:
     if len(text) > ID_CHARACTERS_MAX:
         raise InvalidRequest(f"an id has at most {ID_CHARACTERS_MAX} characters")
@@ -466,7 +459,7 @@ def _role_with(ctx: Context, role_id: str) -> str:
 
 
 def _find(ctx: Context, role_name: str) -> Role | None:
-    return ctx.storage.recall(_path(role_name), Role)
+    return ctx.storage.recall(ROLES.path(role_name), Role)
 
 
 def _known(ctx: Context, role_name: str) -> Role:
@@ -506,7 +499,7 @@ def save_role(ctx: Context, role_name: str, role: Role, role_id: str) -> None:
         raise InvalidRequest("role_id already in use")
     if role_id != role.role_id:
         ctx.storage.delete(f"role_id/{_hash(role.role_id)}")
-    ctx.storage.put(_path(role_name), msgspec.structs.replace(role, role_id=role_id))
+    ctx.storage.put(ROLES.path(role_name), msgspec.structs.replace(role, role_id=role_id))
     ctx.storage.put(f"role_id/{_hash(role_id)}", name)
 
 

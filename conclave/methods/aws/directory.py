@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from conclave.methods.aws.principals import Caller, Principal, matches, may_match, principal_of
 from conclave.methods.aws.roles import Role
-from conclave.methods.aws.settings import ACCOUNTS, AccountRole, stored_config
+from conclave.methods.aws.settings import ACCOUNT_ROLES, AccountRole, stored_config
 from conclave.sdk import InvalidRequest, MountContext, RequestError, Unavailable
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.aws import AwsClient, AwsError, AwsSettings
@@ -130,4 +130,4 @@ def _client(ctx: MountContext, principal: Principal) -> _Iam:
 
 
 def _account_role(ctx: MountContext, principal: Principal) -> AccountRole | None:
-    return ctx.storage.recall(f"{ACCOUNTS}/{principal.account}", AccountRole)
+    return ctx.storage.recall(ACCOUNT_ROLES.path(principal.account), AccountRole)

@@ -9,26 +9,24 @@ from conclave.methods.aws.callers import caller_of
 from conclave.methods.aws.directory import is_bound, unique_ids
 from conclave.methods.aws.principals import Caller, principal_of
 from conclave.methods.aws.roles import Role, WriteRole, changed, described, warnings
-from conclave.methods.aws.settings import ACCOUNTS, CLIENT, SettingsOperations, stored_config
+from conclave.methods.aws.settings import ACCOUNT_ROLES, CLIENT, SettingsOperations, stored_config
 from conclave.methods.aws.signed_requests import LOGIN_BYTES_MAX, NO_EC2, IamLogin, checked_request
 from conclave.sdk import (
     Context,
     Feature,
     InvalidRequest,
     IssuedToken,
-    Later,
     Login,
     MountContext,
-    Page,
     Response,
     Step,
     Storage,
     TokenParameters,
-    list_names,
+    exists_in,
     operation,
 )
 from conclave.sdk.auth.checks import check_current, check_origin, check_unchanged
-from conclave.sdk.auth.named_roles import RoleMethod, role_path
+from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_path
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.bodies import decode_fields
 
@@ -74,17 +72,9 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
 
         return write
 
-    @operation("roles", list=Page)
-    @operation("roles/", list=Page)
-    def list_roles_in_plural(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles, like `role`."""
-        return list_names(ctx.storage, "role", body)
+    list_roles_in_plural = ROLES.lister("List the roles, like `role`.", at=("roles", "roles/"))
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        return (
-            ctx.storage.exists(path) if path == CLIENT or path.startswith(f"{ACCOUNTS}/") else super().exists(ctx, path)
-        )
+    exists = exists_in(ROLES, ACCOUNT_ROLES, setting=CLIENT)
 
     # -- logins --
 

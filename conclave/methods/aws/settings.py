@@ -8,21 +8,19 @@ from msgspec import Meta, Struct, structs
 from conclave.sdk import (
     HIDDEN,
     NOT_SECRET,
+    Collection,
     Context,
     Engine,
     InvalidRequest,
-    Later,
     MountContext,
-    NotFound,
-    Page,
     Response,
     Storage,
     common,
     confidential,
     hints,
     keeps_omitted,
-    list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.provider_health import health_of
@@ -82,6 +80,9 @@ class AccountRole(Struct, frozen=True, array_like=True):
 
     sts_role: str = ""
     external_id: str = ""
+
+
+ACCOUNT_ROLES: Final = Collection("config/sts/{account_id}", ACCOUNTS, AccountRole)
 
 
 @common("iam_server_id_header_value", "access_key", "secret_key", "sts_endpoint", "sts_region")
@@ -160,9 +161,7 @@ class SettingsOperations(Engine):
     @hints(title="Access to AWS")
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without the secret key."""
-        config = ctx.storage.get(CLIENT, Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get(CLIENT, Config))
         shown = structs.asdict(config) | {"allowed_sts_header_values": config.allowed_sts_header_values or None}
         del shown["secret_key"]
         shown |= WEB_IDENTITY_FIELDS | described_rotation(is_disabled=config.disable_automated_rotation)
@@ -194,7 +193,7 @@ class SettingsOperations(Engine):
         """Name the role with which the method looks up the users and roles of another account."""
         if not _ACCOUNT_ID.fullmatch(account_id):
             raise InvalidRequest("the id of an AWS account has 12 digits")
-        path = f"{ACCOUNTS}/{account_id}"
+        path = ACCOUNT_ROLES.path(account_id)
         role = overwritten(ctx.storage.get(path, AccountRole) or AccountRole(), body)
         if not clean_value(role.sts_role):
             raise InvalidRequest("missing sts role")
@@ -204,23 +203,15 @@ class SettingsOperations(Engine):
     @operation("config/sts/{account_id}", read=True)
     def read_account(self, ctx: Context, account_id: str) -> Response:
         """Return the role for another account."""
-        role = ctx.storage.get(f"{ACCOUNTS}/{account_id}", AccountRole)
-        if role is None:
-            raise NotFound
+        role = or_not_found(ACCOUNT_ROLES.get(ctx, account_id))
         return Response({name: value for name, value in structs.asdict(role).items() if value})
 
-    @operation("config/sts/{account_id}", delete=True)
-    def delete_account(self, ctx: Context, account_id: str) -> Response:
-        """Delete the role for another account. Wildcards no longer match in that account."""
-        ctx.storage.delete(f"{ACCOUNTS}/{account_id}")
-        return Response()
-
-    @operation("config/sts", list=Page)
-    @operation("config/sts/", list=Page)
-    @hints(title="Other accounts")
-    def list_accounts(self, ctx: Context, body: Page) -> Response | Later:
-        """List the other accounts."""
-        return list_names(ctx.storage, ACCOUNTS, body)
+    delete_account = ACCOUNT_ROLES.deleter(
+        "Delete the role for another account. Wildcards no longer match in that account."
+    )
+    list_accounts = ACCOUNT_ROLES.lister(
+        "List the other accounts.", at=("config/sts", "config/sts/"), title="Other accounts"
+    )
 
 
 def checked_config(ctx: Context, config: Config) -> Config:

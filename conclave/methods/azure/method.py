@@ -22,13 +22,14 @@ from conclave.sdk import (
     TokenParameters,
     Unavailable,
     common,
+    exists_in,
     hints,
     keeps_omitted,
     operation,
 )
 from conclave.sdk.auth.checks import check_current, check_origin, check_unchanged, overwritten
 from conclave.sdk.auth.identity_provider import KEY_SET, Provider, ProviderSettings
-from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
+from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_at_renewal, role_path
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.azure.account import (
     ACCOUNT_PATH,
@@ -149,9 +150,7 @@ class Azure(RoleMethod):
         ctx.storage.put(role_path(name), role)
         return Response()
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        return ctx.storage.exists("config") if path == "config" else super().exists(ctx, path)
+    exists = exists_in(ROLES, setting="config")
 
     # -- logins --
 

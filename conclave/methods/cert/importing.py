@@ -8,8 +8,8 @@ from typing_extensions import override
 
 from conclave.methods.cert import chains
 from conclave.methods.cert.certificates import UNREADABLE
-from conclave.methods.cert.method import BY_KEY_IDS, CACHE_MAX, OCSP_CACHE_DEFAULT, Config, role_path
-from conclave.methods.cert.revocation_lists import SERIALS_MAX, RevocationList, list_path, schedule_refresh
+from conclave.methods.cert.method import BY_KEY_IDS, CACHE_MAX, OCSP_CACHE_DEFAULT, ROLES, Config
+from conclave.methods.cert.revocation_lists import LISTS, SERIALS_MAX, RevocationList, schedule_refresh
 from conclave.methods.cert.roles import RETRIES_MAX, Role, check_usable
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing import (
@@ -44,7 +44,7 @@ class CertImporter(Importer):
         for name, record in ctx.source.records("crls/"):
             with ctx.item(f"crls/{name}", "cert_crls", record):
                 _import_list(ctx, name, record)
-            has_all_lists &= ctx.storage.exists(list_path(name))
+            has_all_lists &= ctx.storage.exists(LISTS.path(name))
         for name, record in ctx.source.records("cert/"):
             with ctx.item(f"certs/{name}", "cert_roles", record):
                 if not has_all_lists:
@@ -52,7 +52,7 @@ class CertImporter(Importer):
                         "a CRL of the mount is left out, so the role would admit revoked certificates",
                         "set the CRL, and then create the role again",
                     )
-                ctx.storage.put(role_path(name), _role(ctx, name, record))
+                ctx.storage.put(ROLES.path(name), _role(ctx, name, record))
 
     @override
     def import_login(self, ctx: ImportContext, login: SourceLogin) -> ImportedLogin:
@@ -82,8 +82,8 @@ def _import_list(ctx: ImportContext, name: str, record: Record) -> None:
     found = RevocationList(
         f" {' '.join(serials)} ", origin.text("url"), 0, origin.time_ns("valid_until") // NANOSECONDS
     )
-    ctx.storage.put(list_path(name), found)
-    schedule_refresh(ctx, list_path(name), found)
+    ctx.storage.put(LISTS.path(name), found)
+    schedule_refresh(ctx, LISTS.path(name), found)
     if len(serials) > SERIALS_MAX:
         reason = f"it applies, but cannot be updated while it has more than {SERIALS_MAX} entries"
         ctx.note(f"crls/{name}", reason, "use OCSP for further revocations")

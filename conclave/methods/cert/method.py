@@ -12,23 +12,19 @@ from conclave.methods.cert.responders import CacheSettings, Responders, Unverifi
 from conclave.methods.cert.revocation_lists import RevocationListOperations, is_revoked
 from conclave.methods.cert.roles import Role, WriteRole, changed, is_strict
 from conclave.sdk import (
+    Collection,
     Context,
     Feature,
     InvalidRequest,
     IssuedToken,
-    Later,
     Login,
     MountContext,
-    NotFound,
-    Page,
     RequestError,
     Response,
     Storage,
     TokenParameters,
     Unavailable,
-    hints,
     keeps_omitted,
-    list_names,
     operation,
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
@@ -45,6 +41,7 @@ BY_KEY_IDS: Final = "key ids"
 """The evidence of a token from Vault, which does not keep the certificate of a login."""
 _UNTRUSTED: Final = "invalid certificate or no client certificate supplied"
 _NO_MATCH: Final = "no chain matching all constraints could be found for this login certificate"
+ROLES: Final = Collection("certs/{name}", "cert", Role, str.lower)
 
 
 class Config(Struct, frozen=True, array_like=True):
@@ -114,7 +111,7 @@ class Cert(RevocationListOperations):
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
         """Check the client's certificate again, and return the role's current token parameters."""
         name = token.metadata["cert_name"]
-        role = ctx.storage.recall(role_path(name), Role)
+        role = ctx.storage.recall(ROLES.path(name), Role)
         if role is None:
             raise InvalidRequest(f"role {name} does not exist during renewal")
         if not _config(ctx).disable_binding:
@@ -149,36 +146,26 @@ class Cert(RevocationListOperations):
     @operation("certs/{name}", update=WriteRole)
     def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
         """Create or change a role: trusted certificates, constraints, and the settings of tokens."""
-        before = ctx.storage.get(role_path(name), Role)
+        before = ROLES.get(ctx, name)
         if before is None and len(ctx.storage.list("cert")) >= ROLES_MAX:
             raise InvalidRequest(f"a mount has at most {ROLES_MAX} roles")
         role = changed(before or Role(), body, name.lower())
         if not is_strict(role):
             ctx.require(Feature.VAULT_FIELDS, "a certificate that is not strict DER")
-        ctx.storage.put(role_path(name), role)
+        ctx.storage.put(ROLES.path(name), role)
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()
 
-    @operation("certs/{name}", read=True)
-    def read_role(self, ctx: Context, name: str) -> Response:
-        """Return a role."""
-        role = ctx.storage.get(role_path(name), Role)
-        if role is None:
-            raise NotFound
-        return Response(shown_fields(role))
+    read_role = ROLES.reader("Return a role.", shown_fields)
 
     @operation("certs/{name}", delete=True)
     def delete_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a role. Its tokens stay valid, but cannot be renewed."""
-        ctx.storage.delete(role_path(name))
+        ctx.storage.delete(ROLES.path(name))
         health_of(ctx, self.type).forget(_responder_of(name))
         return Response()
 
-    @operation("certs", list=Page)
-    @hints(title="Trusted certificates")
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "cert", body)
+    list_roles = ROLES.lister("List the roles.", title="Trusted certificates")
 
 
 async def _login(ctx: MountContext, wanted: str) -> Response:
@@ -189,7 +176,7 @@ async def _login(ctx: MountContext, wanted: str) -> Response:
         raise InvalidRequest("missing name in alias: the certificate has no common name")
 
     def confirm(storage: Storage) -> None:
-        check_unchanged(storage, role_path(name), role)
+        check_unchanged(storage, ROLES.path(name), role)
         if is_revoked(storage, chain):
             raise InvalidRequest(_NO_MATCH)
 
@@ -223,7 +210,7 @@ async def _match(ctx: MountContext, wanted: str) -> _Match:
     presented = chains.presented(ctx.request.client_certificates, now)
     rejection = _UNTRUSTED
     for name in [wanted] if wanted else ctx.storage.list("cert"):
-        role = ctx.storage.recall(role_path(name), Role) if "/" not in name else None
+        role = ctx.storage.recall(ROLES.path(name), Role) if "/" not in name else None
         if role is not None and (chain := chains.trusted_chain(presented, role, now)):
             rejection = _NO_MATCH
             if await chains.meets_constraints(chain[0], role) and not is_revoked(ctx.storage, chain):
@@ -257,11 +244,6 @@ async def _ocsp_problem(
 
 def _config(ctx: Context) -> Config:
     return ctx.storage.recall("config", Config) or Config(has_default_cache=True)
-
-
-def role_path(name: str) -> str:
-    """Return the storage path of a role."""
-    return f"cert/{name.lower()}"
 
 
 def _responder_of(name: str) -> str:

@@ -17,18 +17,16 @@ from msgspec import Meta, Struct
 from conclave.methods.cert.certificates import UNREADABLE
 from conclave.sdk import (
     MULTILINE,
+    Collection,
     Context,
     Engine,
     InvalidRequest,
-    Later,
     MountContext,
-    Page,
     Response,
     Step,
     Storage,
     Unavailable,
     hints,
-    list_names,
     operation,
 )
 from conclave.sdk.auth.provider_health import health_of
@@ -65,6 +63,9 @@ class RevocationList(Struct, frozen=True, array_like=True):
     expires_seconds: int
 
 
+LISTS: Final = Collection("crls/{name}", "crls", RevocationList, str.lower)
+
+
 class WriteList(Struct):
     """The fields of a list; one of them is required."""
 
@@ -91,11 +92,11 @@ class RevocationListOperations(Engine):
                 raise InvalidRequest(f"failed to fetch CRL: {error}") from None
 
         def write(step: MountContext) -> Response:
-            if not step.storage.exists(list_path(name)) and len(step.storage.list("crls")) >= LISTS_MAX:
+            if not step.storage.exists(LISTS.path(name)) and len(step.storage.list("crls")) >= LISTS_MAX:
                 raise InvalidRequest(f"a mount has at most {LISTS_MAX} CRLs")
-            step.storage.put(list_path(name), found)
-            schedule_refresh(step, list_path(name), found)
-            health_of(step, self.type).forget(list_path(name))
+            step.storage.put(LISTS.path(name), found)
+            schedule_refresh(step, LISTS.path(name), found)
+            health_of(step, self.type).forget(LISTS.path(name))
             return Response()
 
         return write
@@ -111,15 +112,12 @@ class RevocationListOperations(Engine):
     def delete_list(self, ctx: MountContext, name: str) -> Response:
         """Delete a certificate revocation list."""
         _stored(ctx, name)
-        ctx.storage.delete(list_path(name))
-        ctx.unschedule(list_path(name))
-        health_of(ctx, self.type).forget(list_path(name))
+        ctx.storage.delete(LISTS.path(name))
+        ctx.unschedule(LISTS.path(name))
+        health_of(ctx, self.type).forget(LISTS.path(name))
         return Response()
 
-    @operation("crls", list=Page)
-    def list_lists(self, ctx: Context, body: Page) -> Response | Later:
-        """List the certificate revocation lists."""
-        return list_names(ctx.storage, "crls", body)
+    list_lists = LISTS.lister("List the certificate revocation lists.")
 
     async def run_task(self, ctx: MountContext, task: str) -> Step | None:
         """Fetch a list again; the task's name is its storage path."""
@@ -141,7 +139,7 @@ class RevocationListOperations(Engine):
 
 def is_revoked(storage: Storage, chain: Sequence[Certificate]) -> bool:
     """Whether a list of the mount has the serial number of a certificate in the chain."""
-    lists = (storage.recall(list_path(name), RevocationList) for name in storage.list("crls"))
+    lists = (storage.recall(LISTS.path(name), RevocationList) for name in storage.list("crls"))
     return any(f" {each.serial_number} " in found.serials for found in lists if found is not None for each in chain)
 
 
@@ -214,12 +212,7 @@ def _record(serials: Iterable[int], count: int, url: str, issued: datetime, expi
 
 
 def _stored(ctx: Context, name: str) -> RevocationList:
-    found = ctx.storage.get(list_path(name), RevocationList)
+    found = LISTS.get(ctx, name)
     if found is None:
         raise InvalidRequest(f"no such CRL {name[:200].lower()}")
     return found
-
-
-def list_path(name: str) -> str:
-    """Return the storage path of a list."""
-    return f"crls/{name.lower()}"

@@ -17,10 +17,8 @@ from conclave.sdk import (
     Context,
     InvalidRequest,
     IssuedToken,
-    Later,
     Login,
     MountContext,
-    Page,
     ParametersWithGroups,
     Response,
     Step,
@@ -28,11 +26,10 @@ from conclave.sdk import (
     TokenParameters,
     Unavailable,
     hints,
-    list_names,
     operation,
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
-from conclave.sdk.auth.named_roles import RoleMethod, role_path
+from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_path
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.google.mounts import GoogleMount, access_change, access_of, described_access, google_of
 from conclave.sdk.crypto import new_uuid
@@ -103,10 +100,7 @@ class Gcp(GoogleMount, RoleMethod):
         ctx.storage.put(role_path(name), roles.with_labels(_role(ctx, name), body))
         return Response()
 
-    @operation("roles", list=Page)
-    def list_roles_in_plural(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "role", body)
+    list_roles_in_plural = ROLES.lister("List the roles.", at=("roles",))
 
     # -- logins --
 

@@ -15,7 +15,6 @@ from conclave.sdk import (
     IssuedToken,
     Login,
     MountContext,
-    NotFound,
     ParametersWithGroups,
     Response,
     Step,
@@ -26,6 +25,7 @@ from conclave.sdk import (
     confidential,
     keeps_omitted,
     operation,
+    or_not_found,
 )
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import (
@@ -138,9 +138,7 @@ class GitHub(MapOperations):
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration."""
-        config = ctx.storage.get("config", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config", Config))
         return Response(shown_fields(config))
 
 

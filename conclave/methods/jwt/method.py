@@ -26,7 +26,6 @@ from conclave.sdk import (
     IssuedToken,
     Later,
     MountContext,
-    NotFound,
     PermissionDenied,
     RequestError,
     Response,
@@ -36,6 +35,7 @@ from conclave.sdk import (
     Unavailable,
     hints,
     operation,
+    or_not_found,
     unsupported_operation,
 )
 from conclave.sdk.auth.checks import check_origin
@@ -116,9 +116,7 @@ class Jwt(RoleMethod):
     @hints(is_viewable=True)
     async def read_config(self, ctx: MountContext) -> Response:
         """Return the configuration, with the provider's status."""
-        config = ctx.storage.get("config", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config", Config))
         return Response(described(config, await status_of(providers_of(ctx, config))))
 
     # -- roles --

@@ -17,7 +17,6 @@ from conclave.sdk import (
     IssuedToken,
     Login,
     MountContext,
-    NotFound,
     PermissionDenied,
     Response,
     Step,
@@ -28,6 +27,7 @@ from conclave.sdk import (
     confidential,
     needs,
     operation,
+    or_not_found,
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
 from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
@@ -153,9 +153,7 @@ class Kubernetes(RoleMethod):
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without the reviewer's token."""
-        config = ctx.storage.get("config", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config", Config))
         return Response(
             {
                 "disable_iss_validation": not config.checks_issuer,

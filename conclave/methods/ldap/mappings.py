@@ -11,12 +11,12 @@ from conclave.sdk import (
     Engine,
     InvalidRequest,
     Later,
-    NotFound,
     Page,
     Response,
     Storage,
     list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.auth.checks import policy_names
 
@@ -112,10 +112,7 @@ def groups_and_policies(
 
 
 def _stored(ctx: Context, kind: str, name: str) -> Grant:
-    grant = ctx.storage.get(_path(ctx, kind, name), Grant)
-    if grant is None:
-        raise NotFound
-    return grant
+    return or_not_found(ctx.storage.get(_path(ctx, kind, name), Grant))
 
 
 def _path(ctx: Context, kind: str, name: str) -> str:

@@ -21,6 +21,7 @@ from conclave.sdk import (
     Storage,
     list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.auth.checks import policy_names
 
@@ -118,10 +119,7 @@ def group_path(name: str) -> str:
 
 
 def _stored(ctx: Context, path: str) -> Grant:
-    grant = ctx.storage.get(path, Grant)
-    if grant is None:
-        raise NotFound
-    return grant
+    return or_not_found(ctx.storage.get(path, Grant))
 
 
 def _listed(names: list[str]) -> Response:

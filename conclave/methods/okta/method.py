@@ -3,7 +3,6 @@
 from typing import Annotated, Final
 
 from msgspec import Meta, structs
-from typing_extensions import override
 
 from conclave.methods.okta import factors
 from conclave.methods.okta.api import FAILED, OktaApi, Transaction
@@ -18,13 +17,14 @@ from conclave.sdk import (
     IssuedToken,
     Login,
     MountContext,
-    NotFound,
     ParametersWithGroups,
     Response,
     Storage,
     TokenParameters,
     confidential,
+    exists_in,
     operation,
+    or_not_found,
 )
 from conclave.sdk.auth.checks import check_current, check_origin, check_same_policies, check_unchanged, with_policies
 from conclave.sdk.auth.provider_health import health_of
@@ -86,9 +86,7 @@ class Okta(MappingOperations):
     @operation("verify/{nonce...}", read=True, writes=True, authenticated=False)
     def read_challenge(self, ctx: MountContext, nonce: str) -> Response:
         """Return the number to tap in Okta Verify, while the login with this nonce waits."""
-        number = pushes_of(ctx).numbers.get(nonce)
-        if number is None:
-            raise NotFound
+        number = or_not_found(pushes_of(ctx).numbers.get(nonce))
         return Response({"correct_answer": number})
 
     async def renewal(self, ctx: MountContext, token: IssuedToken) -> TokenParameters:
@@ -103,9 +101,7 @@ class Okta(MappingOperations):
         check_same_policies(token, parameters)
         return ParametersWithGroups(**structs.asdict(parameters), groups=groups)
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        return ctx.storage.exists("config") if path == "config" else None
+    exists = exists_in(setting="config")
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
@@ -118,9 +114,7 @@ class Okta(MappingOperations):
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without the API token."""
-        config = ctx.storage.get("config", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config", Config))
         return Response(described(config), warnings=[_BYPASS_WARNING] if config.bypass_okta_mfa else [])
 
 

@@ -7,7 +7,7 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.methods.radius.exchange import Config
-from conclave.methods.radius.method import User, WriteConfig, changed, user_path
+from conclave.methods.radius.method import USERS, User, WriteConfig, changed
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.importing import (
     ImportContext,
@@ -44,8 +44,8 @@ def _import_user(ctx: ImportContext, name: str, record: Record) -> None:
     if ctx.is_from_openbao and name != name.lower():
         raise Unsupported("its name has capitals, so its policies have never applied", remedy)
     policies = sorted(filter(None, record.texts("Policies")))
-    other = ctx.storage.get(user_path(name), User)
+    other = ctx.storage.get(USERS.path(name), User)
     if other is not None and other.policies != policies:
         policies = sorted({*policies} & {*other.policies})
         ctx.note(f"users/{name}", "names that differ only in case become one user, with their common policies", remedy)
-    ctx.storage.put(user_path(name), User(policies))
+    ctx.storage.put(USERS.path(name), User(policies))

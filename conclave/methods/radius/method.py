@@ -4,29 +4,27 @@ import re
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
-from typing_extensions import override
 
 from conclave.methods.radius.exchange import ATTRIBUTE_BYTES_MAX, PASSWORD_BYTES_MAX, Config, RadiusClient
 from conclave.sdk import (
+    Collection,
     Context,
     Engine,
     InvalidCredentials,
     InvalidRequest,
     IssuedToken,
-    Later,
     Login,
     MountContext,
-    NotFound,
-    Page,
     Response,
     Storage,
     TokenParameters,
     Unavailable,
     common,
     confidential,
+    exists_in,
     keeps_omitted,
-    list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import (
@@ -51,6 +49,9 @@ class User(Struct, frozen=True, array_like=True):
     """A stored user. New fields come last, with defaults."""
 
     policies: list[str]
+
+
+USERS: Final = Collection("users/{name}", "user", User, str.lower)
 
 
 class WriteUser(Struct):
@@ -122,11 +123,7 @@ class Radius(Engine):
         check_same_policies(token, parameters)
         return parameters
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        if path.startswith("users/"):
-            return _user(ctx.storage, path.removeprefix("users/")) is not None
-        return ctx.storage.exists("config") if path == "config" else None
+    exists = exists_in(USERS, setting="config")
 
     @operation("config", update=WriteConfig)
     def write_config(self, ctx: MountContext, body: WriteConfig) -> Response:
@@ -138,35 +135,18 @@ class Radius(Engine):
     @operation("config", read=True)
     def read_config(self, ctx: Context) -> Response:
         """Return the configuration, without the shared secret."""
-        config = ctx.storage.get("config", Config)
-        if config is None:
-            raise NotFound
+        config = or_not_found(ctx.storage.get("config", Config))
         return Response(shown_fields(config, "secret"))
 
     @operation("users/{name}", update=WriteUser)
     def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
         """Set the policies of a user."""
-        ctx.storage.put(user_path(name), User(policy_names(body.policies)))
+        ctx.storage.put(USERS.path(name), User(policy_names(body.policies)))
         return Response()
 
-    @operation("users/{name}", read=True)
-    def read_user(self, ctx: Context, name: str) -> Response:
-        """Return the policies of a user."""
-        user = _user(ctx.storage, name)
-        if user is None:
-            raise NotFound
-        return Response({"policies": user.policies})
-
-    @operation("users/{name}", delete=True)
-    def delete_user(self, ctx: Context, name: str) -> Response:
-        """Delete the policies of a user, who can still log in as an unregistered user."""
-        ctx.storage.delete(user_path(name))
-        return Response()
-
-    @operation("users", list=Page)
-    def list_users(self, ctx: Context, body: Page) -> Response | Later:
-        """List the users with policies of their own."""
-        return list_names(ctx.storage, "user", body)
+    read_user = USERS.reader("Return the policies of a user.", lambda user: {"policies": user.policies})
+    delete_user = USERS.deleter("Delete the policies of a user, who can still log in as an unregistered user.")
+    list_users = USERS.lister("List the users with policies of their own.")
 
 
 async def _authenticate(ctx: MountContext, config: Config, name: str, password: str) -> None:
@@ -220,9 +200,4 @@ def _policies(storage: Storage, config: Config, name: str) -> list[str]:
 
 
 def _user(storage: Storage, name: str) -> User | None:
-    return storage.get(user_path(name), User) if name and "/" not in name else None
-
-
-def user_path(name: str) -> str:
-    """Return the storage path of a user."""
-    return f"user/{name.lower()}"
+    return storage.get(USERS.path(name), User) if name and "/" not in name else None

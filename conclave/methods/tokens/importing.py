@@ -25,7 +25,7 @@ from conclave.core.state.view import AREA_TOKENS
 from conclave.core.tokens.imported import BATCH_KEYS, BatchKeys, token_id_in
 from conclave.core.tokens.roles import RoleFields, TokenRole, merged
 from conclave.core.tokens.store import ANCESTORS_MAX, TEXT_CHARACTERS, TokenRecord, name_of
-from conclave.methods.tokens.method import DROP_KEYS_TASK
+from conclave.methods.tokens.method import DROP_KEYS_TASK, ROLES
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.errors import RequestError
 from conclave.sdk.fields.cidrs import check_cidrs
@@ -58,7 +58,7 @@ class TokenImporter(Importer):
         mount = core_import(ctx)
         for name, record in mount.namespace.source.records("sys/token/roles/"):
             with ctx.item(f"roles/{name}", "token_roles", record):
-                ctx.storage.put(f"role/{name}", _role(name, record))
+                ctx.storage.put(ROLES.path(name), _role(name, record))
         tokens = _ServiceTokens(mount)
         tokens.import_all()
         if not mount.view.namespace.id:  # OpenBao encrypts the batch tokens of all namespaces with the root's keys

@@ -43,12 +43,12 @@ from conclave.core.tokens.store import (
 from conclave.core.tokens.ttl import least, lifetime, root_lifetime
 from conclave.sdk import (
     HIDDEN,
+    Collection,
     Context,
     Engine,
     InvalidRequest,
     Later,
     MountContext,
-    NotFound,
     Page,
     PermissionDenied,
     Response,
@@ -56,9 +56,9 @@ from conclave.sdk import (
     TokenParameters,
     common,
     ignored,
-    list_names,
     list_renamed,
     operation,
+    or_not_found,
     unsupported_path,
 )
 from conclave.sdk.engine.reports import roles_in
@@ -83,6 +83,7 @@ easier to guess than a random one."""
 
 _ROLE_DECIDES: Final = "'no_parent' has no effect on a token that is created by a role: the role's 'orphan' applies"
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
+ROLES: Final = Collection("roles/{role_name}", "role", TokenRole)
 
 # -- fields --
 
@@ -168,7 +169,7 @@ class TokenMethod(Engine):
     @operation("create/{role_name}", update=Create, returns_auth="new")
     def create_by_role(self, ctx: RequestContext, role_name: str, body: Create) -> renewal.Confirmation:
         """Create a token by a role."""
-        role = ctx.storage.get(f"role/{role_name}", TokenRole)
+        role = ROLES.get(ctx, role_name)
         if role is None:
             raise InvalidRequest(f"unknown role {role_name}")
         ctx.note_use(REPORTED_ROLES, role_name)
@@ -278,9 +279,7 @@ class TokenMethod(Engine):
     @operation(BATCH_KEYS, read=True, sudo=True)
     def read_imported_keys(self, ctx: RequestContext) -> Response:
         """Show how long the keys that open the batch tokens of an imported server are kept."""
-        keys = ctx.view.area(AREA_TOKENS).get(BATCH_KEYS, BatchKeys)
-        if keys is None:
-            raise NotFound
+        keys = or_not_found(ctx.view.area(AREA_TOKENS).get(BATCH_KEYS, BatchKeys))
         return Response(
             {
                 "import_time": rfc3339(ctx.to_wall(keys.imported_ns)),
@@ -304,34 +303,20 @@ class TokenMethod(Engine):
 
     # roles
 
-    @operation("roles", list=Page)
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the names of all roles."""
-        return list_names(ctx.storage, "role", body)
-
-    @operation("roles/{role_name}", read=True)
-    def read_role(self, ctx: Context, role_name: str) -> Response:
-        """Show a role."""
-        role = ctx.storage.get(f"role/{role_name}", TokenRole)
-        if role is None:
-            raise NotFound
-        return Response(role.describe())
+    list_roles = ROLES.lister("List the names of all roles.")
+    read_role = ROLES.reader("Show a role.", TokenRole.describe)
 
     @operation("roles/{role_name}", update=RoleFields)
     def write_role(self, ctx: Context, role_name: str, body: RoleFields) -> Response:
         """Create a role, or change the fields of one that are sent."""
         if not _ROLE_NAME.fullmatch(role_name):
             raise unsupported_path()
-        before = ctx.storage.get(f"role/{role_name}", TokenRole) or TokenRole(role_name)
+        before = ROLES.get(ctx, role_name) or TokenRole(role_name)
         role = merged(before, body)
-        ctx.storage.put(f"role/{role_name}", role)
+        ctx.storage.put(ROLES.path(role_name), role)
         return Response(warnings=role_warnings(role, body, ctx.mount.max_lease_ttl_seconds))
 
-    @operation("roles/{role_name}", delete=True)
-    def delete_role(self, ctx: Context, role_name: str) -> Response:
-        """Remove a role; its tokens remain."""
-        ctx.storage.delete(f"role/{role_name}")
-        return Response()
+    delete_role = ROLES.deleter("Remove a role; its tokens remain.")
 
 
 def _used(ctx: RequestContext) -> TokenRecord:

@@ -2,7 +2,7 @@
 
 from typing_extensions import override
 
-from conclave.methods.userpass.method import User, user_path
+from conclave.methods.userpass.method import USERS, User
 from conclave.sdk.crypto import check_password_hash
 from conclave.sdk.importing import ImportContext, Importer, Record, Unsupported, token_parameters
 
@@ -18,7 +18,7 @@ class UserpassImporter(Importer):
                     record, policies="Policies", ttl="TTL", max_ttl="MaxTTL", bound_cidrs="BoundCIDRs"
                 )
                 user = User(_password_hash(record), parameters, shows_policies="policies" in parameters.older_names)
-                ctx.storage.put(user_path(name), user)
+                ctx.storage.put(USERS.path(name), user)
 
 
 def _password_hash(record: Record) -> str:

@@ -13,24 +13,22 @@ from typing_extensions import override
 
 from conclave.sdk import (
     HIDDEN,
+    Collection,
     Context,
     Engine,
     InvalidCredentials,
     InvalidRequest,
     IssuedToken,
-    Later,
     Login,
-    NotFound,
-    Page,
     Response,
     Step,
     Storage,
     TokenParameters,
     common,
     confidential,
+    exists_in,
     hints,
     keeps_omitted,
-    list_names,
     operation,
 )
 from conclave.sdk.auth import token_fields
@@ -50,6 +48,9 @@ class User(Struct, array_like=True, frozen=True):
     password_hash: str
     parameters: TokenParameters = TokenParameters()
     shows_policies: bool = False  # see `parameters.older_names`; read by nodes of earlier versions
+
+
+USERS: Final = Collection("users/{username}", "user", User, str.lower)
 
 
 @common("password", "token_policies", "token_ttl", "token_max_ttl")
@@ -83,10 +84,7 @@ class Userpass(Engine):
     importer = "conclave.methods.userpass.importing:UserpassImporter"
     unlisted = ("users/{username}/policies",)
 
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        area, _, name = path.partition("/")
-        return ctx.storage.exists(user_path(name)) if area == "users" and name and "/" not in name else None
+    exists = exists_in(USERS)
 
     @override
     def login_alias(self, ctx: Context, path: str) -> str:
@@ -95,11 +93,11 @@ class Userpass(Engine):
 
     @override
     def knows_login(self, ctx: Context, alias: str) -> bool:
-        return ctx.storage.exists(user_path(alias))
+        return ctx.storage.exists(USERS.path(alias))
 
     def renewal(self, ctx: Context, token: IssuedToken) -> TokenParameters | None:
         """Return the user's current settings for tokens, if the user still exists and has the same policies."""
-        user = ctx.storage.get(user_path(token.path.removeprefix("login/")), User)
+        user = ctx.storage.get(USERS.path(token.path.removeprefix("login/")), User)
         if user is None:
             return None
         check_same_policies(token, user.parameters)
@@ -111,30 +109,21 @@ class Userpass(Engine):
         if not body.password:
             raise InvalidRequest("missing password")
         name = username.lower()
-        stored = ctx.storage.get(user_path(name), User)
+        stored = USERS.get(ctx, name)
         user = await ctx.in_thread(lambda: _verified(stored, body.password))
         check_origin(ctx, user.parameters)
 
         def confirm(storage: Storage) -> None:
-            if storage.get(user_path(name), User) != user:  # deleted or changed during the comparison
+            if storage.get(USERS.path(name), User) != user:  # deleted or changed during the comparison
                 raise InvalidCredentials(_REJECTED)
 
         login = Login(name, name, user.parameters, {"username": name}, confirm=confirm)
         return Response(login=login)
 
-    @operation("users", list=Page)
-    @operation("users/", list=Page)
-    def list_users(self, ctx: Context, body: Page) -> Response | Later:
-        """List the users."""
-        return list_names(ctx.storage, "user", body)
-
-    @operation("users/{username}", read=True)
-    def read_user(self, ctx: Context, username: str) -> Response:
-        """Show a user, without the password."""
-        user = ctx.storage.get(user_path(username), User)
-        if user is None:
-            raise NotFound
-        return Response(token_fields.describe(_parameters(user)))
+    list_users = USERS.lister("List the users.", at=("users", "users/"))
+    read_user = USERS.reader(
+        "Show a user, without the password.", lambda user: token_fields.describe(_parameters(user))
+    )
 
     @operation("users/{username}", update=WriteUser)
     async def write_user(self, ctx: Context, username: str, body: WriteUser) -> Step:
@@ -142,22 +131,18 @@ class Userpass(Engine):
         hashed = await _hashed(ctx, body.password, body.password_hash)
 
         def write(step: Context) -> Response:
-            before = step.storage.get(user_path(username), User)
+            before = USERS.get(step, username)
             if before is None and not hashed:
                 raise InvalidRequest(_NO_PASSWORD)
             user = before or User("")
             if hashed:
                 user = msgspec.structs.replace(user, password_hash=hashed)
-            step.storage.put(user_path(username), _changed(user, body))
+            step.storage.put(USERS.path(username), _changed(user, body))
             return Response()
 
         return write
 
-    @operation("users/{username}", delete=True)
-    def delete_user(self, ctx: Context, username: str) -> Response:
-        """Remove a user; existing tokens live until they expire, and cannot be renewed."""
-        ctx.storage.delete(user_path(username))
-        return Response()
+    delete_user = USERS.deleter("Remove a user; existing tokens live until they expire, and cannot be renewed.")
 
     @operation("users/{username}/password", update=Password)
     @hints(title="Change the password")
@@ -168,7 +153,9 @@ class Userpass(Engine):
             raise InvalidRequest(_NO_PASSWORD)
 
         def write(step: Context) -> Response:
-            step.storage.put(user_path(username), msgspec.structs.replace(_known(step, username), password_hash=hashed))
+            step.storage.put(
+                USERS.path(username), msgspec.structs.replace(_known(step, username), password_hash=hashed)
+            )
             return Response()
 
         return write
@@ -178,7 +165,7 @@ class Userpass(Engine):
         """Change a user's policies."""
         user = _known(ctx, username)
         sent = TokenFields(token_policies=body.token_policies, policies=body.policies)
-        ctx.storage.put(user_path(username), _changed(user, sent))
+        ctx.storage.put(USERS.path(username), _changed(user, sent))
         return Response()
 
 
@@ -188,11 +175,6 @@ def _verified(user: User | None, password: str) -> User:
     if user is None or not fits:
         raise InvalidCredentials(_REJECTED)
     return user
-
-
-def user_path(username: str) -> str:
-    """Return the storage path of a user."""
-    return f"user/{username.lower()}"
 
 
 def _parameters(user: User) -> TokenParameters:
@@ -207,7 +189,7 @@ def _changed(user: User, sent: TokenFields) -> User:
 
 
 def _known(ctx: Context, username: str) -> User:
-    user = ctx.storage.get(user_path(username), User)
+    user = USERS.get(ctx, username)
     if user is None:
         raise InvalidRequest("username does not exist")
     return user

@@ -1,16 +1,17 @@
 """Roles of an auth method at `role/{name}`, as jwt and kubernetes have them. Names are lower case."""
 
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, Final, TypeVar
 
 from msgspec import Struct
-from typing_extensions import override
 
-from conclave.sdk.engine import Context, Engine, IssuedToken, Later, Response, operation
+from conclave.sdk.collection import Collection, exists_in
+from conclave.sdk.engine import Context, Engine, IssuedToken, Response, operation
 from conclave.sdk.engine.reports import roles_in
-from conclave.sdk.errors import InvalidRequest, NotFound
-from conclave.sdk.listing import Page, list_names
+from conclave.sdk.errors import InvalidRequest, or_not_found
 
 R = TypeVar("R", bound=Struct)
+ROLES: Final = Collection("role/{name}", "role", Struct, str.lower)  # Each method reads them as its `role_type`.
+role_path: Final = ROLES.path
 
 
 class RoleMethod(Engine):
@@ -28,32 +29,13 @@ class RoleMethod(Engine):
     @operation("role/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = ctx.storage.get(role_path(name), self.role_type)
-        if role is None:
-            raise NotFound
+        role = or_not_found(ctx.storage.get(role_path(name), self.role_type))
         return Response(self.role_fields(role))
 
-    @operation("role/{name}", delete=True)
-    def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role. Its tokens stay valid, but cannot be renewed."""
-        ctx.storage.delete(role_path(name))
-        return Response()
+    delete_role = ROLES.deleter("Delete a role. Its tokens stay valid, but cannot be renewed.")
+    list_roles = ROLES.lister("List the roles.", at=("role", "role/"))
 
-    @operation("role", list=Page)
-    @operation("role/", list=Page)
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "role", body)
-
-    @override
-    def exists(self, ctx: Context, path: str) -> bool | None:
-        area, _, name = path.partition("/")
-        return ctx.storage.exists(role_path(name)) if area == "role" and name and "/" not in name else None
-
-
-def role_path(name: str) -> str:
-    """Return the storage path of a role."""
-    return f"role/{name.lower()}"
+    exists = exists_in(ROLES)
 
 
 def role_at_renewal(ctx: Context, token: IssuedToken, kind: type[R]) -> R:

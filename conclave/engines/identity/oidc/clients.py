@@ -7,7 +7,7 @@ from msgspec import Meta, Struct, field, structs
 
 from conclave.engines.identity.oidc.keys import save_with_key
 from conclave.engines.identity.oidc.records import ALLOW_ALL, CONFIDENTIAL, PUBLIC, Assignment, Client, Key
-from conclave.engines.identity.records import in_pieces, listed
+from conclave.engines.identity.records import in_pieces
 from conclave.engines.identity.settings import Duration, Name, Names, shown, updated
 from conclave.sdk import (
     NOT_SECRET,
@@ -20,6 +20,7 @@ from conclave.sdk import (
     Step,
     common,
     keeps_omitted,
+    list_details,
     operation,
 )
 from conclave.sdk.crypto import new_base62
@@ -100,7 +101,7 @@ class ClientOperations(Engine):
 
 async def _listed(ctx: Context, page: Page) -> Response:
     clients = (Client.find(ctx, name) for name in Client.names(ctx, page))
-    return listed({client.name: _described(client) async for client in in_pieces(clients) if client})
+    return list_details({client.name: _described(client) async for client in in_pieces(clients) if client}, page)
 
 
 def _described(client: Client) -> dict[str, Any]:

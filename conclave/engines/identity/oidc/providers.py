@@ -9,9 +9,9 @@ from conclave.core.context.request_context import RequestContext
 from conclave.engines.identity.oidc.claims import Template, checked_template, claim_names
 from conclave.engines.identity.oidc.discovery import WriteIssuer, checked_origin, provider_issuer
 from conclave.engines.identity.oidc.records import OPENID, Provider, Scope, allows
-from conclave.engines.identity.records import in_pieces, listed
+from conclave.engines.identity.records import in_pieces
 from conclave.engines.identity.settings import Name, Names, shown, updated
-from conclave.sdk import Context, Engine, InvalidRequest, Later, Page, Response, keeps_omitted, operation
+from conclave.sdk import Context, Engine, InvalidRequest, Later, Page, Response, keeps_omitted, list_details, operation
 
 
 @keeps_omitted
@@ -103,7 +103,9 @@ async def _listed(ctx: RequestContext, body: ListProviders) -> Response:
     providers = (Provider.find(ctx, name) for name in Provider.names(ctx, Page(body.after)))
     wanted = body.allowed_client_id
     found = [each async for each in in_pieces(providers) if each and (not wanted or allows(each, wanted))]
-    return listed({provider.name: _described(ctx, provider) for provider in found[: max(body.limit, 0) or None]})
+    return list_details(
+        {provider.name: _described(ctx, provider) for provider in found[: max(body.limit, 0) or None]}, body
+    )
 
 
 def _described(ctx: RequestContext, provider: Provider) -> dict[str, Any]:

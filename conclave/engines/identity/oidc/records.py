@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from conclave.core.identity.attributes import NAME_CHARACTERS_MAX, check_name
 from conclave.core.identity.groups import is_id
-from conclave.sdk import Context, InvalidRequest, NotFound, Page, Response
+from conclave.sdk import Context, InvalidRequest, Page, Response, list_keys, or_not_found
 from conclave.sdk.key_pairs import KeyPair, RetiredKey
 
 DAY_SECONDS: Final = 86_400
@@ -44,10 +44,7 @@ class Named(Struct, frozen=True, array_like=True):
     @classmethod
     def at_path(cls, ctx: Context, name: str) -> Self:
         """Return the record that a request's path names, or raise `NotFound`."""
-        record = cls.find(ctx, name)
-        if record is None:
-            raise NotFound
-        return record
+        return or_not_found(cls.find(ctx, name))
 
     @classmethod
     def known(cls, ctx: Context, name: str) -> Self:
@@ -66,10 +63,7 @@ class Named(Struct, frozen=True, array_like=True):
     @classmethod
     def listing(cls, ctx: Context, page: Page) -> Response:
         """Return a listing of this kind."""
-        names = cls.names(ctx, page)
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
+        return list_keys(cls.names(ctx), page)
 
     @classmethod
     def delete(cls, ctx: Context, name: str) -> Response:

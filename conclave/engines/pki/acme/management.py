@@ -13,12 +13,12 @@ from conclave.sdk import (
     InvalidRequest,
     Later,
     MountContext,
-    NotFound,
     Page,
     Response,
     hints,
     list_names,
     operation,
+    or_not_found,
 )
 from conclave.sdk.formats import NANOSECONDS
 
@@ -41,9 +41,7 @@ class ManagementOperations(Engine):
     @operation("acme/mgmt/account/keyid/{keyid}", read=True)
     def read_acme_account(self, ctx: Context, keyid: str) -> Response:
         """Return an ACME account with its latest orders."""
-        account = find(ctx.storage, ACCOUNTS, keyid, Account)
-        if account is None:
-            raise NotFound
+        account = or_not_found(find(ctx.storage, ACCOUNTS, keyid, Account))
         return Response(_shown(account) | {"orders": [_order(ctx, each) for each in account.orders(ctx.storage)]})
 
     @operation("acme/mgmt/account/keyid/{keyid}", update=WriteStatus)

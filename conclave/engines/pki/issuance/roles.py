@@ -17,19 +17,7 @@ from conclave.engines.pki.encoding.fields import String, Strings, merged
 from conclave.engines.pki.encoding.formats import parse_time
 from conclave.engines.pki.encoding.names import folded, organization_parts, other_name
 from conclave.engines.pki.store.catalog import DEFAULT, NAME, catalog_of
-from conclave.sdk import (
-    Context,
-    Engine,
-    InvalidRequest,
-    Later,
-    NotFound,
-    Page,
-    Response,
-    Storage,
-    common,
-    list_names,
-    operation,
-)
+from conclave.sdk import Collection, Context, Engine, InvalidRequest, Response, Storage, common, operation, or_not_found
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.formats import Seconds, clean_value
@@ -159,18 +147,16 @@ class Role(Struct, dict=True):
         return [domain for domain in self.allowed_domains if self.allowed_domains_template and "{{" in domain]
 
 
+ROLES: Final = Collection("roles/{name}", "roles", Role)
+
+
 class RoleOperations(Engine):
-    @operation("roles", list=Page)
-    def list_roles(self, ctx: Context, body: Page) -> Response | Later:
-        """List the roles."""
-        return list_names(ctx.storage, "roles", body)
+    list_roles = ROLES.lister("List the roles.")
 
     @operation("roles/{name}", read=True)
     def read_role(self, ctx: Context, name: str) -> Response:
         """Return a role."""
-        role = find_role(ctx.storage, name)
-        if role is None:
-            raise NotFound
+        role = or_not_found(find_role(ctx.storage, name))
         return Response(_shown(ctx, role))
 
     @operation("roles/{name}", update=Role)
@@ -187,16 +173,12 @@ class RoleOperations(Engine):
             role.key_bits = body.key_bits
         return store_role(ctx, name, role)
 
-    @operation("roles/{name}", delete=True)
-    def delete_role(self, ctx: Context, name: str) -> Response:
-        """Delete a role; its certificates stay valid."""
-        ctx.storage.delete(f"roles/{name}")
-        return Response()
+    delete_role = ROLES.deleter("Delete a role; its certificates stay valid.")
 
 
 def find_role(storage: Storage, name: str) -> Role | None:
     """Return a cached role, which must not be changed; `structs.replace` creates variants."""
-    return storage.recall(f"roles/{name}", Role) if NAME.fullmatch(name) else None
+    return storage.recall(ROLES.path(name), Role) if NAME.fullmatch(name) else None
 
 
 def role_of(storage: Storage, name: str) -> Role:
@@ -218,7 +200,7 @@ def store_role(ctx: Context, name: str, role: Role) -> Response:
     _ = role.fixed_extensions  # rejects malformed usages and policies
     if catalog_of(ctx.storage).find_issuer(role.issuer_ref) is None:
         ctx.warn(f"the issuer {role.issuer_ref} does not exist yet; this role cannot issue certificates without it")
-    ctx.storage.put(f"roles/{name}", role)
+    ctx.storage.put(ROLES.path(name), role)
     return Response(_shown(ctx, role), warnings=extensions.usage_warnings(role.key_usage, role.ext_key_usage))
 
 

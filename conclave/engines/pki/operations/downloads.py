@@ -26,11 +26,11 @@ from conclave.sdk import (
     InvalidRequest,
     Later,
     MountContext,
-    NotFound,
     Response,
     Unavailable,
     cooperatively,
     operation,
+    or_not_found,
 )
 from conclave.sdk.x509 import Certificate
 
@@ -118,9 +118,7 @@ class DownloadOperations(Engine):
     @_public("cert/{serial}")
     def read_certificate(self, ctx: Context, serial: str) -> Response:
         """Return a stored certificate, and the time of its revocation."""
-        stored = find_certificate(ctx.storage, serial)
-        if stored is None:
-            raise NotFound
+        stored = or_not_found(find_certificate(ctx.storage, serial))
         certificate = stored.certificate
         data = _described(certificate) | revocation_times(0)
         revocation = REVOCATIONS.get(ctx.storage, certificate.serial_number)

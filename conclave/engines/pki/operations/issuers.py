@@ -1,6 +1,6 @@
 """The operations on existing issuers: list, read, change, revoke and delete."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from msgspec import structs
@@ -22,7 +22,7 @@ from conclave.engines.pki.store.catalog import (
     check_name,
     editable_catalog,
 )
-from conclave.sdk import Context, Engine, InvalidRequest, MountContext, NotFound, Page, Response, hints, operation
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Page, Response, hints, list_details, operation
 
 BEHAVIORS: Final = ("err", "truncate", "permit", "always_enforce_err")
 """The values of `leaf_not_after_behavior`, in the order of their numbers in Vault."""
@@ -42,7 +42,7 @@ class IssuerOperations(Engine):
             }
             for issuer in catalog.issuers.values()
         }
-        return detailed_page(details, body)
+        return list_details(dict(sorted(details.items())), body)
 
     @operation("issuer/{issuer_ref}", read=True)
     def read_issuer(self, ctx: Context, issuer_ref: str) -> Response:
@@ -149,14 +149,6 @@ def public_data(catalog: Catalog, issuer: Issuer) -> dict[str, Any]:
         "certificate": issuer.pem + "\n",
         "ca_chain": [each.pem + "\n" for each in catalog.chain(issuer)],
     }
-
-
-def detailed_page(details: Mapping[str, object], page: Page) -> Response:
-    """Return a page of ids, with their details."""
-    ids = sorted(each for each in details if each > page.after)[: page.limit if page.limit > 0 else None]
-    if not ids:
-        raise NotFound
-    return Response({"keys": ids, "key_info": {each: details[each] for each in ids}})
 
 
 def _usage(issuer: Issuer, names: Sequence[str]) -> list[str]:

@@ -9,7 +9,6 @@ from conclave.engines.pki.encoding import fields
 from conclave.engines.pki.encoding.algorithms import PrivateKey, key_kind
 from conclave.engines.pki.encoding.formats import written_key
 from conclave.engines.pki.operations.imports import read_bundle
-from conclave.engines.pki.operations.issuers import detailed_page
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import Key, catalog_of, check_name, editable_catalog, private_key_of
 from conclave.sdk import (
@@ -22,6 +21,7 @@ from conclave.sdk import (
     Response,
     Step,
     hints,
+    list_details,
     operation,
 )
 from conclave.sdk.fields.managed_keys import ManagedKey, reject_managed_key
@@ -55,7 +55,7 @@ class KeyOperations(Engine):
         details = {
             key.id: {"key_name": key.name, "is_default": key.id == catalog.default_key} for key in catalog.keys.values()
         }
-        return detailed_page(details, body)
+        return list_details(dict(sorted(details.items())), body)
 
     @operation("keys/generate/{exported}", update=GenerateKey)
     @hints(title="Generate a key")

@@ -8,8 +8,9 @@ from typing import Final
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.methods.ldap.mappings import Grant, checked_name
+from conclave.methods.ldap.mappings import checked_name
 from conclave.methods.ldap.settings import Config, WriteConfig, changed
+from conclave.sdk.auth.mappings import Grant
 from conclave.sdk.auth.token_fields import TokenFields
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters

@@ -4,36 +4,15 @@ from collections.abc import Sequence
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.methods.ldap.settings import Config
-from conclave.sdk import (
-    Context,
-    Engine,
-    InvalidRequest,
-    Later,
-    Page,
-    Response,
-    Storage,
-    list_names,
-    operation,
-    or_not_found,
-)
+from conclave.sdk import Context, InvalidRequest, Later, Page, Response, Storage, list_names, operation, or_not_found
 from conclave.sdk.auth.checks import policy_names
+from conclave.sdk.auth.mappings import EXTRA_GROUPS_MAX, Grant, Mappings
 
 NAME_CHARACTERS_MAX: Final = 256
 SLASHES_MAX: Final = 8
-EXTRA_GROUPS_MAX: Final = 256
-
-
-class Grant(Struct, frozen=True, array_like=True):
-    """A stored user or group. New fields come last, with defaults."""
-
-    policies: list[str] = []
-    groups: list[str] = []
-
-
-class WriteGroup(Struct):
-    policies: Annotated[list[str], Meta(description="The policies of its members.")] = []
 
 
 class WriteUser(Struct):
@@ -43,25 +22,12 @@ class WriteUser(Struct):
     groups: Annotated[list[str], Meta(description="Groups in addition to those of the directory.")] = []
 
 
-class MappingOperations(Engine):
+class MappingOperations(Mappings):
     """The paths below `users/` and `groups/`."""
 
-    @operation("groups/{name...}", update=WriteGroup)
-    def write_group(self, ctx: Context, name: str, body: WriteGroup) -> Response:
-        """Set the policies of a group."""
-        ctx.storage.put(_path(ctx, "group", name), Grant(policy_names(body.policies)))
-        return Response()
-
-    @operation("groups/{name...}", read=True)
-    def read_group(self, ctx: Context, name: str) -> Response:
-        """Return the policies of a group."""
-        return Response({"policies": _stored(ctx, "group", name).policies})
-
-    @operation("groups/{name...}", delete=True)
-    def delete_group(self, ctx: Context, name: str) -> Response:
-        """Delete the policies of a group."""
-        ctx.storage.delete(_path(ctx, "group", name))
-        return Response()
+    @override
+    def group_path(self, ctx: Context, name: str) -> str:
+        return _path(ctx, "group", name)
 
     @operation("groups", list=Page)
     @operation("groups/{name...}", list=Page)
@@ -81,7 +47,7 @@ class MappingOperations(Engine):
     @operation("users/{name...}", read=True)
     def read_user(self, ctx: Context, name: str) -> Response:
         """Return the policies and additional groups of a user."""
-        user = _stored(ctx, "user", name)
+        user = or_not_found(ctx.storage.get(_path(ctx, "user", name), Grant))
         return Response({"groups": ",".join(user.groups), "policies": user.policies})
 
     @operation("users/{name...}", delete=True)
@@ -109,10 +75,6 @@ def groups_and_policies(
     user = grant("user", name)
     groups = sorted({*user.groups, *directory_groups})
     return groups, {*user.policies, *(policy for group in groups for policy in grant("group", group).policies)}
-
-
-def _stored(ctx: Context, kind: str, name: str) -> Grant:
-    return or_not_found(ctx.storage.get(_path(ctx, kind, name), Grant))
 
 
 def _path(ctx: Context, kind: str, name: str) -> str:

@@ -3,9 +3,10 @@
 from msgspec import structs
 from typing_extensions import override
 
-from conclave.methods.okta.mappings import Grant, WriteUser, group_path, store_user
+from conclave.methods.okta.mappings import GROUPS, WriteUser, store_user
 from conclave.methods.okta.settings import Config, WriteConfig, changed
 from conclave.sdk.auth.checks import policy_names
+from conclave.sdk.auth.mappings import Grant
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters
 
@@ -37,11 +38,11 @@ class OktaImporter(Importer):
 def _import_group(ctx: ImportContext, name: str, record: Record) -> None:
     """Early versions of Vault stored a name as it was written."""
     policies = policy_names(record.texts("Policies"))
-    other = ctx.storage.get(group_path(name), Grant)
+    other = ctx.storage.get(GROUPS.path(name), Grant)
     if other is not None and other.policies != policies:
         policies = sorted({*policies} & {*other.policies})
         remedy = f"write the policies of groups/{name.lower()}"
         ctx.note(
             f"groups/{name}", "names that differ only in case become one group, with their common policies", remedy
         )
-    ctx.storage.put(group_path(name), Grant(policies))
+    ctx.storage.put(GROUPS.path(name), Grant(policies))

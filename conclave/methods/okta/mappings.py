@@ -9,35 +9,34 @@ from typing import Annotated, Final
 from urllib.parse import unquote
 
 from msgspec import Meta, Struct
+from typing_extensions import override
 
 from conclave.sdk import (
+    Collection,
     Context,
-    Engine,
     InvalidRequest,
     Later,
-    NotFound,
     Page,
     Response,
     Storage,
+    list_keys,
     list_names,
     operation,
-    or_not_found,
 )
 from conclave.sdk.auth.checks import policy_names
+from conclave.sdk.auth.mappings import EXTRA_GROUPS_MAX, Grant, Mappings
 
 NAME_CHARACTERS_MAX: Final = 255
-EXTRA_GROUPS_MAX: Final = 256
 
 
-class Grant(Struct, frozen=True, array_like=True):
-    """A stored user or group. New fields come last, with defaults."""
+def _stored_name(name: str) -> str:
+    if not _is_storable(name):
+        raise InvalidRequest(f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters")
+    return _escaped(name)
 
-    policies: list[str] = []
-    groups: list[str] = []
 
-
-class WriteGroup(Struct):
-    policies: Annotated[list[str], Meta(description="The policies of its members.")] = []
+USERS: Final = Collection("users/{name...}", "user", Grant, _stored_name)
+GROUPS: Final = Collection("groups/{name...}", "group", Grant, lambda name: _stored_name(name.lower()))
 
 
 class WriteUser(Struct):
@@ -47,30 +46,17 @@ class WriteUser(Struct):
     groups: Annotated[list[str], Meta(description="Groups in addition to those at Okta.")] = []
 
 
-class MappingOperations(Engine):
+class MappingOperations(Mappings):
     """The paths below `users/` and `groups/`."""
 
-    @operation("groups/{name...}", update=WriteGroup)
-    def write_group(self, ctx: Context, name: str, body: WriteGroup) -> Response:
-        """Set the policies of a group."""
-        ctx.storage.put(group_path(name), Grant(policy_names(body.policies)))
-        return Response()
-
-    @operation("groups/{name...}", read=True)
-    def read_group(self, ctx: Context, name: str) -> Response:
-        """Return the policies of a group."""
-        return Response({"policies": _stored(ctx, group_path(name)).policies})
-
-    @operation("groups/{name...}", delete=True)
-    def delete_group(self, ctx: Context, name: str) -> Response:
-        """Delete the policies of a group."""
-        ctx.storage.delete(group_path(name))
-        return Response()
+    @override
+    def group_path(self, ctx: Context, name: str) -> str:
+        return GROUPS.path(name)
 
     @operation("groups", list=Page)
     def list_groups(self, ctx: Context, body: Page) -> Response | Later:
         """List the groups with policies."""
-        return list_names(ctx.storage, "group", Page(_escaped(body.after), body.limit), _listed)
+        return list_names(ctx.storage, GROUPS.directory, Page(_escaped(body.after), body.limit), _listed)
 
     @operation("users/{name...}", update=WriteUser)
     def write_user(self, ctx: Context, name: str, body: WriteUser) -> Response:
@@ -78,29 +64,23 @@ class MappingOperations(Engine):
         store_user(ctx.storage, name, body)
         return Response()
 
-    @operation("users/{name...}", read=True)
-    def read_user(self, ctx: Context, name: str) -> Response:
-        """Return the policies and additional groups of a user."""
-        user = _stored(ctx, _path("user", name))
-        return Response({"groups": user.groups, "policies": user.policies})
-
-    @operation("users/{name...}", delete=True)
-    def delete_user(self, ctx: Context, name: str) -> Response:
-        """Delete the policies and additional groups of a user, who can still log in."""
-        ctx.storage.delete(_path("user", name))
-        return Response()
+    read_user = USERS.reader(
+        "Return the policies and additional groups of a user.",
+        lambda user: {"groups": user.groups, "policies": user.policies},
+    )
+    delete_user = USERS.deleter("Delete the policies and additional groups of a user, who can still log in.")
 
     @operation("users", list=Page)
     def list_users(self, ctx: Context, body: Page) -> Response | Later:
         """List the users with policies or additional groups."""
-        return list_names(ctx.storage, "user", Page(_escaped(body.after), body.limit), _listed)
+        return list_names(ctx.storage, USERS.directory, Page(_escaped(body.after), body.limit), _listed)
 
 
 def groups_and_policies(storage: Storage, username: str, okta_groups: Iterable[str]) -> tuple[list[str], list[str]]:
     """Return all groups of a user, and the policies of the user and of these groups."""
-    user = storage.get(_path("user", username), Grant) or Grant()
+    user = storage.get(USERS.path(username), Grant) or Grant()
     groups = sorted({*user.groups, *okta_groups} - {""})
-    grants = (storage.get(group_path(name), Grant) for name in groups if _is_storable(name.lower()))
+    grants = (storage.get(GROUPS.path(name), Grant) for name in groups if _is_storable(name.lower()))
     return groups, policy_names({*user.policies, *(policy for each in grants if each for policy in each.policies)})
 
 
@@ -110,28 +90,11 @@ def store_user(storage: Storage, name: str, sent: WriteUser) -> None:
     if len(groups) > EXTRA_GROUPS_MAX or not all(map(_is_storable, groups)):
         raise InvalidRequest(f"a user has at most {EXTRA_GROUPS_MAX} groups, each of {NAME_CHARACTERS_MAX} characters")
     policy_names(sent.policies)  # They are checked, but stored in their order.
-    storage.put(_path("user", name), Grant([policy for each in sent.policies if (policy := each.strip())], groups))
-
-
-def group_path(name: str) -> str:
-    """Return the storage path of a group, or raise `InvalidRequest`."""
-    return _path("group", name.lower())
-
-
-def _stored(ctx: Context, path: str) -> Grant:
-    return or_not_found(ctx.storage.get(path, Grant))
+    storage.put(USERS.path(name), Grant([policy for each in sent.policies if (policy := each.strip())], groups))
 
 
 def _listed(names: list[str]) -> Response:
-    if not names:
-        raise NotFound
-    return Response({"keys": [unquote(name) for name in names]})
-
-
-def _path(kind: str, name: str) -> str:
-    if not _is_storable(name):
-        raise InvalidRequest(f"a name has 1 to {NAME_CHARACTERS_MAX} printable characters")
-    return f"{kind}/{_escaped(name)}"
+    return list_keys(map(unquote, names), Page())
 
 
 def _escaped(name: str) -> str:

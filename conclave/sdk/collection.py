@@ -11,13 +11,14 @@
 The write, and any handler that does more than these, is an ordinary `@operation` that uses `path` and `get`.
 """
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, TypeVar
 
 from conclave.sdk.engine import PLACEHOLDER, Context, Declaration, Engine, Later, Operation, Response, compile_pattern
 from conclave.sdk.engine.declarations import with_declarations
 from conclave.sdk.errors import or_not_found
-from conclave.sdk.hints import hints
+from conclave.sdk.hints import hints, hints_of
 from conclave.sdk.listing import Page, list_names
 
 R = TypeVar("R")
@@ -85,6 +86,30 @@ class Collection(Generic[R]):
         return with_declarations(
             names, *(Declaration(each, Operation.LIST, fields=Page, summary=summary) for each in paths)
         )
+
+
+def item_patterns(engine: type[Engine]) -> dict[str, str]:
+    """Return the pattern of each list of an engine, with the pattern of its items; empty if they have no paths.
+
+    This reads the routes, so it also finds collections whose handlers are not derived. A list is a LIST, or a read with
+    the hint `lists`. Its items are one placeholder below its path, or below the singular of its path.
+    """
+    routes = [(each.pattern.rstrip("/"), each) for each in engine.declarations()]
+    has_root = any(not pattern for pattern, _ in routes)
+    items: dict[str, str] = {}
+    paths = {}
+    for pattern, declared in routes:
+        folder, _, last = pattern.rpartition("/")
+        if PLACEHOLDER.fullmatch(last) and not declared.operation.is_listing:
+            items.setdefault(folder, pattern)
+        if declared.operation is Operation.LIST or hints_of(engine, declared).lists:
+            is_whole_mount = not has_root and re.fullmatch(r"\{\w+\.\.\.\}", pattern)
+            paths[pattern] = "" if is_whole_mount else pattern
+    return {
+        pattern: items.get(path) or items.get(path.removesuffix("s"), "")
+        for pattern, path in paths.items()
+        if "{" not in path
+    }
 
 
 def exists_in(*collections: Collection[Any], setting: str | None = None) -> Callable[..., bool | None]:

@@ -6,18 +6,17 @@ A path that can be read and written is a setting. One that ends in a name, and w
 
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 
 from msgspec import Struct
 
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Remote
+from conclave.sdk.collection import item_patterns
 from conclave.sdk.engine import Declaration, Engine, Operation
 from conclave.sdk.fields.descriptions import Field, fields_of
 
 Fields: TypeAlias = dict[str, Any]
-
-_PATTERN: Final = re.compile(r"([^{]+?)(/\{[^/]+\})?")
 
 
 class Kind(Struct, frozen=True):
@@ -50,16 +49,15 @@ def declared_kinds(engine: type[Engine]) -> dict[str, Kind]:
     patterns: dict[str, dict[Operation, Declaration]] = {}
     for each in engine.declarations():
         patterns.setdefault(each.pattern, {})[each.operation] = each
-    kinds = {}
+    kinds, items = {}, item_patterns(engine)
     for pattern, operations in sorted(patterns.items()):
         read, write = operations.get(Operation.READ), operations.get(Operation.UPDATE)
-        parts = _PATTERN.fullmatch(pattern)
-        if not (parts and read and read.authenticated and write and write.writes and write.fields):
+        if not (pattern and read and read.authenticated and write and write.writes and write.fields):
             continue
-        path, is_collection = parts[1], bool(parts[2])
-        if not is_collection:
-            kinds[path] = Kind(path, "settings", fields_of(write.fields), is_collection=False)
-        elif Operation.LIST in patterns.get(path, {}):
+        path = pattern.rpartition("/")[0]
+        if "{" not in pattern:
+            kinds[pattern] = Kind(pattern, "settings", fields_of(write.fields), is_collection=False)
+        elif path and items.get(path) == pattern and Operation.LIST in patterns.get(path, {}):
             noun = re.sub(r"\W", "_", path).removesuffix("s") + "s"
             kinds[path] = Kind(path, f"{engine.type}_{noun}", fields_of(write.fields))
     return kinds

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from conclave.api.ui.filters import label
+from conclave.sdk.collection import item_patterns
 from conclave.sdk.engine import PLACEHOLDER, Declaration, Engine, Operation, compile_pattern
 from conclave.sdk.fields.descriptions import Field, fields_of
 from conclave.sdk.hints import Hints, hints_of
@@ -184,7 +185,7 @@ def outline_of(engine: type[Engine]) -> Outline:
 def _derived(engine: type[Engine]) -> Outline:
     endpoints = _endpoints(engine)
     offered = frozenset(_offered(endpoints, engine.unlisted))
-    collections = [found for each in endpoints.values() if (found := _collection(each, endpoints, offered))]
+    collections = list(_collections(engine, endpoints, offered))
     taken = {each for collection in collections for each in (endpoints.get(collection.path), collection.item)}
     settings, operations = [], []
     for endpoint in (each for each in endpoints.values() if each not in taken):
@@ -225,22 +226,17 @@ def _offered(endpoints: Mapping[str, Endpoint], unlisted: tuple[str, ...]) -> It
         seen |= endpoint.handlers
 
 
-def _collection(endpoint: Endpoint, endpoints: Mapping[str, Endpoint], offered: frozenset[str]) -> Collection | None:
-    listing = endpoint.read if endpoint.read and endpoint.read.hints.lists else endpoint.calls.get(Operation.LIST)
-    is_whole_mount = re.fullmatch(r"\{\w+\.\.\.\}", endpoint.pattern) is not None
-    if listing is None or (endpoint.placeholders and not (is_whole_mount and "" not in endpoints)):
-        return None
-    path = "" if is_whole_mount else endpoint.pattern
-    starts = (f"{path}/", f"{path.removesuffix('s')}/") if path else ("",)
-    items = (
-        each
-        for start in starts
-        for each in endpoints.values()
-        if re.fullmatch(re.escape(start) + PLACEHOLDER.pattern, each.pattern) and set(each.calls) != {Operation.LIST}
-    )
-    item = next(items, None)
-    title = listing.hints.title or _plural(label(path.removeprefix("config/")) or "Item")
-    return Collection(path, title, listing, item, _creator(path, item, endpoints), endpoint.pattern in offered)
+def _collections(
+    engine: type[Engine], endpoints: Mapping[str, Endpoint], offered: frozenset[str]
+) -> Iterable[Collection]:
+    items = item_patterns(engine)
+    for endpoint in endpoints.values():
+        listing = endpoint.read if endpoint.read and endpoint.read.hints.lists else endpoint.calls.get(Operation.LIST)
+        if listing is not None and endpoint.pattern in items:
+            path = "" if endpoint.placeholders else endpoint.pattern
+            item = endpoints.get(pattern) if (pattern := items[endpoint.pattern]) else None
+            title = listing.hints.title or _plural(label(path.removeprefix("config/")) or "Item")
+            yield Collection(path, title, listing, item, _creator(path, item, endpoints), endpoint.pattern in offered)
 
 
 def _creator(path: str, item: Endpoint | None, endpoints: Mapping[str, Endpoint]) -> Endpoint | None:

@@ -24,6 +24,7 @@ from conclave.sdk.engine import Context, Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import HIDDEN, REQUESTED, read_with
 from conclave.sdk.hints import hints
+from conclave.sdk.listing import Page, list_keys
 
 
 class CorsFields(Struct):
@@ -143,14 +144,11 @@ class ConfigurationOperations(Engine):
 
     # headers of the interface
 
-    @operation("config/ui/headers", list=True, sudo=True)
+    @operation("config/ui/headers", list=Page, sudo=True)
     @hints(title="Response headers")
-    def list_ui_headers(self, ctx: RequestContext) -> Response:
+    def list_ui_headers(self, ctx: RequestContext, body: Page) -> Response:
         """List the headers of responses below /ui/."""
-        names = sorted(_settings(ctx).ui_headers.values)
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
+        return list_keys(sorted(_settings(ctx).ui_headers.values), body)
 
     @operation("config/ui/headers/{header}", read=HeaderQuery, sudo=True)
     def read_ui_header(self, ctx: RequestContext, header: str, body: HeaderQuery) -> Response:

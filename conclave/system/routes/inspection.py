@@ -32,7 +32,7 @@ from conclave.core.state.view import (
 from conclave.sdk.engine import Engine, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
 from conclave.sdk.hints import hints
-from conclave.sdk.listing import Page, list_page
+from conclave.sdk.listing import Page, list_keys, list_page
 from conclave.sdk.records import Records
 from conclave.system.routes.provided import Diagnostics
 
@@ -144,13 +144,13 @@ class InspectionOperations(Engine):
         _invalidate_caches(ctx, path)
         return Response()
 
-    @operation("raw", list=True, sudo=True)
-    def list_areas(self, ctx: RequestContext) -> Response:
+    @operation("raw", list=Page, sudo=True)
+    def list_areas(self, ctx: RequestContext, body: Page) -> Response:
         """List the areas of records."""
         del ctx
         if not self.diagnostics.raw_storage:
             raise unsupported_path()
-        return Response({"keys": sorted(f"{area}/" for area in (*AREAS, AREA_LOGICAL))})
+        return list_keys(sorted(f"{area}/" for area in (*AREAS, AREA_LOGICAL)), body)
 
     @operation("raw/{path...}", list=Page, sudo=True)
     def list_raw(self, ctx: RequestContext, path: str, body: Page) -> Response:
@@ -158,7 +158,7 @@ class InspectionOperations(Engine):
         if not self.diagnostics.raw_storage:
             raise unsupported_path()
         if path.strip("/") == AREA_LOGICAL:
-            return Response({"keys": sorted(f"{mount.uuid}/" for mount in _mounts(ctx))})
+            return list_keys(sorted(f"{mount.uuid}/" for mount in _mounts(ctx)), body)
         records, name = _in_area(ctx, path.strip("/"))
         return list_page(records, name, body)
 

@@ -23,6 +23,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Sealed, Unavailable
 from conclave.sdk.fields.marks import HIDDEN
+from conclave.sdk.listing import Page, list_details
 from conclave.system.routes.namespace_seals import ABSENT, IN_PROGRESS, child_named, new_seal
 from conclave.system.unseal.pgp_keys import encrypt_shares
 
@@ -66,15 +67,15 @@ class NamespaceOperations(Engine):
 
     type = "system-namespaces"
 
-    @operation("namespaces", list=True)
-    def list_namespaces(self, ctx: RequestContext) -> Later:
+    @operation("namespaces", list=Page)
+    def list_namespaces(self, ctx: RequestContext, body: Page) -> Later:
         """List the child namespaces."""
-        return _listed(ctx, ctx.view.namespaces.children(ctx.view.namespace), attrgetter("path"))
+        return _listed(ctx, body, ctx.view.namespaces.children(ctx.view.namespace), attrgetter("path"))
 
-    @operation("namespaces", scan=True)
-    def scan_namespaces(self, ctx: RequestContext) -> Later:
+    @operation("namespaces", scan=Page)
+    def scan_namespaces(self, ctx: RequestContext, body: Page) -> Later:
         """List the namespaces at all levels below, oldest first."""
-        return _listed(ctx, ctx.view.namespaces.descendants(ctx.view.namespace), attrgetter("created_ns", "path"))
+        return _listed(ctx, body, ctx.view.namespaces.descendants(ctx.view.namespace), attrgetter("created_ns", "path"))
 
     @operation("internal/ui/namespaces", read=True, is_granted=True)
     def visible_namespaces(self, ctx: RequestContext) -> Later:
@@ -184,13 +185,13 @@ class NamespaceLockOperations(Engine):
         return Response(warnings=[] if key else ["Namespace unlocked using sudo capabilities"])
 
 
-async def _listed(ctx: RequestContext, namespaces: Iterable[Namespace], order: Callable[[Namespace], Any]) -> Response:
+async def _listed(
+    ctx: RequestContext, page: Page, namespaces: Iterable[Namespace], order: Callable[[Namespace], Any]
+) -> Response:
     here = ctx.view.namespace.path
     ordered = sorted([each async for each in cooperatively(namespaces, PIECE_NAMES)], key=order)
     found = {each.path.removeprefix(here): each.describe() async for each in cooperatively(ordered, PIECE_NAMES)}
-    if not found:
-        raise NotFound
-    return Response({"key_info": found, "keys": list(found)})
+    return list_details(found, page)
 
 
 async def _visible(ctx: RequestContext) -> Response:

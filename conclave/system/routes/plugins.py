@@ -22,6 +22,7 @@ from conclave.engines import DATABASES
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, unsupported_path
+from conclave.sdk.listing import Page, list_keys
 from conclave.sdk.registry import NotLoaded
 from conclave.system.lifecycle import Lifecycle
 
@@ -71,13 +72,10 @@ class PluginOperations(Engine):
         detailed = [_describe(ctx.view, kind, name) | {"type": kind} for kind, names in kinds.items() for name in names]
         return Response({**kinds, "detailed": detailed})
 
-    @operation("plugins/catalog/{kind}", list=True, sudo=True)
-    def list_catalog(self, ctx: RequestContext, kind: str) -> Response:
+    @operation("plugins/catalog/{kind}", list=Page, sudo=True)
+    def list_catalog(self, ctx: RequestContext, kind: str, body: Page) -> Response:
         """List the plugins of a kind: `secret`, `auth` or `database`."""
-        names = _names(ctx.view, kind)
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
+        return list_keys(_names(ctx.view, kind), body)
 
     @operation("plugins/catalog/{kind}/{name}", read=WhichVersion, sudo=True)
     def read_plugin(self, ctx: RequestContext, kind: str, name: str, body: WhichVersion) -> Response:

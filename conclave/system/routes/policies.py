@@ -5,7 +5,7 @@ has the requests and responses. Source: Vault's API pages "sys/policies", "sys/p
 a real server.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import Annotated, Any, Final
 
@@ -35,6 +35,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE
+from conclave.sdk.listing import Page, list_details, list_keys
 from conclave.sdk.names import ROOT
 
 EXPIRATION: Final = "When the policy expires: RFC 3339, or seconds since 1970."
@@ -117,25 +118,25 @@ class PolicyOperations(Engine):
 
     type = "system-policies"
 
-    @operation("policies/acl", list=True)
-    def list_policies(self, ctx: RequestContext) -> Later:
+    @operation("policies/acl", list=Page)
+    def list_policies(self, ctx: RequestContext, body: Page) -> Later:
         """List the names of all policies."""
-        return _list(ctx, "", lambda names: Response({"keys": names}))
+        return _list(ctx, "", body)
 
-    @operation("policies/acl/{name...}", list=True)
-    def list_policies_below(self, ctx: RequestContext, name: str) -> Later:
+    @operation("policies/acl/{name...}", list=Page)
+    def list_policies_below(self, ctx: RequestContext, name: str, body: Page) -> Later:
         """List the names of all policies that start with this name and a slash."""
-        return _list(ctx, name, lambda names: Response({"keys": names}))
+        return _list(ctx, name, body)
 
-    @operation("policies/detailed/acl", list=True)
-    def list_policies_in_detail(self, ctx: RequestContext) -> Later:
+    @operation("policies/detailed/acl", list=Page)
+    def list_policies_in_detail(self, ctx: RequestContext, body: Page) -> Later:
         """List all policies with their documents."""
-        return _list_in_detail(ctx, "")
+        return _list_in_detail(ctx, "", body)
 
-    @operation("policies/detailed/acl/{name...}", list=True)
-    def list_policies_below_in_detail(self, ctx: RequestContext, name: str) -> Later:
+    @operation("policies/detailed/acl/{name...}", list=Page)
+    def list_policies_below_in_detail(self, ctx: RequestContext, name: str, body: Page) -> Later:
         """List the policies that start with this name and a slash, and `root`, with their documents."""
-        return _list_in_detail(ctx, name)
+        return _list_in_detail(ctx, name, body)
 
     @operation("policies/acl/{name...}", read=PolicyRead)
     def read_policy(self, ctx: RequestContext, name: str, body: PolicyRead) -> Response:
@@ -195,15 +196,15 @@ class PolicyOperations(Engine):
 
     # the older paths
 
-    @operation("policy", read=True, list=True)
-    def list_legacy(self, ctx: RequestContext) -> Later:
+    @operation("policy", read=True, list=Page)
+    def list_legacy(self, ctx: RequestContext, body: Page | None = None) -> Later:
         """List the names of all policies."""
-        return _list(ctx, "", lambda names: Response({"keys": names, "policies": names}, is_doubled=True))
+        return _list_legacy(ctx, "", body or Page())
 
-    @operation("policy/{name...}", list=True)
-    def list_legacy_below(self, ctx: RequestContext, name: str) -> Later:
+    @operation("policy/{name...}", list=Page)
+    def list_legacy_below(self, ctx: RequestContext, name: str, body: Page) -> Later:
         """List the names of all policies that start with this name and a slash."""
-        return _list(ctx, name, lambda names: Response({"keys": names, "policies": names}, is_doubled=True))
+        return _list_legacy(ctx, name, body)
 
     @operation("policy/{name...}", read=True)
     def read_legacy(self, ctx: RequestContext, name: str) -> Response:
@@ -309,18 +310,20 @@ async def _existing(ctx: RequestContext, prefix: str) -> AsyncIterator[StoredPol
             yield stored
 
 
-async def _list(ctx: RequestContext, prefix: str, show: Callable[[list[str]], Response]) -> Response:
-    names = [stored.name async for stored in _existing(ctx, prefix)]
-    if not names:
-        raise NotFound
-    return show(names)
+async def _list(ctx: RequestContext, prefix: str, page: Page) -> Response:
+    return list_keys([stored.name async for stored in _existing(ctx, prefix)], page)
 
 
-async def _list_in_detail(ctx: RequestContext, prefix: str) -> Response:
+async def _list_legacy(ctx: RequestContext, prefix: str, page: Page) -> Response:
+    names = (await _list(ctx, prefix, page)).data["keys"]
+    return Response({"keys": names, "policies": names}, is_doubled=True)
+
+
+async def _list_in_detail(ctx: RequestContext, prefix: str, page: Page) -> Response:
     found = {stored.name: _describe(ctx, stored, "policy") async for stored in _existing(ctx, prefix)}
     if not ctx.view.namespace.id:
         found |= {ROOT: _describe(ctx, _read(ctx, ROOT), "policy")}  # as measured, regardless of the prefix
-    return Response({"keys": list(found), "key_info": found})
+    return list_details(found, page) if found else Response({"keys": [], "key_info": {}})
 
 
 def _expiry_of(ctx: RequestContext, body: PolicyWrite | PolicyPatch) -> int:

@@ -23,6 +23,7 @@ from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
 from conclave.sdk.fields.marks import HIDDEN, common, needs
 from conclave.sdk.hints import hints
+from conclave.sdk.listing import Page, list_keys
 
 RATE_MAX: Final = 1e9
 """More requests in an interval than any client can send."""
@@ -113,14 +114,11 @@ class QuotaOperations(Engine):
         )
         return Response()
 
-    @operation("quotas/rate-limit", list=True)
+    @operation("quotas/rate-limit", list=Page)
     @hints(title="Rate limits")
-    def list_rate_limits(self, ctx: RequestContext) -> Response:
+    def list_rate_limits(self, ctx: RequestContext, body: Page) -> Response:
         """List the names of all limits."""
-        names = _table(ctx).names()
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
+        return list_keys(_table(ctx).names(), body)
 
     @operation("quotas/rate-limit/{name}", read=True)
     def read_rate_limit(self, ctx: RequestContext, name: str) -> Response:
@@ -167,14 +165,11 @@ class QuotaOperations(Engine):
         _table(ctx).remove(name)
         return Response()
 
-    @operation("quotas/lease-count", list=True)
+    @operation("quotas/lease-count", list=Page)
     @hints(title="Lease quotas")
-    def list_lease_quotas(self, ctx: RequestContext) -> Response:
+    def list_lease_quotas(self, ctx: RequestContext, body: Page) -> Response:
         """List the names of all lease-count quotas."""
-        names = [quota.name for quota in leases_of(ctx.view).quotas.all()]
-        if not names:
-            raise NotFound
-        return Response({"keys": names})
+        return list_keys((quota.name for quota in leases_of(ctx.view).quotas.all()), body)
 
     @operation("quotas/lease-count/{name}", read=True)
     def read_lease_quota(self, ctx: RequestContext, name: str) -> Response:

@@ -19,6 +19,7 @@ from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Engine, Response, operation
 from conclave.sdk.errors import NotFound
 from conclave.sdk.hints import hints
+from conclave.sdk.listing import Page, list_details
 from conclave.system.lifecycle import Lifecycle
 
 COUNTED_MAX: Final = 1000
@@ -37,13 +38,11 @@ class UsageOperations(Engine):
     type = "system-usage"
     lifecycle: Lifecycle
 
-    @operation("version-history", list=True)
+    @operation("version-history", list=Page)
     @hints(title="Version history")
-    def version_history(self, ctx: RequestContext) -> Response:
+    def version_history(self, ctx: RequestContext, body: Page) -> Response:
         """List the versions that have led this cluster."""
         found = versions.history(ctx.view.root)
-        if not found:
-            raise NotFound
         shown = {
             each.version: {
                 "build_date": "",
@@ -52,7 +51,7 @@ class UsageOperations(Engine):
             }
             for each in found
         }
-        return Response({"key_info": shown, "keys": list(shown)})
+        return list_details(shown, body)
 
     @operation("locked-users", read=WhichLocked, writes=True)
     @hints(is_viewable=True)

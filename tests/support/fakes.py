@@ -15,7 +15,7 @@ from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import NodeState
 from conclave.core.policy.acl import Acl
 from conclave.core.tokens.store import TokenRecord
-from conclave.sdk.engine import Engine, MountInfo, Operation, Request, Response, TokenView
+from conclave.sdk.engine import Engine, MountInfo, Operation, Request, TokenView
 from conclave.sdk.engine.times import Times
 from conclave.sdk.feature_gates import FeatureGates
 from conclave.sdk.records import Records
@@ -155,5 +155,5 @@ class FakeContext(FeatureGates, Times):
     async def in_thread(self, work: Callable[[], T]) -> T:
         return work()
 
-    async def atomically(self, step: Callable[[Any], Response]) -> Response:
+    async def atomically(self, step: Callable[[Any], T]) -> T:
         return step(self)

@@ -7,7 +7,7 @@ from typing import TypeVar
 from typing_extensions import override
 
 from conclave.core.context.request_context import Runtime
-from conclave.sdk.engine import Context, MountInfo, Request, Response, Step, Storage
+from conclave.sdk.engine import Context, MountContext, MountInfo, Request, Storage
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.feature_gates import FeatureGates
 
@@ -70,5 +70,5 @@ class NodeContext(FeatureGates, Context):
         return await self._runtime.in_thread(work)
 
     @override
-    async def atomically(self, step: Step) -> Response:
+    async def atomically(self, step: Callable[[MountContext], T]) -> T:
         raise AssertionError("an operation of sealed nodes has no steps")

@@ -8,6 +8,7 @@ The core's own engines (`sys/`, `identity/`, `auth/token/`) also use the members
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, Protocol, TypeVar
 
 from msgspec import Struct, structs
@@ -311,8 +312,10 @@ class RequestContext(FeatureGates, MountContext):
         return await self.runtime.in_thread(work, requester)
 
     @override
-    async def atomically(self, step: Step) -> Response:
-        return await (self.run_step(step) if self.run_step else self.runtime.atomically(self, step))
+    async def atomically(self, step: Callable[[MountContext], T]) -> T:
+        run = self.run_step or partial(self.runtime.atomically, self)
+        result: T = (await run(lambda inner: Response(step(inner)))).data
+        return result
 
     async def conclude(self, step: Step) -> Response:
         """Run the last step now, and return its complete response, which the handler must return.

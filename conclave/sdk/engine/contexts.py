@@ -130,8 +130,8 @@ class Context(Times, Protocol):
             TooManyRequests: the request has no token, and too many such requests are waiting.
         """
 
-    async def atomically(self, step: Step) -> Response:
-        """Run one atomic step on the latest state, and return its response after the commit.
+    async def atomically(self, step: Callable[[MountContext], T]) -> T:
+        """Run one atomic step on the latest state, and return its result after the commit.
 
         A coroutine must use this for all changes before its last step, because a write through its own context fails.
         The token is checked again, because it may have expired or been revoked. The last step is returned instead.

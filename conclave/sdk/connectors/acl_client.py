@@ -20,7 +20,7 @@ from conclave.formats.text import TextError, clean_value, printable
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClient, HttpSettings, Reply, check_address
 from conclave.sdk.connectors.retries import is_throttled, with_retries
 from conclave.sdk.crypto import new_uuid
-from conclave.sdk.engine import MountContext, Response
+from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 Id: TypeAlias = Annotated[str, Meta(min_length=1, max_length=256)]
@@ -138,14 +138,14 @@ async def bootstrap(ctx: MountContext, header: str, access: Access) -> str:
         Unavailable: it cannot be reached.
     """
 
-    def choose(step: MountContext) -> Response:
+    def choose(step: MountContext) -> str:
         pending = step.storage.get(BOOTSTRAP_PATH, _Bootstrap)
         if pending is None or pending.url != access.url:
             pending = _Bootstrap(access.url, new_uuid(step.random))
             step.storage.put(BOOTSTRAP_PATH, pending)
-        return Response(pending.secret)
+        return pending.secret
 
-    secret: str = (await ctx.atomically(choose)).data
+    secret = await ctx.atomically(choose)
     async with aclosing(AclClient(header, access)) as client:
         reply = await client.call("PUT", "bootstrap", {"BootstrapSecret": secret})
         if reply.is_success:

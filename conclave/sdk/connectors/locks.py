@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Final
+from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
 from msgspec import Struct
@@ -11,6 +11,8 @@ from msgspec import Struct
 from conclave.sdk.connectors.resources import Lasting
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import Unavailable
+
+T = TypeVar("T")
 
 LOCK_SECONDS_MAX: Final = 1.5
 """How long a request waits for a lock: with one external call, it still finishes within `CALL_SECONDS_MAX`."""
@@ -48,3 +50,8 @@ async def locked(
         except TimeoutError:
             raise Unavailable(f"{subject} is being changed by another request; try again") from None
         yield
+
+
+async def latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
+    """Return a record from the latest state; `ctx.storage` shows it as it was before the wait for a lock."""
+    return await ctx.atomically(lambda step: step.storage.get(path, as_type))

@@ -134,13 +134,12 @@ class RootKey(Struct, frozen=True):
     async def _complete(self, ctx: MountContext, settings: AwsSettings, rotation: Rotation, new: Key) -> None:
         """Switch to the new key as soon as IAM accepts it, and delete the old one."""
 
-        def switch(step: MountContext) -> Response:
+        def switch(step: MountContext) -> None:
             if self.load(step).access_key not in (rotation.old_id, new.access_key):
                 raise Unavailable("the configuration was changed during the rotation")
             if self.load(step).access_key != new.access_key:
                 step.emit("aws/root-rotate", self.path)
             self.store(step, new)
-            return Response()
 
         async with aclosing(AwsClient(settings.with_key(new))) as client:
             await client.iam("GetUser", retry_on=_UNKNOWN_KEY[:1])
@@ -149,9 +148,7 @@ class RootKey(Struct, frozen=True):
         await _save(ctx, None)
 
     async def _latest(self, ctx: MountContext) -> tuple[AwsSettings, Rotation | None]:
-        found = await ctx.atomically(lambda step: Response((self.load(step), step.storage.get(ROOT_TASK, Rotation))))
-        settings, rotation = found.data
-        return settings, rotation
+        return await ctx.atomically(lambda step: (self.load(step), step.storage.get(ROOT_TASK, Rotation)))
 
 
 async def _create(ctx: MountContext, settings: AwsSettings, *, is_first: bool) -> Rotation:
@@ -173,7 +170,7 @@ async def _create(ctx: MountContext, settings: AwsSettings, *, is_first: bool) -
 
 
 async def _save(ctx: MountContext, rotation: Rotation | None) -> None:
-    def save(step: MountContext) -> Response:
+    def save(step: MountContext) -> None:
         if rotation is None:
             step.storage.delete(ROOT_TASK)
             step.unschedule(ROOT_TASK)
@@ -182,6 +179,5 @@ async def _save(ctx: MountContext, rotation: Rotation | None) -> None:
             # A disabled mount removes a key that was never stored. It must not delete the old one, which may be in use again.
             due_ns = step.now_ns + RESUME_SECONDS * NANOSECONDS
             step.schedule(ROOT_TASK, due_ns, target=TARGET, is_cleanup=rotation.new is None)
-        return Response()
 
     await ctx.atomically(save)

@@ -26,7 +26,7 @@ from conclave.sdk.connectors.azure.passwords import (
 from conclave.sdk.connectors.azure.resource_ids import is_same
 from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session
 from conclave.sdk.connectors.azure.tokens import LoginRejected
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest
@@ -74,7 +74,7 @@ async def rotate_root(ctx: MountContext) -> Response:
         raise InvalidRequest("rotate-root needs client_id and client_secret in the mount's config")
     ctx.emit_on_failure("azure/root-rotate-fail", "config")
     async with _alone(ctx):
-        if (await ctx.atomically(lambda step: Response(_is_rotating(step, azure.account)))).data:
+        if await ctx.atomically(lambda step: _is_rotating(step, azure.account)):
             return Response(warnings=["a rotation is already in progress; no further password was added"])
         expires_ns = ctx.wall_ns + (azure.account.root_password_ttl or PASSWORD_SECONDS) * NANOSECONDS
         name, object_id = f"vault-{new_uuid(ctx.random)}", await _own_object_id(azure)
@@ -99,7 +99,7 @@ def plan_rotation(step: MountContext, rotation: Rotation) -> Response:
 async def finish_rotation(ctx: MountContext, path: str) -> None:
     """Run the task of a rotation; it raises until the rotation is complete or undone."""
     async with _alone(ctx):
-        rotation: Rotation | None = (await ctx.atomically(lambda step: Response(step.storage.get(path, Rotation)))).data
+        rotation = await latest(ctx, path, Rotation)
         if rotation is None:
             return
         with retried_alone():
@@ -107,7 +107,7 @@ async def finish_rotation(ctx: MountContext, path: str) -> None:
                 await _switch(ctx, rotation)
             else:
                 await _undo(ctx, rotation)
-        await ctx.atomically(lambda step: Response(step.storage.delete(path)))
+        await ctx.atomically(lambda step: step.storage.delete(path))
 
 
 @contextmanager
@@ -139,12 +139,11 @@ async def _switch(ctx: MountContext, rotation: Rotation) -> None:
             await remove_password(azure, object_id, key_id)
 
 
-def _emit_failure(step: MountContext) -> Response:
+def _emit_failure(step: MountContext) -> None:
     step.emit("azure/root-rotate-fail", "config")
-    return Response()
 
 
-def _use(step: MountContext, rotation: Rotation) -> Response:
+def _use(step: MountContext, rotation: Rotation) -> None:
     stored = step.storage.get(ACCOUNT_PATH, Account)
     if stored is None or not rotation.is_for(_current(step)):
         raise InvalidRequest("the mount's credentials were changed during a rotation")
@@ -152,7 +151,6 @@ def _use(step: MountContext, rotation: Rotation) -> Response:
     if stored.client_secret != rotation.secret:
         step.emit("azure/root-rotate", "config")
     step.storage.put(ACCOUNT_PATH, account)
-    return Response()
 
 
 async def _undo(ctx: MountContext, rotation: Rotation) -> None:
@@ -195,10 +193,9 @@ def _is_rotating(step: Context, account: Account) -> bool:
     return any(each is not None and each.is_for(account) for each in rotations)
 
 
-def _forget(step: MountContext, rotation: Rotation) -> Response:
+def _forget(step: MountContext, rotation: Rotation) -> None:
     step.storage.delete(rotation.path)
     step.unschedule(rotation.path)
-    return Response()
 
 
 def _alone(ctx: MountContext) -> AbstractAsyncContextManager[None]:

@@ -143,7 +143,7 @@ class GoogleMount(Engine):
         warnings = []
         for task in tasks:
             try:
-                elapsed_ns = (await ctx.atomically(lambda step: Response(step.now_ns))).data - ctx.now_ns
+                elapsed_ns = await ctx.atomically(lambda step: step.now_ns) - ctx.now_ns
                 async with asyncio.timeout(CALL_SECONDS_MAX - 1 - elapsed_ns / NANOSECONDS):
                     await ctx.atomically(await self.run_task(ctx, task))
             except (RequestError, TimeoutError) as error:
@@ -154,12 +154,12 @@ class GoogleMount(Engine):
     @override
     async def run_task(self, ctx: MountContext, task: str) -> Step:
         """Remove a key that has no owner."""
-        key, access = (await ctx.atomically(lambda step: Response((step.storage.get(task, Key), access_of(step))))).data
+        key, access = await ctx.atomically(lambda step: (step.storage.get(task, Key), access_of(step)))
         if key is None or (access.credentials and access.credentials.private_key_id == key.id):
             return lambda step: _dropped(step, task)  # An operator may have configured it again.
         google = Google(ctx, access)
         is_previous = access.previous is not None and access.previous.private_key_id == key.id
-        if is_previous:
+        if is_previous and access.credentials:
             await google.exchange(access.credentials, [CLOUD_SCOPE], is_new=True)
         record = await remove_key(ctx, google, key)
 

@@ -4,7 +4,7 @@ A user has at most two keys. A rotation deletes the one that is not current, and
 valid for one more period. An `Attempt` is stored before IAM is called; if the new key is lost, a task deletes it.
 """
 
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -37,12 +37,10 @@ from conclave.sdk.connectors.aws.access_keys import (
     new_intent,
 )
 from conclave.sdk.connectors.aws.root_key import TARGET
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
-
-T = TypeVar("T")
 
 _DIRECTORY: Final = "static-role"
 PERIOD_SECONDS_MIN: Final = 60
@@ -126,7 +124,7 @@ class StaticRoleOperations(Engine):
         """Create a static role and its first key, or change it. If the user has two keys, the older one is deleted."""
         client = client_of(ctx)
         async with locked(ctx, [STATIC_ROLES.path(name)], _SUBJECT):
-            role = _changed(await _latest(ctx, STATIC_ROLES.path(name), StaticRole), body)
+            role = _changed(await latest(ctx, STATIC_ROLES.path(name), StaticRole), body)
             role = replace(role, user_id=await _user_id(client, role))
             if role.key is None:
                 await _rotate(ctx, client, name, role)
@@ -149,7 +147,7 @@ class StaticRoleOperations(Engine):
             return Response()
         client = client_of(ctx)
         async with locked(ctx, [STATIC_ROLES.path(name)], _SUBJECT):
-            role = await _latest(ctx, STATIC_ROLES.path(name), StaticRole)
+            role = await latest(ctx, STATIC_ROLES.path(name), StaticRole)
             if role is None or role.key is None:
                 return Response()
             for key_id in filter(None, (role.previous_id, role.key.access_key)):
@@ -183,7 +181,7 @@ async def run_task(ctx: MountContext, path: str) -> None:
             await _settle(ctx, client, path)
             await ctx.atomically(lambda step: _forget(step, path))
             return
-        name, role = path.removeprefix(f"{_DIRECTORY}/"), await _latest(ctx, path, StaticRole)
+        name, role = path.removeprefix(f"{_DIRECTORY}/"), await latest(ctx, path, StaticRole)
         if role is None:
             return
         if role.due_ns > ctx.now_ns:
@@ -194,20 +192,18 @@ async def run_task(ctx: MountContext, path: str) -> None:
         await _rotate(ctx, client, name, role)
 
 
-def save(ctx: MountContext, name: str, role: StaticRole) -> Response:
+def save(ctx: MountContext, name: str, role: StaticRole) -> None:
     """Store a role, and schedule its next rotation."""
     ctx.storage.put(STATIC_ROLES.path(name), role)
     ctx.storage.put(role.owner_path, name.encode())
     ctx.schedule(STATIC_ROLES.path(name), role.due_ns, target=TARGET)
-    return Response()
 
 
-def check_free(ctx: Context, name: str, role: StaticRole) -> Response:
+def check_free(ctx: Context, name: str, role: StaticRole) -> None:
     """Reject a second role for a user: each would delete the other's key."""
     owner = ctx.storage.get(role.owner_path)
     if owner not in (None, name.encode()):
         raise InvalidRequest(f'the IAM user "{role.username}" already belongs to another static role')
-    return Response()
 
 
 def _changed(before: StaticRole | None, body: WriteStaticRole) -> StaticRole:
@@ -276,27 +272,26 @@ async def _rotate(ctx: MountContext, mount_client: AwsClient, name: str, role: S
                 await ctx.atomically(lambda step: _forget(step, path))
             raise
 
-        def commit(step: MountContext) -> Response:
+        def commit(step: MountContext) -> None:
             _forget(step, path)
             step.emit("aws/rotate", f"static-creds/{name}", name=name)
             due_ns = step.now_ns + role.rotation_period * NANOSECONDS
-            return save(step, name, replace(role, key=key, previous_id=current_id, due_ns=due_ns))
+            save(step, name, replace(role, key=key, previous_id=current_id, due_ns=due_ns))
 
         await ctx.atomically(commit)
 
 
 async def _settle(ctx: MountContext, client: AwsClient, path: str) -> bool:
     """Delete the key of an unfinished attempt; return whether there is such an attempt."""
-    attempt = await _latest(ctx, path, Attempt)
+    attempt = await latest(ctx, path, Attempt)
     if attempt is not None:
         await delete_unrecorded(attempt.role.acting(client), attempt.intent)
     return attempt is not None
 
 
-def _begin(ctx: MountContext, attempt: Attempt) -> Response:
+def _begin(ctx: MountContext, attempt: Attempt) -> None:
     ctx.storage.put(attempt.role.attempt_path, attempt)
     ctx.schedule(attempt.role.attempt_path, ctx.now_ns + RESUME_SECONDS * NANOSECONDS, target=TARGET)
-    return Response()
 
 
 def _forget(ctx: MountContext, *paths: str) -> Response:
@@ -304,9 +299,3 @@ def _forget(ctx: MountContext, *paths: str) -> Response:
         ctx.storage.delete(path)
         ctx.unschedule(path)
     return Response()
-
-
-async def _latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
-    """Return a record as it is now; the context still has the state from before the lock was acquired."""
-    found: T | None = (await ctx.atomically(lambda step: Response(step.storage.get(path, as_type)))).data
-    return found

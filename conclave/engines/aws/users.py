@@ -129,12 +129,11 @@ def _taken(user: User) -> InvalidRequest:
     )
 
 
-def _claim(ctx: MountContext, claim: Claim, *, is_absent: bool) -> Response:
+def _claim(ctx: MountContext, claim: Claim, *, is_absent: bool) -> None:
     other = ctx.storage.get(claim.user.path, Claim)
     if other is not None and not (is_absent and _age_seconds(ctx, other) > SETTLE_SECONDS and other.is_issued):
         raise _taken(claim.user)
     plan_removal(ctx, claim, RESUME_SECONDS)
-    return Response()
 
 
 def _release(ctx: MountContext, user: User) -> Response:

@@ -12,24 +12,22 @@ Source: Microsoft Graph v1.0, "application", "servicePrincipal" and "Permanently
 """
 
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
 from conclave.engines.azure import grants
 from conclave.engines.azure.grants import Grant
 from conclave.engines.azure.roles import AUDIENCES, ROLES, Role
-from conclave.sdk import InvalidRequest, MountContext, RequestError, Response, Unavailable
+from conclave.sdk import InvalidRequest, MountContext, RequestError, Unavailable
 from conclave.sdk.connectors.azure.passwords import NewPassword, Registration, password_fields
 from conclave.sdk.connectors.azure.resource_ids import Guid
 from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session, fault_of, is_missing, literal
 from conclave.sdk.connectors.http_client import Reply
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.connectors.retries import is_throttled
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import NANOSECONDS
-
-T = TypeVar("T")
 
 APPLICATIONS: Final = "applications/"
 """The directory of the records. The path of each is also the name of its task."""
@@ -216,18 +214,17 @@ class Work:
     async def _save(self, *, is_scheduled: bool = False, **changes: Any) -> None:
         application = structs.replace(self.application, **changes)
 
-        def save(step: MountContext) -> Response:
+        def save(step: MountContext) -> None:
             step.storage.put(application.path, application)
             if is_scheduled:
                 step.schedule(application.path, step.now_ns + TASK_DELAY_NS, is_cleanup=True)
-            return Response()
 
         if is_scheduled or application != self.application:
             await self._ctx.atomically(save)
         self.application = application
 
     async def _forget(self) -> None:
-        await self._ctx.atomically(lambda step: Response(step.storage.delete(self.application.path)))
+        await self._ctx.atomically(lambda step: step.storage.delete(self.application.path))
 
 
 async def revoke(azure: Session, name: str) -> None:
@@ -290,12 +287,6 @@ async def continue_work(azure: Session, name: str) -> None:
             await Work(azure, application).remove()
         else:
             await Work(azure, application).follow(role)
-
-
-async def latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
-    """Return a record from the latest state; `ctx.storage` shows it as it was before the wait for a lock."""
-    found: T | None = (await ctx.atomically(lambda step: Response(step.storage.get(path, as_type)))).data
-    return found
 
 
 def role_lock(ctx: MountContext, name: str) -> AbstractAsyncContextManager[None]:

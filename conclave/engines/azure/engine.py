@@ -34,6 +34,7 @@ from conclave.sdk.connectors.azure.account import (
 from conclave.sdk.connectors.azure.resource_ids import check_guid
 from conclave.sdk.connectors.azure.rotation import finish_rotation, retried_alone, rotate_root
 from conclave.sdk.connectors.azure.session import Session
+from conclave.sdk.connectors.locks import latest
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS
@@ -116,7 +117,7 @@ class Azure(Engine):
         """Create or change a role. The Azure roles, groups and application that it names must exist."""
         azure = _session(ctx)
         async with applications.role_lock(ctx, name):
-            before = await applications.latest(ctx, ROLES.path(name), Role) or Role()
+            before = await latest(ctx, ROLES.path(name), Role) or Role()
             role = await resolved(azure, _subscription(ctx), changed(before, body))
             if role.is_static and (role.azure_roles or role.azure_groups):
                 ctx.warn("azure_roles and azure_groups have no effect with application_object_id")
@@ -138,10 +139,10 @@ class Azure(Engine):
     async def delete_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a role, and its application if it has `persist_app`. Other credentials stay until their leases end."""
         async with applications.role_lock(ctx, name):
-            role = await applications.latest(ctx, ROLES.path(name), Role)
+            role = await latest(ctx, ROLES.path(name), Role)
             if role is not None and role.application:
                 await applications.release(_session(ctx), role.application)
-            await ctx.atomically(lambda step: Response(step.storage.delete(ROLES.path(name))))
+            await ctx.atomically(lambda step: step.storage.delete(ROLES.path(name)))
         return Response()
 
     list_roles = ROLES.lister("List the roles.")

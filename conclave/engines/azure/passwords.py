@@ -11,7 +11,7 @@ from msgspec import Struct, structs
 
 from conclave.engines.azure.applications import APPLICATIONS, Application
 from conclave.engines.azure.roles import Role
-from conclave.sdk import Context, InvalidRequest, Response
+from conclave.sdk import Context, InvalidRequest
 from conclave.sdk.connectors.azure.passwords import add_password, remove_named_password, remove_password
 from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session
 from conclave.sdk.connectors.locks import locked
@@ -37,13 +37,13 @@ async def issue(azure: Session, name: str, role: Role, expires_ns: int) -> str:
     if _is_deleted(ctx, password):
         raise InvalidRequest("the role's application was deleted; write the role again, or delete it")
     async with _turn(azure, password):
-        await ctx.atomically(lambda step: _keep(step, path, password))
+        await ctx.atomically(lambda step: step.storage.put(path, password))
         try:
             added = await azure.patiently(lambda: add_password(azure, password.object_id, name, expires_ns))
         except (InvalidRequest, NotReplicated):
-            await ctx.atomically(lambda step: Response(step.storage.delete(path)))
+            await ctx.atomically(lambda step: step.storage.delete(path))
             raise
-    await ctx.atomically(lambda step: _keep(step, path, structs.replace(password, key_id=added.key_id)))
+    await ctx.atomically(lambda step: step.storage.put(path, structs.replace(password, key_id=added.key_id)))
     return added.secret_text
 
 
@@ -66,7 +66,7 @@ async def revoke(azure: Session, name: str) -> None:
                 is_removed = await remove_named_password(azure, password.object_id, name)
         if not is_removed and ctx.now_ns - password.added_ns < REPLICATION_NS:
             raise NotReplicated("Azure does not show the password; it may not be replicated yet")
-    await ctx.atomically(lambda step: Response(step.storage.delete(path)))
+    await ctx.atomically(lambda step: step.storage.delete(path))
 
 
 def _is_deleted(ctx: Context, password: Password) -> bool:
@@ -75,11 +75,6 @@ def _is_deleted(ctx: Context, password: Password) -> bool:
         return False
     application = ctx.storage.get(APPLICATIONS + password.application, Application)
     return application is None or bool(application.deleted_ns)
-
-
-def _keep(step: Context, path: str, password: Password) -> Response:
-    step.storage.put(path, password)
-    return Response()
 
 
 def _turn(azure: Session, password: Password) -> AbstractAsyncContextManager[None]:

@@ -341,9 +341,8 @@ def _preexisting_path(lease_id: str) -> str:
     return f"spared/{lease_id.rpartition('/')[2]}"
 
 
-def _mark_preexisting(ctx: Context, lease_id: str) -> Response:
+def _mark_preexisting(ctx: Context, lease_id: str) -> None:
     ctx.storage.put(_preexisting_path(lease_id), PreexistingAccount(ctx.now_ns + PREEXISTING_SECONDS * NANOSECONDS))
-    return Response()
 
 
 def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:

@@ -94,7 +94,7 @@ async def rotate(
         is_task: whether the task itself runs, which is called again after a failure.
     """
 
-    def write_down(step: MountContext) -> Response:
+    def write_down(step: MountContext) -> StaticRole:
         role = new_role or STATIC_ROLES.get(step, name)
         if role is None:
             raise InvalidRequest("no static role found for role name")
@@ -107,7 +107,7 @@ async def rotate(
         step.storage.put(STATIC_ROLES.path(name), role)
         if not is_task:
             step.schedule(STATIC_TASK + name, step.now_ns + RESUME_NS, target=role.db_name)
-        return Response(role)
+        return role
 
     known = new_role or STATIC_ROLES.get(ctx, name)
     if known is not None:  # without its plugin, a rotation does not even begin
@@ -117,7 +117,7 @@ async def rotate(
             name=name,
         )
         await load_plugin(connection_of(ctx, known.db_name, name).plugin)
-    role: StaticRole = (await ctx.atomically(write_down)).data
+    role = await ctx.atomically(write_down)
     try:
         opened = database(ctx, role.db_name, connection_of(ctx, role.db_name, name))
         await opened.set_password(role.username, role.next_password, role.rotation_statements)
@@ -129,12 +129,11 @@ async def rotate(
     return await ctx.atomically(lambda step: _finish(step, name, role))
 
 
-def _forget(ctx: MountContext, name: str, role: StaticRole) -> Response:
+def _forget(ctx: MountContext, name: str, role: StaticRole) -> None:
     """Remove a role whose account was not touched."""
     if STATIC_ROLES.get(ctx, name) == role:
         ctx.storage.delete(STATIC_ROLES.path(name))
         ctx.unschedule(STATIC_TASK + name)
-    return Response()
 
 
 def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
@@ -215,16 +214,16 @@ async def rotate_root(ctx: MountContext, name: str) -> Response:
     await load_plugin(connection.plugin)
     valid = await database(ctx, name, connection).verify()
 
-    def write_down(step: MountContext) -> Response:
+    def write_down(step: MountContext) -> Connection:
         found = CONNECTIONS.get(step, name)
         if found != connection:
             raise InvalidRequest("the connection has changed meanwhile; try again")
         changed = structs.replace(found, password=valid, next_password=step.password(found.password_policy))
         step.storage.put(CONNECTIONS.path(name), changed)
         step.schedule(ROOT_TASK + name, step.now_ns + RESUME_NS, target=name)
-        return Response(changed)
+        return changed
 
-    changed: Connection = (await ctx.atomically(write_down)).data
+    changed = await ctx.atomically(write_down)
     opened = database(ctx, name, changed)
     await opened.set_password(changed.username, changed.next_password, changed.root_rotation_statements)
     return await ctx.atomically(lambda step: _commit_root(step, name, changed, changed.next_password))
@@ -285,6 +284,5 @@ def _is_too_late(role: StaticRole, now_ns: int) -> bool:
     return next_ns(role.schedule, now_ns - role.window_seconds * NANOSECONDS - 1) > now_ns
 
 
-def _schedule(ctx: MountContext, name: str, role: StaticRole, time_ns: int) -> Response:
+def _schedule(ctx: MountContext, name: str, role: StaticRole, time_ns: int) -> None:
     ctx.schedule(STATIC_TASK + name, time_ns, target=role.db_name)
-    return Response()

@@ -14,7 +14,7 @@ from conclave.sdk.connectors.google.api import SETTLE_SECONDS, Google, ServiceAc
 from conclave.sdk.connectors.google.credentials import ACCOUNT_ID, account_name
 from conclave.sdk.connectors.google.keys import adopt, create_key, retire
 from conclave.sdk.connectors.google.mounts import GoogleMount, google_of
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.formats import NANOSECONDS, clean_value
 
 NAME_CHARACTERS_MAX: Final = 128
@@ -73,12 +73,6 @@ async def changed(ctx: MountContext, before: Account | None, sent: AccountFields
     return account
 
 
-async def latest(ctx: MountContext, path: str) -> Account | None:
-    """Return a record as it is now; for a request that has waited for its lock."""
-    account: Account | None = (await ctx.atomically(lambda step: Response(step.storage.get(path, Account)))).data
-    return account
-
-
 def missing(path: str) -> InvalidRequest:
     """Return the error for a record that does not exist."""
     kind, _, name = path.partition("/")
@@ -116,8 +110,8 @@ async def with_token_key(ctx: MountContext, google: Google, account: Account) ->
     return structs.replace(account, token_key=TokenKey(new.key, new.credentials))
 
 
-def replace(step: MountContext, path: str, old: Account | None, new: Account | None) -> Response:
-    """Store or delete a record, and schedule the removal of what only the old one has. The response has those tasks."""
+def replace(step: MountContext, path: str, old: Account | None, new: Account | None) -> list[str]:
+    """Store or delete a record, and schedule the removal of what only the old one has. Return those tasks."""
     tasks, due_ns = [], step.now_ns + CALL_SECONDS_MAX * NANOSECONDS  # The request tries first.
     old_key, new_key = old and old.token_key, new and new.token_key
     if new_key and new_key != old_key:
@@ -127,7 +121,7 @@ def replace(step: MountContext, path: str, old: Account | None, new: Account | N
     elif old:
         records.forget(step.storage, path, old)
     if old is None:
-        return Response([])
+        return []
     if new and (new.email, new_key) != (old.email, old_key):
         step.emit("gcp/rotate", path, name=path.partition("/")[2])
     is_deleted = path.startswith(ROLESET) and (new is None or new.email != old.email)
@@ -139,7 +133,7 @@ def replace(step: MountContext, path: str, old: Account | None, new: Account | N
         tasks.append(cleanups.new_task(step))
         cleanup = cleanups.Cleanup(old.email, old.bindings, old.project if is_deleted else "", due_ns, repeat_ns)
         cleanups.plan(step, tasks[-1], cleanup)
-    return Response(tasks)
+    return tasks
 
 
 def described(account: Account, project_field: str) -> dict[str, object]:
@@ -155,18 +149,18 @@ class AccountOperations(GoogleMount):
     async def delete_account(self, ctx: MountContext, path: str) -> Response:
         """Delete a record, and remove what it has at Google."""
         async with locked(ctx, [path], cleanups.SUBJECT):
-            done = await ctx.atomically(lambda step: replace(step, path, step.storage.get(path, Account), None))
-        return Response(warnings=await self.finish_now(ctx, done.data))
+            tasks = await ctx.atomically(lambda step: replace(step, path, step.storage.get(path, Account), None))
+        return Response(warnings=await self.finish_now(ctx, tasks))
 
     async def rotate_key(self, ctx: MountContext, path: str) -> Response:
         """Replace the key with which a record gets its access tokens."""
         async with locked(ctx, [path], cleanups.SUBJECT):
-            old = await latest(ctx, path)
+            old = await latest(ctx, path, Account)
             if old is None:
                 raise missing(path)
             if old.secret_type != TOKENS:
                 raise InvalidRequest("cannot rotate key: only the secret type access_token has one")
             ctx.emit_on_failure("gcp/rotate-fail", path, name=path.partition("/")[2])
             new = await with_token_key(ctx, google_of(ctx), old)
-            done = await ctx.atomically(lambda step: replace(step, path, old, new))
-        return Response(warnings=await self.finish_now(ctx, done.data))
+            tasks = await ctx.atomically(lambda step: replace(step, path, old, new))
+        return Response(warnings=await self.finish_now(ctx, tasks))

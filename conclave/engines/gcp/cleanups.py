@@ -18,7 +18,7 @@ from conclave.sdk import MountContext, RequestError, Response, Step, Unavailable
 from conclave.sdk.connectors.google.api import TARGET, Google
 from conclave.sdk.connectors.google.credentials import account_name
 from conclave.sdk.connectors.google.mounts import access_of
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.crypto import new_base62
 
 CLEANUP_TASK: Final = "cleanup/"
@@ -82,13 +82,11 @@ async def clean_up(ctx: MountContext, task: str) -> Step:
     Raises:
         RequestError: Google rejects a part of it, or cannot be reached.
     """
-    cleanup: Cleanup | None = (await ctx.atomically(lambda step: Response(step.storage.get(task, Cleanup)))).data
+    cleanup = await latest(ctx, task, Cleanup)
     if cleanup is None:
         return lambda _: Response()
     async with locked(ctx, [cleanup.email], SUBJECT):
-        access, wanted = (
-            await ctx.atomically(lambda step: Response((access_of(step), wanted_roles(step.storage, cleanup.email))))
-        ).data
+        access, wanted = await ctx.atomically(lambda step: (access_of(step), wanted_roles(step.storage, cleanup.email)))
         google, failure = Google(ctx, access), None
         try:
             await withdraw(google, cleanup.email, without(cleanup.bindings, {} if cleanup.project else wanted))

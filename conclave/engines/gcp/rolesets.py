@@ -14,7 +14,7 @@ from conclave.engines.gcp import accounts, cleanups
 from conclave.engines.gcp.accounts import AccountFields, AccountOperations
 from conclave.engines.gcp.cleanups import Cleanup
 from conclave.engines.gcp.policies import grant, held_roles
-from conclave.engines.gcp.records import ROLESET, ROLESETS, Account
+from conclave.engines.gcp.records import ROLESETS, Account
 from conclave.sdk import Context, InvalidRequest, MountContext, Response, common, hints, keeps_omitted, operation
 from conclave.sdk.connectors.google.api import (
     SETTLE_SECONDS,
@@ -27,7 +27,7 @@ from conclave.sdk.connectors.google.api import (
 from conclave.sdk.connectors.google.credentials import PROJECT_ID, account_name
 from conclave.sdk.connectors.google.keys import ABANDONED_SECONDS
 from conclave.sdk.connectors.google.mounts import google_of
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.formats import NANOSECONDS, clean_value
 
 _SETTLE_NS: Final = SETTLE_SECONDS * NANOSECONDS
@@ -50,25 +50,25 @@ class RolesetOperations(AccountOperations):
     @operation("roleset/{name}", update=WriteRoleset)
     async def write_roleset(self, ctx: MountContext, name: str, body: WriteRoleset) -> Response:
         """Create or change a roleset. Other bindings replace its service account."""
-        path = f"{ROLESET}/{name}"
+        path = ROLESETS.path(name)
         accounts.check_name(name)
         async with locked(ctx, [path], cleanups.SUBJECT):
-            old = await accounts.latest(ctx, path)
+            old = await latest(ctx, path, Account)
             new = structs.replace(await accounts.changed(ctx, old, body), project=_project(old, body.project))
             if not any(new.bindings.values()):
                 raise InvalidRequest("bindings are required for a roleset, with at least one role")
             if old and old.bindings == new.bindings:
-                done = await ctx.atomically(lambda step: accounts.replace(step, path, old, new))
+                tasks = await ctx.atomically(lambda step: accounts.replace(step, path, old, new))
             else:
-                done = await _with_new_account(ctx, name, old, new)
-        return Response(warnings=await self.finish_now(ctx, done.data))
+                tasks = await _with_new_account(ctx, name, old, new)
+        return Response(warnings=await self.finish_now(ctx, tasks))
 
     read_roleset = ROLESETS.reader("Return a roleset.", lambda account: accounts.described(account, "project"))
 
     @operation("roleset/{name}", delete=True)
     async def delete_roleset(self, ctx: MountContext, name: str) -> Response:
         """Delete a roleset with its service account and bindings. Its keys and tokens stop working."""
-        return await self.delete_account(ctx, f"{ROLESET}/{name}")
+        return await self.delete_account(ctx, ROLESETS.path(name))
 
     list_rolesets = ROLESETS.lister("List the rolesets.", at=("roleset", "rolesets"), title="Rolesets")
 
@@ -76,20 +76,20 @@ class RolesetOperations(AccountOperations):
     @hints(title="Rotate the account", destroys="All keys and access tokens of this roleset stop working.")
     async def rotate_roleset(self, ctx: MountContext, name: str) -> Response:
         """Replace the service account of a roleset."""
-        path = f"{ROLESET}/{name}"
+        path = ROLESETS.path(name)
         async with locked(ctx, [path], cleanups.SUBJECT):
-            old = await accounts.latest(ctx, path)
+            old = await latest(ctx, path, Account)
             if old is None:
                 raise accounts.missing(path)
             ctx.emit_on_failure("gcp/rotate-fail", path, name=name)
-            done = await _with_new_account(ctx, name, old, old)
-        return Response(warnings=await self.finish_now(ctx, done.data))
+            tasks = await _with_new_account(ctx, name, old, old)
+        return Response(warnings=await self.finish_now(ctx, tasks))
 
     @operation("roleset/{name}/rotate-key", update=True)
     @hints(title="Rotate the key", destroys="")
     async def rotate_roleset_key(self, ctx: MountContext, name: str) -> Response:
         """Replace the key with which a roleset gets its access tokens. Earlier tokens stay valid."""
-        return await self.rotate_key(ctx, f"{ROLESET}/{name}")
+        return await self.rotate_key(ctx, ROLESETS.path(name))
 
 
 def _project(old: Account | None, sent: str | None) -> str:
@@ -103,11 +103,11 @@ def _project(old: Account | None, sent: str | None) -> str:
     return project
 
 
-async def _with_new_account(ctx: MountContext, name: str, old: Account | None, wanted: Account) -> Response:
-    """Create an account with its bindings and key, and store the roleset; the response is that of `accounts.replace`."""
+async def _with_new_account(ctx: MountContext, name: str, old: Account | None, wanted: Account) -> list[str]:
+    """Create an account with its bindings and key, and store the roleset; return the tasks of `accounts.replace`."""
     google = google_of(ctx)
     await held_roles(google, "", wanted.bindings)  # A resource that cannot be read could not be cleaned up either.
-    task, draft, is_resumed = (await ctx.atomically(lambda step: _draft(step, name, wanted))).data
+    task, draft, is_resumed = await ctx.atomically(lambda step: _draft(step, name, wanted))
     account = None
     try:
         account = await _create(google, draft, name)
@@ -120,14 +120,14 @@ async def _with_new_account(ctx: MountContext, name: str, old: Account | None, w
         await ctx.atomically(lambda step: _give_up(step, task, draft, may_exist=may_exist))
         raise
 
-    def store(step: MountContext) -> Response:
+    def store(step: MountContext) -> list[str]:
         cleanups.cancel(step, task)
-        return accounts.replace(step, f"{ROLESET}/{name}", old, new)
+        return accounts.replace(step, ROLESETS.path(name), old, new)
 
     return await ctx.atomically(store)
 
 
-def _draft(step: MountContext, name: str, wanted: Account) -> Response:
+def _draft(step: MountContext, name: str, wanted: Account) -> tuple[str, Cleanup, bool]:
     """Plan the cleanup of a new account, or postpone that of an unfinished write with the same bindings."""
     pointer = f"draft/{name}"
     task = (step.storage.get(pointer) or b"").decode()
@@ -144,7 +144,7 @@ def _draft(step: MountContext, name: str, wanted: Account) -> Response:
     draft = Cleanup(email, wanted.bindings, wanted.project, step.now_ns + _SETTLE_NS, draft=pointer)
     step.storage.put(pointer, task.encode())
     cleanups.plan(step, task, draft)
-    return Response((task, draft, is_resumed))
+    return task, draft, is_resumed
 
 
 def _give_up(step: MountContext, task: str, draft: Cleanup, *, may_exist: bool) -> Response:

@@ -11,12 +11,12 @@ from conclave.engines.gcp import accounts, cleanups
 from conclave.engines.gcp.accounts import AccountFields, AccountOperations
 from conclave.engines.gcp.bindings import without
 from conclave.engines.gcp.policies import grant, held_roles
-from conclave.engines.gcp.records import STATIC, STATIC_ACCOUNTS, Account
+from conclave.engines.gcp.records import STATIC_ACCOUNTS, Account
 from conclave.sdk import MountContext, Response, common, hints, keeps_omitted, operation
 from conclave.sdk.connectors.google.api import SETTLE_SECONDS
 from conclave.sdk.connectors.google.keys import ABANDONED_SECONDS
 from conclave.sdk.connectors.google.mounts import google_of
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.formats import NANOSECONDS
 
 
@@ -34,10 +34,10 @@ class StaticAccountOperations(AccountOperations):
     @operation("static-account/{name}", update=WriteStaticAccount)
     async def write_static_account(self, ctx: MountContext, name: str, body: WriteStaticAccount) -> Response:
         """Create or change a static account."""
-        path = f"{STATIC}/{name}"
+        path = STATIC_ACCOUNTS.path(name)
         accounts.check_name(name)
         async with locked(ctx, [path], cleanups.SUBJECT):
-            old = await accounts.latest(ctx, path)
+            old = await latest(ctx, path, Account)
             new = await accounts.changed(ctx, old, body)
             if old:
                 accounts.check_same_email(old.email, body.service_account_email)
@@ -45,8 +45,8 @@ class StaticAccountOperations(AccountOperations):
                 found = await accounts.existing_account(google_of(ctx), body.service_account_email)
                 new = structs.replace(new, project=found.project_id, email=found.email, unique_id=found.unique_id)
             async with locked(ctx, [new.email], cleanups.SUBJECT):  # No cleanup takes a role that it finds.
-                done = await _apply(ctx, path, old, new)
-        return Response(warnings=await self.finish_now(ctx, done.data))
+                tasks = await _apply(ctx, path, old, new)
+        return Response(warnings=await self.finish_now(ctx, tasks))
 
     read_static_account = STATIC_ACCOUNTS.reader(
         "Return a static account.", lambda account: accounts.described(account, "service_account_project")
@@ -55,7 +55,7 @@ class StaticAccountOperations(AccountOperations):
     @operation("static-account/{name}", delete=True)
     async def delete_static_account(self, ctx: MountContext, name: str) -> Response:
         """Delete a static account with its bindings. The service account stays, and so do keys until their leases end."""
-        return await self.delete_account(ctx, f"{STATIC}/{name}")
+        return await self.delete_account(ctx, STATIC_ACCOUNTS.path(name))
 
     list_static_accounts = STATIC_ACCOUNTS.lister(
         "List the static accounts.", at=("static-account", "static-accounts"), title="Static accounts"
@@ -65,11 +65,11 @@ class StaticAccountOperations(AccountOperations):
     @hints(title="Rotate the key", destroys="")
     async def rotate_static_key(self, ctx: MountContext, name: str) -> Response:
         """Replace the key with which a static account gets its access tokens. Earlier tokens stay valid."""
-        return await self.rotate_key(ctx, f"{STATIC}/{name}")
+        return await self.rotate_key(ctx, STATIC_ACCOUNTS.path(name))
 
 
-async def _apply(ctx: MountContext, path: str, old: Account | None, wanted: Account) -> Response:
-    """Add the missing roles and key, and store the record; the response is that of `accounts.replace`."""
+async def _apply(ctx: MountContext, path: str, old: Account | None, wanted: Account) -> list[str]:
+    """Add the missing roles and key, and store the record; return the tasks of `accounts.replace`."""
     google, task = google_of(ctx), cleanups.new_task(ctx)
     added = without(wanted.bindings, await held_roles(google, wanted.email, wanted.bindings))
     if added:
@@ -79,7 +79,7 @@ async def _apply(ctx: MountContext, path: str, old: Account | None, wanted: Acco
         await grant(google, wanted.email, added)
     new = wanted if old else await accounts.with_token_key(ctx, google, wanted)
 
-    def store(step: MountContext) -> Response:
+    def store(step: MountContext) -> list[str]:
         if added:
             cleanups.cancel(step, task)
         return accounts.replace(step, path, old, new)

@@ -223,7 +223,7 @@ async def _delete_all(ctx: RequestContext, waiting: list[str]) -> Response:
     return Response()
 
 
-def _delete_some(ctx: RequestContext, waiting: list[str]) -> Response:
+def _delete_some(ctx: RequestContext, waiting: list[str]) -> None:
     """Remove the last of these entities, as many as fit into one step, and remove them from the list.
 
     An entity in too many groups for one step is first disabled, then removed from some of them.
@@ -241,4 +241,3 @@ def _delete_some(ctx: RequestContext, waiting: list[str]) -> Response:
             store.delete_entity(entity)
         left -= 1 + memberships
         waiting.pop()
-    return Response()

@@ -14,7 +14,7 @@ from typing import Final
 from conclave.core.context.request_context import RequestContext, core_context
 from conclave.core.identity.groups import Group, Groups
 from conclave.engines.identity.records import identities
-from conclave.sdk import Feature, InvalidRequest, MountContext, Response, cooperatively
+from conclave.sdk import Feature, InvalidRequest, cooperatively
 from conclave.sdk.formats import clean_value
 
 MEMBERS_AT_ONCE: Final = 200
@@ -142,8 +142,4 @@ class _Change:
         return group
 
     async def _atomically(self, work: Callable[[Groups], None]) -> None:
-        def step(inner: MountContext) -> Response:
-            work(identities(core_context(inner)).groups)
-            return Response()
-
-        await self._ctx.atomically(step)
+        await self._ctx.atomically(lambda step: work(identities(core_context(step)).groups))

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import structs
 
 from conclave.engines.kv.records import UNVERSIONED, convert, load_config
-from conclave.sdk import MountContext, Response, all_paths
+from conclave.sdk import MountContext, all_paths
 from conclave.sdk.formats import NANOSECONDS
 
 TASK: Final = "upgrade"
@@ -32,14 +32,15 @@ def begin(ctx: MountContext) -> None:
 async def run(ctx: MountContext) -> None:
     """Convert secrets for a while."""
     step = partial(_convert_some, ctx.now_ns + RUN_SECONDS * NANOSECONDS)
-    while (await ctx.atomically(step)).data["continues"]:
+    while await ctx.atomically(step):
         pass
 
 
-def _convert_some(until_ns: int, ctx: MountContext) -> Response:
+def _convert_some(until_ns: int, ctx: MountContext) -> bool:
+    """Convert some secrets, and tell whether this run continues."""
     config = load_config(ctx)
     if not config.upgrade_ns:  # the mount was disabled, and its records are being deleted
-        return Response({"continues": False})
+        return False
     records = size = 0
     for path in all_paths(ctx.storage, UNVERSIONED):
         size += len(ctx.storage.get(UNVERSIONED + path) or b"")
@@ -51,4 +52,4 @@ def _convert_some(until_ns: int, ctx: MountContext) -> Response:
         ctx.storage.put("config", structs.replace(config, upgrade_ns=0))
     elif ctx.now_ns >= until_ns:
         ctx.schedule(TASK, ctx.now_ns)
-    return Response({"continues": records > 0 and ctx.now_ns < until_ns})
+    return records > 0 and ctx.now_ns < until_ns

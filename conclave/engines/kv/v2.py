@@ -446,12 +446,11 @@ async def _remove_in_steps(ctx: Context, path: str) -> Step:
     """Remove a secret with too many versions for one step, the oldest first."""
     is_long = True
 
-    def remove_some(step: Context) -> Response:
+    def remove_some(step: Context) -> None:
         nonlocal is_long
         removed = shorten(step, path)
         is_long = bool(removed)
         _emit_versions(step, "kv-v2/destroy", path, "destroyed_versions", removed)
-        return Response()
 
     while is_long:
         await ctx.atomically(remove_some)

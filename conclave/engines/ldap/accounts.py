@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from conclave.engines.ldap.calls import TARGET, call_directory
-from conclave.engines.ldap.config import RESUME_SECONDS, configured, new_password
+from conclave.engines.ldap.config import RESUME_SECONDS, Config, configured, new_password
 from conclave.sdk import Context, InvalidRequest, MountContext, RequestError, Response, Step, Storage
 from conclave.sdk.connectors.ldap_client import Directory
 from conclave.sdk.connectors.locks import locked
@@ -156,7 +156,7 @@ async def change_passwords(
         RequestError: the directory rejects, or cannot be reached.
     """
 
-    def write_down(step: MountContext) -> Response:
+    def write_down(step: MountContext) -> tuple[Config, list[Account]]:
         if prepare is not None:
             prepare(step)
         config = configured(step)
@@ -168,10 +168,10 @@ async def change_passwords(
         ]
         for account in begun:
             save(step, account)
-        return Response((config, begun))
+        return config, begun
 
     async with locked(ctx, map(account_key, usernames)):
-        config, accounts = (await ctx.atomically(write_down)).data
+        config, accounts = await ctx.atomically(write_down)
         for name in filter(None, (account.static_role for account in accounts)):
             ctx.emit_on_failure("ldap/rotate-fail", f"static-cred/{name}", name=name)
         begun: list[Account] = []
@@ -200,14 +200,13 @@ async def change_passwords(
     return lambda step: _commit_passwords(step, accounts)
 
 
-def _after_failure(ctx: MountContext, done: Sequence[Account], rejected: Sequence[Account]) -> Response:
+def _after_failure(ctx: MountContext, done: Sequence[Account], rejected: Sequence[Account]) -> None:
     """Keep what was done, and let the next attempt use another password: it may be this one that the directory rejects."""
     _commit_passwords(ctx, done)
     for account in rejected:
         current = find(ctx.storage, account.username)
         if current is not None and current.next_password == account.next_password:
             save(ctx, replace(current, next_password=new_password(ctx, configured(ctx), current.password_policy)))
-    return Response()
 
 
 def _commit_passwords(ctx: MountContext, accounts: Iterable[Account]) -> None:

@@ -294,7 +294,7 @@ def check_config(ctx: Context, config: Config) -> None:
 async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
     """Rotate the password of the engine's own entry; as a task, resume a rotation that a failed leader began."""
 
-    def write_down(step: MountContext) -> Response:
+    def write_down(step: MountContext) -> Config:
         config = configured(step)
         if not config.next_password and not is_task:
             if not config.binddn:
@@ -302,14 +302,13 @@ async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
             config = replace(config, next_password=new_password(step, config))
             step.storage.put("config", config)
             step.schedule(ROOT_TASK, step.now_ns + RESUME_SECONDS * NANOSECONDS, target=TARGET)
-        return Response(config)
+        return config
 
-    def forget(step: MountContext) -> Response:
+    def forget(step: MountContext) -> None:
         config = configured(step)
         if config.next_password == password:
             step.storage.put("config", replace(config, next_password=""))
             step.unschedule(ROOT_TASK)
-        return Response()
 
     def keep(step: MountContext) -> Response:
         config = step.storage.get("config", Config)
@@ -321,7 +320,7 @@ async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
         return Response()
 
     async with locked(ctx, [ROOT_TASK]):
-        config: Config = (await ctx.atomically(write_down)).data
+        config = await ctx.atomically(write_down)
         password = config.next_password
         settings = config.settings(ctx.now_ns)
 

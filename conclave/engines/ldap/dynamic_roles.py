@@ -252,9 +252,8 @@ async def _create_entries(ctx: MountContext, role: Role, subject: TemplateData, 
                 ) from None
             raise
 
-    def record_failure(step: MountContext) -> Response:
+    def record_failure(step: MountContext) -> None:
         step.storage.put(failure_path(claim.lease_id), replace(claim, deletion=limited_to(done, deletion)))
-        return Response()
 
     try:
         await _call_to_create(ctx, subject, create)

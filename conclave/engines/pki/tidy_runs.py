@@ -127,7 +127,7 @@ async def run_task(ctx: MountContext) -> Step:
     started_ns = first.started_ns if (first := last_run(ctx.storage)) else 0
     while next_ns < ctx.now_ns + TASK_NS_MAX:
         await asyncio.sleep(pause_ns / NANOSECONDS)
-        can_continue, now_ns, pause_ns = (await ctx.atomically(_advance)).data
+        can_continue, now_ns, pause_ns = await ctx.atomically(_advance)
         next_ns = now_ns + pause_ns
         if not can_continue:
             break
@@ -145,11 +145,11 @@ async def run_task(ctx: MountContext) -> Step:
     return conclude
 
 
-def _advance(ctx: MountContext) -> Response:
-    """Do one step; the response says whether another can follow, the time, and the pause before it."""
+def _advance(ctx: MountContext) -> tuple[bool, int, int]:
+    """Do one step; return whether another can follow, the time, and the pause before it."""
     run = last_run(ctx.storage)
     if run is None or run.state is not State.RUNNING:
-        return Response((False, ctx.now_ns, 0))
+        return False, ctx.now_ns, 0
     run.started_ns = min(run.started_ns, ctx.cautious_wall_ns)  # The clock may be ahead, or was at the start.
     progress = PHASES[run.phase](ctx, run)
     if progress is Progress.DONE:
@@ -160,7 +160,7 @@ def _advance(ctx: MountContext) -> Response:
             run.last_automatic_ns = ctx.wall_ns
     run.save(ctx.storage)
     pause_ns = parse_duration_ns(run.options.pause_duration) if progress is Progress.MORE else 0
-    return Response((progress is not Progress.WAITING, ctx.now_ns, pause_ns))
+    return progress is not Progress.WAITING, ctx.now_ns, pause_ns
 
 
 def _tidy_certificates(ctx: MountContext, run: Run) -> Progress:

@@ -230,14 +230,13 @@ async def _encrypted_later(ctx: Context, body: Encrypt, items: list[Item] | None
     """Store a new key, unless it was created in the meantime, and encrypt with the stored one."""
     kept = new
 
-    def keep(step: Context) -> Response:
+    def keep(step: Context) -> None:
         nonlocal kept
         found = keyset.find(step, new.name)
         if found is None:
             keyset.save(step, new)
         else:
             kept = keyset.checked(found)
-        return Response()
 
     await ctx.atomically(keep)
     result = _encrypted(ctx, body, items, kept)

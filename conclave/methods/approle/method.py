@@ -395,10 +395,9 @@ class AppRole(Engine):
         warning = "Tidy operation successfully started. Any information from the operation will be printed to the logs."
         return Response(status=202, warnings=[warning])
 
-    def _tidy(self, paths: Iterable[str], ctx: Context) -> Response:
+    def _tidy(self, paths: Iterable[str], ctx: Context) -> None:
         for path in paths:
             self.sweep(ctx.storage, path, ctx.now_ns)
-        return Response()
 
 
 # -- roles --

@@ -193,10 +193,9 @@ async def _member(ctx: MountContext, config: Config, token: str) -> Member:
 async def _pin_organization(ctx: MountContext, config: Config, organization_id: int) -> Config:
     pinned = structs.replace(config, organization_id=organization_id)
 
-    def store(step: MountContext) -> Response:
+    def store(step: MountContext) -> None:
         if step.storage.get("config", Config) == config:
             step.storage.put("config", pinned)
-        return Response()
 
     await ctx.atomically(store)
     return pinned

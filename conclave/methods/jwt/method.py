@@ -270,10 +270,9 @@ def _failed(reason: str) -> InvalidRequest:
     return InvalidRequest(f"Conclave login failed. {reason}")
 
 
-def _end(step: Context, begun: BegunLogin) -> Response:
+def _end(step: Context, begun: BegunLogin) -> None:
     """Record that a `state` is used, whether or not the login succeeds."""
     if step.storage.exists(f"ended/{begun.id}"):
         raise _failed("Expired or missing OAuth state.")
     step.storage.put(f"ended/{begun.id}", str(begun.expires_seconds).encode())
     step.storage.delete(posted_path(begun))
-    return Response()

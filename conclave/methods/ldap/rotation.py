@@ -5,6 +5,7 @@ valid one: logins try both, and a task finishes the rotation.
 """
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -12,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from conclave.methods.ldap.settings import Config
-from conclave.sdk import Engine, Feature, InvalidRequest, MountContext, Response, Step, Unavailable, hints, operation
+from conclave.sdk import Engine, Feature, InvalidRequest, MountContext, Response, Unavailable, hints, operation
 from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, check_urls, connected, password_changes
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS
@@ -52,16 +53,16 @@ class RotationOperations(Engine):
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Finish an interrupted rotation."""
         del task
-        await _rotate(ctx, lambda step: Response(_stored(step)))
+        await _rotate(ctx, _stored)
 
 
-async def _rotate(ctx: MountContext, begin: Step) -> None:
+async def _rotate(ctx: MountContext, begin: Callable[[MountContext], Config]) -> None:
     lock = ctx.resource("rotation", _Nothing(), lambda _: _Lock())
     if lock.locked():
         raise Unavailable("the password is being changed by another request; try again")
     async with lock:
         is_resumed = bool(_stored(ctx).next_password)
-        config: Config = (await ctx.atomically(begin)).data
+        config = await ctx.atomically(begin)
         if not config.next_password:
             return
         ctx.emit_on_failure("ldap/root-rotate-fail", "config")
@@ -75,7 +76,7 @@ async def _rotate(ctx: MountContext, begin: Step) -> None:
         await ctx.atomically(partial(_finish, config.next_password, is_set=True))
 
 
-def _begin(step: MountContext) -> Response:
+def _begin(step: MountContext) -> Config:
     """Store the next password, unless an interrupted rotation has one, and return the configuration."""
     config = _stored(step)
     if not config.has_reader:
@@ -84,10 +85,10 @@ def _begin(step: MountContext) -> Response:
         config = replace(config, next_password=_new_password(step, config))
         step.storage.put("config", config)
     step.schedule(_TASK, step.now_ns + RESUME_SECONDS * NANOSECONDS, target="directory")
-    return Response(config)
+    return config
 
 
-def _finish(password: str, step: MountContext, *, is_set: bool) -> Response:
+def _finish(password: str, step: MountContext, *, is_set: bool) -> None:
     config = _stored(step)
     if config.next_password == password:  # Otherwise, an operator has configured other credentials meanwhile.
         if is_set:
@@ -95,7 +96,6 @@ def _finish(password: str, step: MountContext, *, is_set: bool) -> Response:
             step.emit("ldap/root-rotate", "config")
         step.storage.put("config", replace(config, next_password=""))
         step.unschedule(_TASK)
-    return Response()
 
 
 def _set_password(config: Config, now_ns: int) -> None:

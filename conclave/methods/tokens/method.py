@@ -365,13 +365,12 @@ async def _is_left(ctx: RequestContext, name: str) -> bool:
     """Remove a part of an expired or revoked token's data, and return whether there is more."""
     is_left = False
 
-    def clear(step: Context) -> Response:
+    def clear(step: Context) -> None:
         nonlocal is_left
         view = core_context(step).view
         is_left = is_clearing_token(view, name)
         if is_left:
             clear_token(view, name)
-        return Response()
 
     await ctx.atomically(clear)
     return is_left

@@ -24,7 +24,9 @@ def checkout(tmp_path: Path) -> Path:
     for name in (
         "Makefile",
         "pyproject.toml",
+        "requirements.lock",
         "scripts/install",
+        "scripts/requirements",
         "conclave/__init__.py",
         "conclave/server/interpreter.py",
     ):

@@ -1,0 +1,16 @@
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [make test-all, make lowest, make lock UPGRADE=all && make test]
+    uses: ./.github/workflows/make.yml
+    with:
+      command: ${{ matrix.command }}

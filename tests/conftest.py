@@ -1,6 +1,7 @@
 """Fixtures for all tests."""
 
 import errno
+import gc
 import os
 import re
 import socket
@@ -9,6 +10,8 @@ from pathlib import Path
 
 import pytest
 from hypothesis import settings
+
+from conclave.crypto import primitives
 
 pytest_plugins = ["tests.support.selection"]
 
@@ -21,6 +24,27 @@ os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 _CLOUD_VARIABLE = re.compile(r"AWS_|AZURE_|CLOUDSDK_|GCE_|GOOGLE_|IDENTITY_|MSI_|(?i:https?_proxy)")
 _LOOPBACK = re.compile(r"localhost|127\.[\d.]+|::1")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Hide modules and tests from the garbage collector, whose full runs would otherwise take a second each."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(20_000)
+        gc.enable()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def cheap_password_hashes() -> Iterator[None]:
+    """Hash 32 times as fast in this process. Real nodes keep the real cost."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(primitives, "PASSWORD_COST", primitives.PASSWORD_COST_MIN)
+        patch.setattr("conclave.methods.userpass.method._NOBODYS_HASH", primitives.hash_password(os.urandom(16).hex()))
+        yield
 
 
 @pytest.fixture

@@ -13,6 +13,11 @@ from tests.clients import auth_of, client, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_vault
 
 
+@pytest.fixture(scope="module")
+def cheap_password_hashes() -> None:
+    """Keep the real cost: some of these tests act while a password is compared."""
+
+
 async def _with_bob(vault: FakeVault, **fields: object) -> None:
     await vault.write("sys/auth/userpass", {"type": "userpass"})
     written = await vault.write("auth/userpass/users/bob", {"password": "pw", **fields})

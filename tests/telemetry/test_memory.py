@@ -14,10 +14,9 @@ class Cycle:
 
 
 @on_loop
-async def test_a_cycle_is_collected_within_a_round_and_a_long_pause_is_not_repeated(monkeypatch, request):
+async def test_a_cycle_is_collected_within_a_round_and_a_long_pause_is_not_repeated(monkeypatch):
     monkeypatch.setattr(memory, "CHECK_SECONDS", 0)
     monkeypatch.setattr(memory, "PAUSE_SECONDS_MAX", 0)
-    request.addfinalizer(gc.unfreeze)
     kept, dropped, round_ended = Cycle(), weakref.ref(Cycle()), asyncio.Event()
 
     task = asyncio.create_task(memory.release_memory(round_ended.set))

@@ -20,17 +20,8 @@ from typing import Any, Final
 
 from bench.comparisons import running
 from bench.comparisons.headline import HEADLINE_OPERATIONS
+from bench.harness.clusters import CONCLAVE, DEFAULT, ONE_WORKER, PEERS, Cluster, temporary_cluster, temporary_clusters
 from bench.harness.figures import Figure
-from bench.harness.nodes import (
-    CONCLAVE,
-    DEFAULT,
-    DEFAULT_WORKERS,
-    ONE_WORKER,
-    PEERS,
-    Cluster,
-    temporary_cluster,
-    temporary_clusters,
-)
 from bench.harness.preparing import Setting, prepare
 from bench.reporting import requests_page, results, terminal
 from bench.reporting.flame import BESIDE_SECONDS, record
@@ -48,9 +39,8 @@ from bench.suite.operations import (
     until_steady,
 )
 from bench.suite.stress import ITEMS, stress
+from tests.support.harness import DEFAULT_WORKERS
 
-BASE_PORT: Final = 23000
-MOVED_OFFSET: Final = 125
 IDLE_SECONDS: Final = 5
 LEASES: Final = (1_000, 100_000)
 
@@ -89,9 +79,6 @@ def _arguments() -> argparse.Namespace:
     )
     parser.add_argument("--flame", default="", metavar="OPERATION", help="only: a flame graph of the leader")
     parser.add_argument("--stress", nargs="?", const="", help=f"only: measure {','.join(ITEMS)}, or some")
-    parser.add_argument(
-        "--base-port", type=int, default=BASE_PORT, help=f"the first of 200 loopback ports ({BASE_PORT})"
-    )
     arguments = parser.parse_args()
     is_for_page = arguments.peer or arguments.growth or arguments.stress is not None
     if arguments.record and (not is_for_page or arguments.layers or arguments.operations or arguments.stress):
@@ -127,7 +114,7 @@ def _measure_layers(wanted: str) -> list[Figure]:
 
 def _measure_growth(arguments: argparse.Namespace) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
-        plan = Plan(Path(directory), arguments.base_port, arguments.seconds, _say)
+        plan = Plan(Path(directory), arguments.seconds, _say)
         return {"growth": grow(plan, dict(arguments.growth))}
 
 
@@ -136,7 +123,7 @@ def _measure_stress(arguments: argparse.Namespace) -> dict[str, Any]:
     unknown = [name for name in names if name not in ITEMS]
     if unknown:
         raise SystemExit(f"no such item: {', '.join(unknown)}; there are {', '.join(ITEMS)}")
-    checks = stress(names, arguments.base_port, _say)
+    checks = stress(names, _say)
     print(terminal.of_stress(checks).as_text(), end="\n\n")
     return {"stress": checks, "passed": all(check.is_within_limit for check in checks)}
 
@@ -173,20 +160,17 @@ def _measure_clusters(arguments: argparse.Namespace) -> dict[str, Any]:
         if not here:
             continue
         one_worker = [ONE_WORKER] if arguments.peer and any(each in MAIN_OPERATIONS for each in here) else []
-        with temporary_clusters(
-            programs + one_worker + earlier, arguments.base_port, has_tls=setting is Setting.TLS
-        ) as clusters:
+        with temporary_clusters(programs + one_worker + earlier, has_tls=setting is Setting.TLS) as clusters:
             if setting is Setting.PLAIN:
                 figures["idle"] = measure_idle(clusters[: len(programs + one_worker)], IDLE_SECONDS)
             measured += _measure_operations(here, clusters, arguments)
             if setting is Setting.PLAIN:
                 figures["pauses"] = [measure_pauses(clusters[0])]
             if setting is Setting.PLAIN and not arguments.operations:
-                ports = [arguments.base_port + MOVED_OFFSET + 10 * number for number in range(arguments.rounds)]
                 figures["events"] = fail_over(clusters[: len(programs)], arguments.rounds, _say)
-                figures["events"].append(restart_on_other_ports(clusters[0], ports, _say))
+                figures["events"].append(restart_on_other_ports(clusters[0], arguments.rounds, _say))
     if arguments.large and not arguments.operations:
-        with temporary_clusters(programs, arguments.base_port, size=1) as clusters:
+        with temporary_clusters(programs, size=1) as clusters:
             figures["events"] = [each for leases in LEASES for each in unseal(clusters, leases, arguments.rounds, _say)]
     return figures | {"operations": [each for operation in chosen for each in measured if each.name == operation.name]}
 
@@ -206,7 +190,7 @@ def _flame(arguments: argparse.Namespace) -> None:
     if operation is None:
         raise SystemExit(f"no such operation: {arguments.flame}")
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))  # stops the nodes as well
-    with temporary_cluster(CONCLAVE, arguments.base_port, has_tls=operation.setting is Setting.TLS) as cluster:
+    with temporary_cluster(CONCLAVE, has_tls=operation.setting is Setting.TLS) as cluster:
         prepared = [(cluster, prepare(cluster, operation.setting))]
         run = partial(measure, operation, prepared, rounds=1, seconds=arguments.seconds + BESIDE_SECONDS, report=_say)
         print(f"written to {record(operation, cluster, run, arguments.seconds)}")

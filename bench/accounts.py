@@ -10,6 +10,7 @@ For the last two, `harness/bulk_node.py` creates leases without accounts.
 
 import argparse
 import asyncio
+import signal
 import statistics
 import sys
 import time
@@ -21,15 +22,16 @@ import asyncpg
 
 from bench.harness import load
 from bench.harness.bulk_node import LEASES_AT_ONCE
+from bench.harness.clusters import CONCLAVE, Cluster, Program, temporary_cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import CONCLAVE, Cluster, NodeProcess, Program, temporary_cluster
 from bench.harness.preparing import enable
+from bench.harness.processes import usage_of_node
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 from tests.e2e.processes.load import Connection, Place
+from tests.support.harness import Node
 from tests.support.servers import PostgresServer, postgres_server
 
-BASE_PORT: Final = 23_900
 CONNECTIONS: Final = 16
 """All connections to the database together."""
 CLIENTS: Final = 64
@@ -40,7 +42,7 @@ OWN: Final = {
     "revocations": """DROP ROLE "own-{}";""",
 }
 """The statements for PostgreSQL alone."""
-BULK_NODE: Final = Program("conclave", (sys.executable, "-m", "bench.harness.bulk_node", "server"))
+BULK_NODE: Final = Program("conclave", (sys.executable, "-m", "bench.harness.bulk_node"))
 INTERRUPTIONS: Final = 5
 READ_SECONDS: Final = 5
 LEAD_SECONDS: Final = 7.0
@@ -70,14 +72,14 @@ async def _measure_rates(cluster: Cluster, server: PostgresServer, count: int, r
         )
         for _ in range(CONNECTIONS)
     ]
-    leader = cluster.leader
+    leader = cluster.leader()
     clients = [Connection() for _ in range(CLIENTS)]
     for client in clients:
         await client.go_to(Place("leader", leader.api_port))
     leases: list[str] = []
 
     async def request(client: Connection, method: str, path: str, fields: Any = None) -> Any:
-        status, response = await client.request(method, path, fields, cluster.root_token)
+        status, response = await client.request(method, path, fields, cluster.token)
         assert status in (200, 204), response
         return response
 
@@ -135,7 +137,7 @@ def _create_leases(cluster: Cluster, role: str) -> int:
     return LEASES_AT_ONCE
 
 
-def _disk_bytes(node: NodeProcess) -> int:
+def _disk_bytes(node: Node) -> int:
     """Return the size of a node's state; the size of its log does not depend on the leases."""
     return sum(file.stat().st_blocks * 512 for file in (node.data / "state").iterdir())
 
@@ -146,13 +148,13 @@ def _measure_leases(cluster: Cluster, leases: int) -> Table:
     _create_leases(cluster, "empty")
     few = _interruptions(cluster)
     disk_before = [_disk_bytes(node) for node in cluster.nodes]
-    memory_before = [node.usage().resident_bytes for node in cluster.nodes]
+    memory_before = [usage_of_node(node).resident_bytes for node in cluster.nodes]
     count = 0
     while count < leases:
         count += _create_leases(cluster, "empty")
     disk = max(_disk_bytes(node) - before for node, before in zip(cluster.nodes, disk_before, strict=True))
     memory = max(
-        node.usage().resident_bytes - before for node, before in zip(cluster.nodes, memory_before, strict=True)
+        usage_of_node(node).resident_bytes - before for node, before in zip(cluster.nodes, memory_before, strict=True)
     )
     many = _interruptions(cluster)
     rows: list[Row] = [
@@ -171,18 +173,17 @@ def _interruptions(cluster: Cluster) -> tuple[float, float]:
 
 
 def _interrupt(cluster: Cluster) -> tuple[float, float]:
-    standby = cluster.standbys[0]
-    standby.stop()
+    standby = cluster.standbys()[0]
+    standby.end(signal.SIGTERM)
     standby.start()
-    cluster.wait_listening(standby)
     began = time.perf_counter()
-    cluster.unseal(standby)
-    cluster.wait("the node to serve", lambda: cluster.health(standby) in (200, 429))
+    cluster.enter_key(standby)
+    cluster.wait("the node to serve", lambda: standby.health() in (200, 429))
     unseal_seconds = time.perf_counter() - began
     cluster.wait("all nodes to vote", lambda: cluster.voters() == len(cluster.nodes))
-    leader = cluster.leader
+    leader = cluster.leader()
     others = [node for node in cluster.nodes if node is not leader]
-    leader.kill()
+    leader.end()
     began = time.perf_counter()
     cluster.wait("credentials", lambda: any(_issues_credentials(cluster, node) for node in others))
     failover_seconds = time.perf_counter() - began
@@ -190,9 +191,9 @@ def _interrupt(cluster: Cluster) -> tuple[float, float]:
     return unseal_seconds, failover_seconds
 
 
-def _issues_credentials(cluster: Cluster, node: NodeProcess) -> bool:
+def _issues_credentials(cluster: Cluster, node: Node) -> bool:
     try:
-        return node.request("GET", "database/creds/bench", token=cluster.root_token, seconds_max=10).status == 200
+        return node.exchange("GET", "database/creds/bench", token=cluster.token, seconds_max=10).status == 200
     except OSError:
         return False
 
@@ -211,7 +212,7 @@ def _expire(cluster: Cluster, leases: int) -> Table:
     read = [Target("GET", "secret/data/ready")]
 
     def p99_ms(seconds: int = READ_SECONDS) -> float:
-        return load.run(cluster.leader.address, read, LoadOptions(8, seconds), token=cluster.root_token).p99_ms
+        return load.run(cluster.leader().address, read, LoadOptions(8, seconds), token=cluster.token).p99_ms
 
     before = p99_ms()
     p99_ms(max(1, int(expires_at - time.time())))  # the reads continue until the leases expire
@@ -221,7 +222,7 @@ def _expire(cluster: Cluster, leases: int) -> Table:
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     program = BULK_NODE if arguments.leases or arguments.expiring else CONCLAVE
-    with postgres_server() as server, temporary_cluster(program, BASE_PORT) as cluster:
+    with postgres_server() as server, temporary_cluster(program) as cluster:
         _configure(cluster, server)
         tables = [asyncio.run(_measure_rates(cluster, server, arguments.count, arguments.rounds))]
         if arguments.expiring:

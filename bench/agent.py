@@ -16,18 +16,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
-from bench.harness.nodes import (
-    CONCLAVE,
-    OPENBAO,
-    Cluster,
-    NodeProcess,
-    NotReady,
-    Program,
-    temporary_cluster,
-    wait_until,
-)
+from bench.harness.clusters import CONCLAVE, OPENBAO, Cluster, NotReady, Program, temporary_cluster
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
+from tests.support.harness import Node, free_ports
 
 TEMPLATES: Final = 10
 CONNECTIONS: Final = 8
@@ -43,17 +35,16 @@ SETUPS: Final = (
 def main() -> None:
     """Run the benchmark."""
     parser = results.new_parser("bench.agent", __doc__)
-    parser.add_argument("--base-port", type=int, default=23000, help="the first loopback port (23000)")
     parser.add_argument("--seconds", type=float, default=4, help="duration of each run (4)")
     results.run("agent", parser.parse_args(), _measure, CONCLAVE.workers)
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
-    with temporary_cluster(CONCLAVE, arguments.base_port, size=1, has_tls=True) as cluster:
+    with temporary_cluster(CONCLAVE, size=1, has_tls=True) as cluster:
         cluster.request("POST", "sys/mounts/app", {"type": "kv"})
         for number in range(TEMPLATES):
             cluster.request("PUT", f"app/{number}", {"password": "x" * 1000, "ttl": "1s"})
-        port = arguments.base_port + 90
+        (port,) = free_ports(1)
         rows: list[Row] = [
             (name, *(_peak_mb(each, cluster, level, port, arguments.seconds) for each in (CONCLAVE, OPENBAO)))
             for level, name in enumerate(SETUPS)
@@ -61,16 +52,16 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     return {"tables": [Table(("configuration", "`conclave agent`, MB", "`bao agent`, MB"), rows)]}
 
 
-def _config(node: NodeProcess, level: int, port: int) -> dict[str, object]:
-    assert node.certificate, "the cluster has TLS"
+def _config(node: Node, level: int, port: int) -> dict[str, object]:
+    assert node.tls, "the cluster has TLS"
     contents = '{{ with secret "app/%d" }}{{ .Data | ' + ("toYAML" if level >= 3 else "toJSON") + " }}{{ end }}"
     config: dict[str, object] = {
-        "vault": {"address": node.address, "ca_cert": str(node.certificate)},
+        "vault": {"address": node.address, "ca_cert": str(node.tls.file)},
         "auto_auth": {"method": [{"type": "token_file", "config": {"token_file_path": "token"}}]},
         "template": [{"contents": contents % number, "destination": f"out/{number}"} for number in range(TEMPLATES)],
     }
     if level >= 1:
-        tls = {"tls_cert_file": str(node.certificate), "tls_key_file": str(node.certificate.with_name("key.pem"))}
+        tls = {"tls_cert_file": str(node.certificate), "tls_key_file": str(node.key_file)}
         persist = {"persist": {"type": "kubernetes", "path": ".", "service_account_token_file": "token"}}
         config["listener"] = [
             {"type": "tcp", "address": f"127.0.0.1:{port}", **(tls if level >= 3 else {"tls_disable": True})}
@@ -82,13 +73,13 @@ def _config(node: NodeProcess, level: int, port: int) -> dict[str, object]:
 def _peak_mb(program: Program, cluster: Cluster, level: int, port: int, seconds: float) -> float:
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        (directory / "token").write_text(cluster.root_token)
-        (directory / "agent.json").write_text(json.dumps(_config(cluster.leader, level, port)))
+        (directory / "token").write_text(cluster.token)
+        (directory / "agent.json").write_text(json.dumps(_config(cluster.leader(), level, port)))
         command = [program.command[0], "agent", "-config=agent.json", "-log-level=error", "-log-format=json"]
         with subprocess.Popen(command, cwd=directory, env={"HOME": name}, stdout=subprocess.DEVNULL) as agent:
             try:
-                wait_until("the files are rendered", lambda: len(list(directory.glob("out/?"))) == TEMPLATES)
-                tls = ssl.create_default_context(cafile=cluster.leader.certificate) if level >= 3 else None
+                cluster.wait("the files are rendered", lambda: len(list(directory.glob("out/?"))) == TEMPLATES)
+                tls = cluster.leader().context() if level >= 3 else None
                 with ThreadPoolExecutor(CONNECTIONS) as pool:
                     list(
                         pool.map(

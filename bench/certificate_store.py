@@ -13,13 +13,12 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from bench.harness import load
+from bench.harness.clusters import CONCLAVE, Cluster, temporary_cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import CONCLAVE, Cluster, temporary_cluster
 from bench.harness.preparing import enable
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 
-BASE_PORT: Final = 24_700
 CHANGES: Final = 500
 """Certificates that are revoked, and later tidied, at each size."""
 PAGE: Final = 1000
@@ -29,7 +28,7 @@ class Store:
     """A growing pki mount."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster, self._node = cluster, cluster.leader
+        self._cluster, self._node = cluster, cluster.leader()
         self._last_revoked = ""
         self.issued = self.revoked = 0
         enable(cluster)
@@ -45,7 +44,7 @@ class Store:
         target = Target("POST", "pki/issue/any", json.dumps({"common_name": "www.example.com"}))
         while self.issued < issued:
             options = LoadOptions(64, 1 if issued - self.issued < 50_000 else 10)
-            self.issued += load.run(self._node.address, [target], options, token=self._cluster.root_token).requests
+            self.issued += load.run(self._node.address, [target], options, token=self._cluster.token).requests
         while self.revoked < revoked:
             serials = [each for each in self._page(self._last_revoked) if each not in self._root_serials]
             serials = serials[: revoked - self.revoked]
@@ -108,7 +107,7 @@ class Store:
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     tables = []
-    with temporary_cluster(CONCLAVE, BASE_PORT, size=1) as cluster:
+    with temporary_cluster(CONCLAVE, size=1) as cluster:
         store = Store(cluster)
         for size in sorted(map(int, arguments.sizes.split(","))):
             store.fill(size, size * arguments.revoked // 100)

@@ -20,15 +20,14 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from msgspec import structs
 
 from bench.harness import load
+from bench.harness.clusters import DEFAULT, OPENBAO, Cluster, temporary_cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import DEFAULT, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
 from bench.harness.noise import SETTLE_SECONDS
 from bench.harness.preparing import enable
 from bench.reporting import results
 from bench.reporting.tables import Row, Table, compared
 from tests.engines.pki.world import csr
 
-BASE_PORT: Final = 24_600
 CLIENTS: Final = 16
 ISSUE: Final = Target("POST", "pki/issue/ec", json.dumps({"common_name": "www.example.com"}))
 ROOT: Final = "root token"
@@ -45,7 +44,7 @@ def _throughput(subject: Subject, target: Target, kind: str, options: LoadOption
     """Return certificates per second, and the microseconds of all nodes' processors for each."""
     cluster = subject.cluster
     before = cluster.usage().cpu_seconds
-    result = load.run(cluster.leader.address, [target], options, token=subject.tokens[kind])
+    result = load.run(cluster.leader().address, [target], options, token=subject.tokens[kind])
     time.sleep(SETTLE_SECONDS)  # the last flush must not disturb the other program
     return result.rate, (cluster.usage().cpu_seconds - before) / result.requests * 1e6
 
@@ -53,7 +52,7 @@ def _throughput(subject: Subject, target: Target, kind: str, options: LoadOption
 def _reads(cluster: Cluster, issue: Target, seconds: int) -> tuple[float, float, float]:
     """Return the p99 of reads beside issuing and alone, in milliseconds, and the rate of that issuing."""
     reads = [Target("GET", "secret/data/ready")]
-    address, token, options = cluster.leader.address, cluster.root_token, LoadOptions(CLIENTS, seconds)
+    address, token, options = cluster.leader().address, cluster.token, LoadOptions(CLIENTS, seconds)
     quiet_ms = load.run(address, reads, options, token=token).p99_ms
     # The readers connect first, as they did for the quiet figure; otherwise their p99 includes the wait for accept.
     with load.running(address, reads, LoadOptions(CLIENTS, seconds + 10), token=token) as readers:
@@ -104,13 +103,13 @@ def _configure(cluster: Cluster, issuer_type: str) -> Subject:
     policy = "\n".join(f'path "pki/{verb}/*" {{ capabilities = ["update"] }}' for verb in ("issue", "sign"))
     cluster.request("PUT", "sys/policies/acl/bench", {"policy": policy})
     auth = cluster.request("POST", "auth/token/create", {"policies": ["bench"], "ttl": "2h"}).json()["auth"]
-    return Subject(cluster, {ROOT: cluster.root_token, "token with a policy": auth["client_token"]})
+    return Subject(cluster, {ROOT: cluster.token, "token with a policy": auth["client_token"]})
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with (
-        temporary_cluster(DEFAULT, BASE_PORT) as own,
-        temporary_cluster(OPENBAO, BASE_PORT + SECOND_CLUSTER_OFFSET) as peer,
+        temporary_cluster(DEFAULT) as own,
+        temporary_cluster(OPENBAO) as peer,
     ):
         subjects = [_configure(cluster, arguments.issuer) for cluster in (own, peer)]
         rates = _rates(subjects, LoadOptions(arguments.connections, arguments.seconds), arguments.rounds)

@@ -4,6 +4,7 @@ With `--earlier`, starts alternate. Idle nodes of both builds run at the same ti
 """
 
 import argparse
+import signal
 import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -11,11 +12,12 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from bench.comparisons import running
-from bench.harness.nodes import START_SECONDS_MAX, Cluster, NodeProcess, NotReady, temporary_clusters, with_workers
+from bench.harness.clusters import Cluster, NotReady, temporary_clusters, with_workers
+from bench.harness.processes import usage_of_node
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
+from tests.support.harness import WAIT_SECONDS_MAX, Node
 
-BASE_PORT: Final = 23_700
 WORKERS: Final = "1"
 SETTLE_SECONDS: Final = 3.0
 """Time for the work that follows the unsealing."""
@@ -41,10 +43,10 @@ def main() -> None:
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     programs = [with_workers(WORKERS), *running.earlier(arguments, WORKERS)]
-    with temporary_clusters(programs, BASE_PORT, size=1) as clusters:
+    with temporary_clusters(programs, size=1) as clusters:
         rows = list(_starts(clusters, arguments.rounds))
         rows += _idling("alone", _watch(clusters, arguments.seconds))
-    with temporary_clusters(programs, BASE_PORT) as clusters:
+    with temporary_clusters(programs) as clusters:
         builds = _watch(clusters, arguments.seconds)
     rows += _idling("leader of three", [nodes[:1] for nodes in builds])
     rows += _idling("standby", [nodes[1:] for nodes in builds])
@@ -66,17 +68,17 @@ def _starts(clusters: Sequence[Cluster], rounds: int) -> Iterator[Row]:
 def _restart(cluster: Cluster) -> tuple[float, float]:
     """Return the seconds until a single node listens, and until it serves."""
     node = cluster.nodes[0]
-    node.stop()
+    node.end(signal.SIGTERM)
     began = time.monotonic()
-    node.start()
-    listening = _when(lambda: cluster.health(node) != 0)
-    cluster.unseal(node)
-    serving = _when(lambda: node.request("GET", "sys/mounts", token=cluster.root_token).status == 200)
+    node.launch()
+    listening = _when(lambda: node.health() != 0)
+    cluster.enter_key(node)
+    serving = _when(lambda: node.exchange("GET", "sys/mounts", token=cluster.token).status == 200)
     return listening - began, serving - began
 
 
 def _when(holds: Callable[[], bool]) -> float:
-    deadline = time.monotonic() + START_SECONDS_MAX
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
     while not holds():
         if time.monotonic() > deadline:
             raise NotReady("a node has not started in time")
@@ -89,19 +91,19 @@ def _when(holds: Callable[[], bool]) -> float:
 
 def _watch(clusters: Sequence[Cluster], seconds: int) -> list[list[_Idle]]:
     """Return the figures of each cluster's nodes, the leader first."""
-    nodes = [[cluster.leader, *cluster.standbys] for cluster in clusters]
+    nodes = [[cluster.leader(), *cluster.standbys()] for cluster in clusters]
     time.sleep(SETTLE_SECONDS)
     before = {node: _scheduled(node) for several in nodes for node in several}
     time.sleep(seconds)
 
-    def idle(node: NodeProcess) -> _Idle:
+    def idle(node: Node) -> _Idle:
         cpu_ns, runs = (new - old for new, old in zip(_scheduled(node), before[node], strict=True))
-        return _Idle(node.usage().resident_bytes / 1e6, cpu_ns / 1e7 / seconds, runs / seconds)
+        return _Idle(usage_of_node(node).resident_bytes / 1e6, cpu_ns / 1e7 / seconds, runs / seconds)
 
     return [list(map(idle, several)) for several in nodes]
 
 
-def _scheduled(node: NodeProcess) -> tuple[int, int]:
+def _scheduled(node: Node) -> tuple[int, int]:
     """Return the CPU time of a node's threads in nanoseconds, and how often they ran. `usage` has steps of 10 ms."""
     assert node.process is not None, "it runs"
     threads = [file.read_text().split() for file in Path(f"/proc/{node.process.pid}/task").glob("*/schedstat")]

@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from bench.harness import load
+from bench.harness.clusters import CONCLAVE, ONE_WORKER, Cluster, NotReady, temporary_cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import CONCLAVE, ONE_WORKER, Cluster, NotReady, temporary_cluster, wait_until
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 from tests.e2e.importing.multiplied import SECRET, TOKEN, Original, secret_name, token_text
+from tests.support.harness import wait_until
 
-BASE_PORT: Final = 24_920
 CONNECTIONS: Final = 64
 LOAD_SECONDS_MAX: Final = 600
 SAMPLE_SECONDS: Final = 0.02
@@ -35,9 +35,9 @@ class Imported(NamedTuple):
 
 
 def _import(cluster: Cluster, snapshot: Path, shares: Path) -> Imported:
-    leader = cluster.leader
+    leader = cluster.leader()
     assert leader.process is not None, "the node runs"
-    environment = {**os.environ, "VAULT_ADDR": leader.address, "VAULT_TOKEN": cluster.root_token}
+    environment = {**os.environ, "VAULT_ADDR": leader.address, "VAULT_TOKEN": cluster.token}
     words = [CONCLAVE.command[0], "operator", "import", f"-unseal-keys-file={shares}", str(snapshot)]
     command_bytes = leader_bytes = 0
     began = time.perf_counter()
@@ -63,7 +63,7 @@ def _check(cluster: Cluster, count: int) -> None:
     counts = cluster.request("GET", "sys/import").json()["data"]["imported"]["report"]["counts"]
     if counts["kv_secrets"] != count or counts["tokens"] != count + 1:  # with the source's root token
         raise NotReady(f"the import has other counts: {counts}")
-    standby = cluster.standbys[0]
+    standby = cluster.standbys()[0]
     cluster.request("GET", f"moved/data/{secret_name(count - 1)}", node=standby)
     cluster.request("GET", "auth/token/lookup-self", node=standby, token=token_text(count - 1))
 
@@ -81,23 +81,23 @@ def _api_seconds(cluster: Cluster, count: int) -> tuple[float, float]:
 
 def _rate(cluster: Cluster, target: Target, count: int) -> float:
     """Send this many writes, each of which is one log entry; return the writes per second."""
-    leader = cluster.leader
+    leader = cluster.leader()
 
     def index() -> int:
-        return int(leader.request("GET", "sys/leader").json()["raft_committed_index"])
+        return int(leader.exchange("GET", "sys/leader").json()["raft_committed_index"])
 
     last_index, options = index() + count, LoadOptions(CONNECTIONS, LOAD_SECONDS_MAX)
-    with load.running(leader.address, [target], options, token=cluster.root_token) as running:
-        wait_until("the writes", lambda: index() >= last_index, LOAD_SECONDS_MAX)
+    with load.running(leader.address, [target], options, token=cluster.token) as running:
+        wait_until(lambda: index() >= last_index, "the writes", LOAD_SECONDS_MAX)
         return running.end().rate
 
 
-def _row(original: Original, snapshot: Path, count: int, base_port: int) -> Row:
+def _row(original: Original, snapshot: Path, count: int) -> Row:
     shares = original.write(snapshot, count)
-    with temporary_cluster(ONE_WORKER, base_port) as cluster:
+    with temporary_cluster(ONE_WORKER) as cluster:
         seconds, command_bytes, leader_bytes = _import(cluster, snapshot, shares)
         _check(cluster, count)
-    with temporary_cluster(ONE_WORKER, base_port) as cluster:
+    with temporary_cluster(ONE_WORKER) as cluster:
         api_seconds, new_seconds = _api_seconds(cluster, count)
     ratio = f"{api_seconds / seconds:.1f}"
     return count, seconds, api_seconds, ratio, new_seconds, command_bytes / 1e6, leader_bytes / 1e6
@@ -107,7 +107,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
         original, snapshot = Original(Path(directory)), Path(directory) / "source.snap"
         counts = (arguments.count // 10, arguments.count)
-        rows = [_row(original, snapshot, count, arguments.base_port) for count in counts]
+        rows = [_row(original, snapshot, count) for count in counts]
     heads = (
         "secrets, and as many tokens",
         "import, s",
@@ -124,7 +124,6 @@ def main() -> None:
     """Run the benchmark."""
     parser = results.new_parser("bench.importing", __doc__)
     parser.add_argument("--count", type=int, default=100_000, help="secrets, and as many tokens (100000)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     results.run("importing", parser.parse_args(), _measure, ONE_WORKER.workers)
 
 

@@ -17,10 +17,9 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness import load, preparing
+from bench.harness.clusters import Cluster, Program
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import PORTS_OF_A_NODE, Cluster, Program
 
-BASE_PORT: Final = 23_800
 CONNECTIONS: Final = 64
 SECRETS: Final = 100
 _PLAINTEXT: Final = base64.b64encode(preparing.VALUE.encode()).decode()
@@ -55,7 +54,7 @@ def _measure(clusters: Sequence[Cluster], rounds: int, seconds: int) -> Sequence
         for _ in range(rounds):
             for cluster, token, result in order:
                 before = cluster.usage().cpu_seconds
-                done = load.run(cluster.leader.address, [target], LoadOptions(CONNECTIONS, seconds), token=token)
+                done = load.run(cluster.leader().address, [target], LoadOptions(CONNECTIONS, seconds), token=token)
                 result[name].append((cluster.usage().cpu_seconds - before) / done.requests * 1e6)
             order.append(order.pop(0))
     return results
@@ -79,7 +78,7 @@ def _program(environment: str) -> Program:
     command = Path(environment, "bin", "conclave").absolute()
     if not command.exists():
         raise argparse.ArgumentTypeError(f"{command} is missing; run: make install PYTHON=… VENV={environment}")
-    return Program(environment, (str(command), "server"))
+    return Program(environment, (str(command),))
 
 
 def main() -> None:
@@ -90,16 +89,12 @@ def main() -> None:
     parser.add_argument("programs", nargs="+", type=_program, metavar="VENV", help="an environment with Conclave")
     parser.add_argument("--seconds", type=int, default=1, help="duration of each load (1)")
     parser.add_argument("--rounds", type=int, default=3, help="rounds (3)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     chosen = parser.parse_args()
     if min(chosen.seconds, chosen.rounds) < 1:
         parser.error("--seconds and --rounds must be at least 1")
     with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory, contextlib.ExitStack() as stack:
         clusters = [
-            Cluster(
-                program, Path(directory, str(number)), base_port=chosen.base_port + number * PORTS_OF_A_NODE, size=1
-            )
-            for number, program in enumerate(chosen.programs)
+            Cluster(program, Path(directory, str(number)), size=1) for number, program in enumerate(chosen.programs)
         ]
         results = _measure([stack.enter_context(cluster) for cluster in clusters], chosen.rounds, chosen.seconds)
     print(table([program.name for program in chosen.programs], results))

@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 import http.client
 import json
-import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,8 +21,8 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 from bench.harness import load
+from bench.harness.clusters import DEFAULT, OPENBAO, Cluster, temporary_cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import DEFAULT, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
 from bench.reporting import results
 from bench.reporting.tables import Row, Table, compared
 from tests.e2e.processes.load import Connection, Place
@@ -35,7 +34,6 @@ from tests.support.outside import outside_server
 from tests.support.radius_server import radius_server
 from tests.support.slapd import Slapd, relay, slapd_server
 
-BASE_PORT: Final = 24_100
 CLIENTS: Final = 64
 THREADS: Final = 8
 USERS: Final = 200
@@ -51,7 +49,7 @@ class Throughput(NamedTuple):
 
 
 def _jwt(cluster: Cluster, seconds: int) -> list[Row]:
-    with _provider() as provider, temporary_cluster(OPENBAO, cluster.nodes[0].api_port + SECOND_CLUSTER_OFFSET) as peer:
+    with _provider() as provider, temporary_cluster(OPENBAO) as peer:
         role = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app", "token_ttl": "1h"}
         for each in (cluster, peer):
             _enable(each, "jwt", {"config": {"jwks_url": f"{provider.address}/keys"}, "role/app": role})
@@ -84,7 +82,7 @@ def _oidc(cluster: Cluster, seconds: int) -> Throughput:
     with _provider() as provider:
         config = {"oidc_discovery_url": provider.address, "oidc_client_id": "app", "oidc_client_secret": "app-secret"}
         _enable(cluster, "oidc", {"config": config, "role/app": {"user_claim": "sub", "allowed_redirect_uris": back}})
-        connect = partial(http.client.HTTPConnection, "127.0.0.1", cluster.leader.api_port)
+        connect = partial(http.client.HTTPConnection, "127.0.0.1", cluster.leader().api_port)
         return _by_threads(cluster, connect, log_in, seconds)
 
 
@@ -98,13 +96,13 @@ def _kubernetes(cluster: Cluster, seconds: int) -> Throughput:
         return _by_wrk(cluster, [("kubernetes/login", {"role": "app", "jwt": token}) for token in tokens], seconds)
 
 
-def _cert(cluster: Cluster, seconds: int) -> Throughput:
+def _cert(_cluster: Cluster, seconds: int) -> Throughput:
     authority = issue("CN=Staff", None, CA)
-    with temporary_cluster(DEFAULT, cluster.nodes[0].api_port + SECOND_CLUSTER_OFFSET, has_tls=True) as secure:
+    with temporary_cluster(DEFAULT, has_tls=True) as secure:
         _enable(secure, "cert", {"certs/staff": {"certificate": authority.pem}})
-        context = ssl.create_default_context(cafile=secure.leader.certificate)
+        context = secure.leader().context()
         context.load_cert_chain(issue("CN=web", authority).save(secure.directory / "client.pem"))
-        connect = partial(http.client.HTTPSConnection, "127.0.0.1", secure.leader.api_port, context=context)
+        connect = partial(http.client.HTTPSConnection, "127.0.0.1", secure.leader().api_port, context=context)
         return _by_threads(secure, connect, lambda connection: _request(connection, "POST", "cert/login"), seconds)
 
 
@@ -129,7 +127,7 @@ def _ldap(cluster: Cluster, seconds: int) -> tuple[Throughput, Table]:
 
 async def _burst(cluster: Cluster, server: Slapd, logins: Sequence[tuple[str, Any]]) -> tuple[float, float]:
     """Return the seconds for simultaneous logins at a slow directory, and for the slowest read during them."""
-    leader = Place("leader", cluster.leader.api_port)
+    leader = Place("leader", cluster.leader().api_port)
     reader, *clients = (Connection() for _ in range(len(logins) + 1))
     for client in (reader, *clients):
         await client.go_to(leader)
@@ -142,18 +140,18 @@ async def _burst(cluster: Cluster, server: Slapd, logins: Sequence[tuple[str, An
         return time.perf_counter() - began
 
     async with relay(server.port, partial(asyncio.sleep, DIRECTORY_DELAY_SECONDS)) as url:
-        await timed(reader, "POST", "ldap/config", {"url": url}, cluster.root_token)
+        await timed(reader, "POST", "ldap/config", {"url": url}, cluster.token)
         reads, began = [], time.perf_counter()
         burst = asyncio.gather(*(timed(client, "POST", *login) for client, login in zip(clients, logins, strict=True)))
         while not burst.done():
-            reads.append(await timed(reader, "GET", "token/lookup-self", None, cluster.root_token))
+            reads.append(await timed(reader, "GET", "token/lookup-self", None, cluster.token))
             await asyncio.wait([burst], timeout=0.01)
         await burst
         return time.perf_counter() - began, max(reads)
 
 
 def _by_wrk(cluster: Cluster, logins: Sequence[tuple[str, Any]], seconds: int) -> Throughput:
-    leader = cluster.leader
+    leader = cluster.leader()
     with ThreadPoolExecutor(CLIENTS) as threads:  # The first login of a user also creates an entity.
         list(
             threads.map(
@@ -215,7 +213,7 @@ METHODS: Final = ("jwt", *_SINGLE_FIGURES, "ldap")
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     rows, bursts = list[Row](), []
-    with temporary_cluster(DEFAULT, arguments.base_port) as cluster:
+    with temporary_cluster(DEFAULT) as cluster:
         for method in arguments.methods:
             if method == "jwt":
                 rows += _jwt(cluster, arguments.seconds)
@@ -233,7 +231,6 @@ def main() -> None:
     parser = results.new_parser("bench.logins", __doc__)
     parser.add_argument("--methods", nargs="+", choices=METHODS, default=list(METHODS), help="auth methods (all)")
     parser.add_argument("--seconds", type=int, default=3, help="duration of each measurement (3)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"first port of the nodes ({BASE_PORT})")
     results.run("logins", parser.parse_args(), _measure, DEFAULT.workers)
 
 

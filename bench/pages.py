@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import structs
 
-from bench.harness.nodes import OPENBAO, VAULT
+from bench.harness.clusters import OPENBAO, VAULT
 from bench.harness.stress_report import Check
 from bench.reporting import barrier_page, workers_page
 from bench.reporting.plots import RATIOS, by_dimension, draw, plot_name

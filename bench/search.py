@@ -20,12 +20,12 @@ from urllib.parse import urlencode, urlsplit
 import msgspec
 
 from bench.harness import load
+from bench.harness.clusters import ONE_WORKER, Cluster, NotReady, temporary_cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import ONE_WORKER, Cluster, NodeProcess, NotReady, temporary_cluster
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
+from tests.support.harness import Node
 
-BASE_PORT: Final = 24_900
 WRITERS: Final = 32
 TEAMS: Final = 500
 PAGE: Final = 100
@@ -56,7 +56,7 @@ SEARCHES: Final = (
 class Connection:
     """One open connection to a node, so that the figures do not include its setup."""
 
-    def __init__(self, node: NodeProcess, token: str) -> None:
+    def __init__(self, node: Node, token: str) -> None:
         self._connection = http.client.HTTPConnection(urlsplit(node.address).netloc, timeout=120)
         self._headers = {"X-Vault-Token": token}
 
@@ -80,7 +80,7 @@ class Connection:
         self._connection.close()
 
 
-def _fill(node: NodeProcess, token: str, count: int, writer: int) -> None:
+def _fill(node: Node, token: str, count: int, writer: int) -> None:
     with closing(Connection(node, token)) as connection:
         for number in range(writer, count, WRITERS):
             path = f"team-{number % TEAMS}/app-{number}" if number < count // 2 else f"flat/app-{number}"
@@ -97,7 +97,7 @@ def _prepare(cluster: Cluster, count: int) -> dict[str, str]:
     cluster.request("POST", "sys/mounts/secret", {"type": "kv-v2"})
     cluster.request("POST", "sys/mounts/names", {"type": "kv"})
     with ThreadPoolExecutor(WRITERS) as threads:
-        list(threads.map(partial(_fill, cluster.leader, cluster.root_token, count), range(WRITERS)))
+        list(threads.map(partial(_fill, cluster.leader(), cluster.token, count), range(WRITERS)))
     tokens = {}
     for number, (name, rules) in enumerate(POLICIES.items()):
         policy = "\n".join(f'path "{path}" {{ capabilities = {granted} }}' for path, granted in rules.items())
@@ -108,8 +108,8 @@ def _prepare(cluster: Cluster, count: int) -> dict[str, str]:
 
 
 def _first_requests(cluster: Cluster, token: str, count: int, repeats: int) -> Table:
-    node = cluster.standbys[0]
-    with closing(Connection(node, token)) as searcher, closing(Connection(node, cluster.root_token)) as lister:
+    node = cluster.standbys()[0]
+    with closing(Connection(node, token)) as searcher, closing(Connection(node, cluster.token)) as lister:
         before_bytes = _heap_bytes(node)
         first_search = searcher.search("nowhere")
         index_bytes = _heap_bytes(node) - before_bytes
@@ -127,14 +127,14 @@ def _first_requests(cluster: Cluster, token: str, count: int, repeats: int) -> T
     return Table((f"{count:,} secrets", "measured"), rows)
 
 
-def _heap_bytes(node: NodeProcess) -> int:
+def _heap_bytes(node: Node) -> int:
     """Return a node's resident memory without the mapped state file."""
     assert node.process is not None, "the node runs"
     status = Path(f"/proc/{node.process.pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) * 1024 for line in status if line.startswith("RssAnon:"))
 
 
-def _searches(node: NodeProcess, tokens: dict[str, str], repeats: int) -> Table:
+def _searches(node: Node, tokens: dict[str, str], repeats: int) -> Table:
     rows: list[Row] = []
     for description, policy, query in SEARCHES:
         with closing(Connection(node, tokens[policy])) as connection:
@@ -144,7 +144,7 @@ def _searches(node: NodeProcess, tokens: dict[str, str], repeats: int) -> Table:
 
 
 @contextmanager
-def _searching(node: NodeProcess, tokens: dict[str, str]) -> Iterator[list[float]]:
+def _searching(node: Node, tokens: dict[str, str]) -> Iterator[list[float]]:
     """Send all `SEARCHES` in turn, without a pause; yield the list of their durations."""
     durations: list[float] = []
     is_done = threading.Event()
@@ -164,7 +164,7 @@ def _searching(node: NodeProcess, tokens: dict[str, str]) -> Iterator[list[float
         running.result()
 
 
-def _reads_beside(node: NodeProcess, tokens: dict[str, str], arguments: argparse.Namespace) -> Table:
+def _reads_beside(node: Node, tokens: dict[str, str], arguments: argparse.Namespace) -> Table:
     half = arguments.count // 2
     target = Target("GET", "secret/data/flat/app-{n}", count=half, first=half)
     rows: list[Row] = []
@@ -183,13 +183,13 @@ def _reads_beside(node: NodeProcess, tokens: dict[str, str], arguments: argparse
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
-    with temporary_cluster(ONE_WORKER, arguments.base_port) as cluster:
+    with temporary_cluster(ONE_WORKER) as cluster:
         tokens = _prepare(cluster, arguments.count)
         first = _first_requests(cluster, tokens["everything"], arguments.count, arguments.repeats)
-        searches = _searches(cluster.standbys[0], tokens, arguments.repeats)
-        with closing(Connection(cluster.leader, tokens["everything"])) as connection:
+        searches = _searches(cluster.standbys()[0], tokens, arguments.repeats)
+        with closing(Connection(cluster.leader(), tokens["everything"])) as connection:
             connection.search("nowhere")
-        return {"tables": [first, searches, _reads_beside(cluster.leader, tokens, arguments)]}
+        return {"tables": [first, searches, _reads_beside(cluster.leader(), tokens, arguments)]}
 
 
 def main() -> None:
@@ -199,7 +199,6 @@ def main() -> None:
     parser.add_argument("--repeats", type=int, default=20, help="repetitions of each search (20)")
     parser.add_argument("--seconds", type=int, default=3, help="duration of each load (3)")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of reads with and without searches (3)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     results.run("search", parser.parse_args(), _measure, ONE_WORKER.workers)
 
 

@@ -10,12 +10,11 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from bench.harness.nodes import CONCLAVE, Cluster, temporary_cluster
+from bench.harness.clusters import CONCLAVE, Cluster, temporary_cluster
 from bench.harness.preparing import Prepared, Setting, prepare
 from bench.reporting.tables import Table
 from bench.suite.operations import MAIN_OPERATIONS, Operation, measure
 
-BASE_PORT: Final = 22_800
 SECONDS: Final = 4
 PARTS: Final = {
     "sockets": ("server/main.py", "api/outgoing.py", "cluster/transport/tls.py"),
@@ -34,7 +33,7 @@ def _part_of(stack: str) -> str:
 
 
 def _row(operation: Operation, cluster: Cluster, prepared: Prepared) -> tuple[str, ...]:
-    node, file = cluster.standbys[0] if operation.on_standby else cluster.leader, cluster.directory / "stacks"
+    node, file = cluster.standbys()[0] if operation.on_standby else cluster.leader(), cluster.directory / "stacks"
     assert node.process is not None, "the cluster runs"
     options = f"record --format raw --full-filenames --rate 250 --duration {SECONDS} --pid {node.process.pid}".split()
     with subprocess.Popen([Path(sys.executable).with_name("py-spy"), *options, "-o", file], stdout=subprocess.DEVNULL):
@@ -49,7 +48,7 @@ def _row(operation: Operation, cluster: Cluster, prepared: Prepared) -> tuple[st
 
 def main() -> None:
     """Print the table."""
-    with temporary_cluster(CONCLAVE, BASE_PORT) as cluster:
+    with temporary_cluster(CONCLAVE) as cluster:
         prepared = prepare(cluster, Setting.PLAIN)
         print(Table(("operation", *PARTS), [_row(each, cluster, prepared) for each in MAIN_OPERATIONS]).as_markdown())
 

@@ -15,14 +15,13 @@ from typing import Any, Final, NamedTuple
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from bench.harness import load
+from bench.harness.clusters import DEFAULT, OPENBAO, Cluster, temporary_cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import DEFAULT, OPENBAO, SECOND_CLUSTER_OFFSET, Cluster, temporary_cluster
 from bench.harness.preparing import until_done
 from bench.reporting import results
 from bench.reporting.tables import Row, Table, compared
 from conclave.engines.ssh.keys import public_line
 
-BASE_PORT: Final = 22_520
 CLIENTS: Final = 48
 SIGNING_KEYS: Final = ("ed25519", "ecdsa-p256", "rsa-2048")
 SSH_ISSUERS: Final = {"ed25519": {"key_type": "ed25519"}, "rsa-4096": {"key_type": "rsa", "key_bits": 4096}}
@@ -58,19 +57,16 @@ def _prepare(cluster: Cluster) -> None:
 
 def _is_served(cluster: Cluster, target: Target) -> bool:
     fields = json.loads(target.body)
-    return all(
-        node.request("PUT", target.path, fields, token=cluster.root_token).status == 200 for node in cluster.nodes
-    )
+    return all(node.exchange("PUT", target.path, fields, token=cluster.token).status == 200 for node in cluster.nodes)
 
 
 def _run_round(cluster: Cluster, target: Target, seconds: int, *, is_spread: bool) -> Figures:
-    nodes = cluster.nodes if is_spread else [cluster.leader]
+    nodes = cluster.nodes if is_spread else [cluster.leader()]
     options = LoadOptions(CLIENTS // len(nodes), seconds)
     before = cluster.usage().cpu_seconds
     with ExitStack() as stack:
         started = [
-            stack.enter_context(load.running(node.address, [target], options, token=cluster.root_token))
-            for node in nodes
+            stack.enter_context(load.running(node.address, [target], options, token=cluster.token)) for node in nodes
         ]
         loads = [each.wait(seconds + 60) for each in started]
     used = cluster.usage().cpu_seconds - before
@@ -94,8 +90,8 @@ def _cells(clusters: Sequence[Cluster], target: Target, arguments: argparse.Name
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     with (
-        temporary_cluster(DEFAULT, BASE_PORT) as own,
-        temporary_cluster(OPENBAO, BASE_PORT + SECOND_CLUSTER_OFFSET) as peer,
+        temporary_cluster(DEFAULT) as own,
+        temporary_cluster(OPENBAO) as peer,
     ):
         _prepare(own)
         _prepare(peer)

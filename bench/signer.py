@@ -17,8 +17,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from bench.harness import load
+from bench.harness.clusters import CONCLAVE, NotReady
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import CONCLAVE, NotReady, children_of, usage_of
+from bench.harness.processes import children_of, usage_of
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 from tests.e2e.kubernetes.control_plane import ControlPlane, decoded

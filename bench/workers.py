@@ -19,9 +19,10 @@ from typing import Any, Final, NamedTuple
 from msgspec import structs
 
 from bench.harness import load
+from bench.harness.clusters import Cluster, temporary_cluster, with_workers
 from bench.harness.load import LoadOptions
-from bench.harness.nodes import Cluster, children_of, own_bytes, temporary_cluster, usage_of, with_workers
 from bench.harness.preparing import MANY, Prepared, Setting, prepare
+from bench.harness.processes import children_of, own_bytes, usage_of
 from bench.reporting import results
 from bench.reporting.workers_page import READ, WRITE, section
 from bench.suite.operations import OPERATIONS
@@ -32,7 +33,6 @@ from conclave.workers.ipc.ring import MEMORY_BYTES
 from conclave.workers.pool.feed import Feed
 from conclave.workers.worker.mirror import Mirror
 
-BASE_PORT: Final = 22_700
 COUNTS: Final = (1, 2, 4, 8, 16)
 PAIRED: Final = (READ, "token lookup-self", "transit encrypt")
 CONNECTIONS_PER_WORKER: Final = 16
@@ -62,9 +62,9 @@ class Throughput(NamedTuple):
 
 
 @contextlib.contextmanager
-def _node(workers: int, port: int) -> Iterator[tuple[Node, int]]:
+def _node(workers: int) -> Iterator[tuple[Node, int]]:
     """Yield a node, and the memory that it took before its first request."""
-    with temporary_cluster(with_workers(str(workers)), port, size=1) as cluster:
+    with temporary_cluster(with_workers(str(workers)), size=1) as cluster:
         idle_bytes = cluster.usage().resident_bytes
         yield Node(cluster, prepare(cluster, Setting.PLAIN)), idle_bytes
 
@@ -135,7 +135,7 @@ def _entry_microseconds() -> tuple[float, float]:
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     rounds, seconds = arguments.rounds, arguments.seconds
     with contextlib.ExitStack() as stack:
-        started = [stack.enter_context(_node(count, BASE_PORT + 2 * n)) for n, count in enumerate((*COUNTS, 1))]
+        started = [stack.enter_context(_node(count)) for count in (*COUNTS, 1)]
         *nodes, twin = (node for node, _ in started)
         options = LoadOptions(2 * CONNECTIONS_PER_WORKER, seconds)
         pairs = {

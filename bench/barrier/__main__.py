@@ -5,11 +5,10 @@ from statistics import median
 from typing import Any, Final
 
 from bench.barrier import records, stack
-from bench.harness.nodes import temporary_cluster, with_workers
+from bench.harness.clusters import temporary_cluster, with_workers
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 
-BASE_PORT: Final = 25_700
 WORKERS: Final = "1"
 RECORD_HEADS: Final = ("record", "bare, µs", "barrier, µs", "ratio", "95 % interval", "ratio to a fixed nonce")
 LAYER_HEADS: Final = ("layer, with those before it", "read, µs", "write, µs")
@@ -19,7 +18,6 @@ def main() -> None:
     """Run the benchmark."""
     parser = results.new_parser("bench.barrier", __doc__)
     parser.add_argument("--rounds", type=int, default=15, help="rounds, in which the layers take turns (15)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     arguments = parser.parse_args()
     if arguments.rounds < 1:
         parser.error("--rounds must be at least 1")
@@ -28,7 +26,7 @@ def main() -> None:
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     comparisons = list(records.measure())
-    with temporary_cluster(with_workers(WORKERS), arguments.base_port, size=1) as cluster:
+    with temporary_cluster(with_workers(WORKERS), size=1) as cluster:
         layers = stack.measure(cluster, arguments.rounds)
     return {"tables": [Table(RECORD_HEADS, [_row(each) for each in comparisons]), Table(LAYER_HEADS, layers)]}
 

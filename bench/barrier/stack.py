@@ -14,8 +14,8 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from bench.barrier.records import Calls
+from bench.harness.clusters import Cluster
 from bench.harness.load import Target
-from bench.harness.nodes import Cluster
 from bench.observing.rounds import Side, sample
 from bench.suite.layers import CLIENTS, ROOT, connections, exchange, request_bytes
 from conclave.api.connection import Connection
@@ -178,7 +178,7 @@ async def _fill_fake(fake: FakeVault) -> str:
 
 def _fill_real(cluster: Cluster) -> tuple[Side, Side]:
     """Write the secrets; return the loads that read and write them."""
-    node = cluster.leader
+    node = cluster.leader()
     cluster.request("POST", "sys/mounts/secret", {"type": "kv-v2"})
     for path, fields in _setup():
         cluster.request("PUT", path, fields, node=node)

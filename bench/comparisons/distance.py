@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from bench.comparisons import running
 from bench.harness import network
-from bench.harness.nodes import DEFAULT, PEERS
+from bench.harness.clusters import DEFAULT, PEERS
 from bench.reporting import requests_page, results
 from bench.suite.operations import BY_NAME
 

@@ -4,7 +4,7 @@ import argparse
 from typing import Any, Final
 
 from bench.comparisons import running
-from bench.harness.nodes import DEFAULT, ONE_WORKER, PEERS
+from bench.harness.clusters import DEFAULT, ONE_WORKER, PEERS
 from bench.reporting import requests_page, results
 from bench.suite.operations import BY_NAME
 

@@ -7,12 +7,11 @@ from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 from typing import Final
 
-from bench.harness.nodes import PEERS, Host, Program, temporary_clusters
+from bench.harness.clusters import PEERS, Host, Program, temporary_clusters
 from bench.harness.preparing import Setting, prepare
 from bench.reporting import results
 from bench.suite.operations import Measured, Operation, measure
 
-BASE_PORT: Final = 23_300
 ROUNDS: Final = 3
 
 say = partial(print, file=sys.stderr, flush=True)
@@ -24,7 +23,6 @@ def new_parser(module: str, description: str | None, operations: Collection[str]
     parser.add_argument("--operations", nargs="+", choices=operations, default=list(operations), help="(all)")
     parser.add_argument("--rounds", type=positive, default=ROUNDS, help=f"of which the median counts ({ROUNDS})")
     parser.add_argument("--seconds", type=positive, default=1, help="length of each program's turn in a round (1)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first of 100 ports ({BASE_PORT})")
     return parser
 
 
@@ -54,7 +52,7 @@ def earlier(arguments: argparse.Namespace, workers: str) -> list[Program]:
         return []
     if arguments.record or not shutil.which(arguments.earlier):
         raise SystemExit("--earlier must name a program, and cannot be combined with --record")
-    return [Program("earlier", (arguments.earlier, "server"), workers)]
+    return [Program("earlier", (arguments.earlier,), workers)]
 
 
 def require_peers(parser: argparse.ArgumentParser) -> None:
@@ -71,7 +69,7 @@ def measure_all(
     hosts: Sequence[Host] = (),
 ) -> list[Measured]:
     """Start three nodes of each program, and measure each operation on them in alternating rounds."""
-    with temporary_clusters(programs, arguments.base_port, hosts=hosts) as clusters:
+    with temporary_clusters(programs, hosts=hosts) as clusters:
         prepared = [(cluster, prepare(cluster, Setting.PLAIN)) for cluster in clusters]
         return [
             each

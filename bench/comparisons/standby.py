@@ -6,10 +6,11 @@ from typing import Any, Final
 from msgspec import structs
 
 from bench.comparisons import running
-from bench.harness.nodes import DEFAULT_WORKERS, with_workers
+from bench.harness.clusters import with_workers
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 from bench.suite.operations import BY_NAME
+from tests.support.harness import DEFAULT_WORKERS
 
 CONNECTIONS: Final = (16, 64)
 OPERATIONS: Final = {

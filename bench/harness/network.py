@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from bench.harness.nodes import Host
+from bench.harness.clusters import Host
 
 CLIENT_ADDRESS: Final = "10.0.0.254"
 _SUBNET: Final = "10.0.0.0/24"

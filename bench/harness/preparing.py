@@ -11,8 +11,9 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from bench.harness.clusters import Cluster
 from bench.harness.load import LoadFailed
-from bench.harness.nodes import Cluster, NodeProcess
+from tests.support.harness import Node
 from tests.support.identity_provider import RSA, pem, sign
 
 VALUE: Final = "x" * 100
@@ -79,7 +80,7 @@ def prepare(cluster: Cluster, setting: Setting) -> Prepared:
     created = cluster.request("POST", "auth/token/create", {"policies": ["bench"], "ttl": "2h"}).json()
     if setting is Setting.AUDIT:
         _audit(cluster, cluster.directory / "audit.log")
-    return Prepared({"root": cluster.root_token, "service": created["auth"]["client_token"], "": ""}, bodies)
+    return Prepared({"root": cluster.token, "service": created["auth"]["client_token"], "": ""}, bodies)
 
 
 def _approle_logins(cluster: Cluster) -> list[str]:
@@ -97,7 +98,7 @@ def _jwt_logins(cluster: Cluster) -> list[str]:
     now = int(time.time())
     claims = ({"sub": f"user-{number}", "aud": "bench", "iat": now, "exp": now + 7200} for number in range(JWT_USERS))
     logins = [json.dumps({"role": "bench", "jwt": sign(each, RSA)}) for each in claims]
-    _post_all(cluster.leader, (("auth/jwt/login", login) for login in logins), token="")
+    _post_all(cluster.leader(), (("auth/jwt/login", login) for login in logins), token="")
     return logins
 
 
@@ -120,24 +121,24 @@ def until_done(cluster: Cluster, method: str, path: str, fields: Any) -> None:
     """Repeat a request until a new mount is ready for it."""
 
     def is_done() -> bool:
-        return cluster.leader.request(method, path, fields, token=cluster.root_token).status < 400
+        return cluster.leader().exchange(method, path, fields, token=cluster.token).status < 400
 
     cluster.wait(path, is_done)
 
 
 def fill(cluster: Cluster, place: str, count: int, *, held: int = 0, body: str = WRITE_BODY) -> None:
     """Write secrets 0 to `count - 1` below a path; `held` of them already exist."""
-    leader = cluster.leader
+    leader = cluster.leader()
 
     def write_share(first: int) -> None:
         numbers = range(first, count, FILL_CONNECTIONS)
-        _post_all(leader, ((f"secret/data/{place}/{number}", body) for number in numbers), token=cluster.root_token)
+        _post_all(leader, ((f"secret/data/{place}/{number}", body) for number in numbers), token=cluster.token)
 
     with ThreadPoolExecutor(FILL_CONNECTIONS) as threads:
         list(threads.map(write_share, range(held, held + FILL_CONNECTIONS)))
 
 
-def _post_all(node: NodeProcess, requests: Iterable[tuple[str, str]], *, token: str) -> None:
+def _post_all(node: Node, requests: Iterable[tuple[str, str]], *, token: str) -> None:
     """Send each body to its path, on one connection."""
     with contextlib.closing(node.connection()) as connection:
         for path, body in requests:

@@ -8,11 +8,10 @@ import importlib
 import os
 from typing import Any, Final
 
-from bench.harness.nodes import with_workers
+from bench.harness.clusters import with_workers
 from bench.observing.rounds import Plan, Ratio, table_of
 from bench.reporting import results
 
-BASE_PORT: Final = 25_400
 FIGURES: Final = ("subscribers", "delay", "read_times", "audit_chain")
 
 
@@ -24,7 +23,6 @@ def main() -> None:
     parser.add_argument("--workers", default=workers, help=f"of each node ({workers})")
     parser.add_argument("--rounds", type=int, default=120, help="rounds, in which the two sides alternate (120)")
     parser.add_argument("--seconds", type=float, default=0.25, help="length of each side's load in a round (0.25)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     arguments = parser.parse_args()
     if arguments.rounds < 1 or arguments.seconds < 0.1:
         parser.error("--rounds must be at least 1, and --seconds at least 0.1")
@@ -34,7 +32,7 @@ def main() -> None:
 
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
-    plan = Plan(with_workers(arguments.workers), arguments.base_port, arguments.rounds, arguments.seconds)
+    plan = Plan(with_workers(arguments.workers), arguments.rounds, arguments.seconds)
     ratios: list[Ratio] = []
     for name in arguments.figures:
         print(f"measuring {name}", flush=True)

@@ -2,15 +2,15 @@
 
 from functools import partial
 
+from bench.harness.clusters import Cluster, temporary_cluster
 from bench.harness.load import Target
-from bench.harness.nodes import Cluster, temporary_cluster
 from bench.harness.preparing import enable
 from bench.observing.rounds import Plan, Ratio, Side, compare
 
 
 def measure(plan: Plan) -> list[Ratio]:
     """Return the cost of the chain for reads of a kv secret."""
-    with temporary_cluster(plan.program, plan.base_port) as cluster:
+    with temporary_cluster(plan.program) as cluster:
         enable(cluster)
         targets = [Target("GET", "secret/data/ready")]
         plain, chained = (

@@ -15,9 +15,10 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from bench.harness.nodes import REQUEST_SECONDS_MAX, NotReady, temporary_cluster
+from bench.harness.clusters import NotReady, temporary_cluster
 from bench.observing.rounds import WARM_UP_ROUNDS, Plan, Ratio
 from bench.observing.subscribers import prepare, subscribed
+from tests.support.harness import WAIT_SECONDS_MAX
 
 WRITERS: Final = (1, 16)
 WRITES_OF_A_ROUND: Final = 200
@@ -29,15 +30,15 @@ _EVENT: Final = re.compile(rb'"path": ?"secret/data/(\d+)"')
 def measure(plan: Plan) -> list[Ratio]:
     """Return the delays at the leader and at a standby, for one writer and for several."""
     ratios, numbers = [], count()
-    with temporary_cluster(plan.program, plan.base_port) as cluster, contextlib.ExitStack() as stack:
-        (token,), leader = prepare(cluster, 1), cluster.leader
-        places = {"the leader": leader, "a standby": cluster.standbys[0]}
+    with temporary_cluster(plan.program) as cluster, contextlib.ExitStack() as stack:
+        (token,), leader = prepare(cluster, 1), cluster.leader()
+        places = {"the leader": leader, "a standby": cluster.standbys()[0]}
         streams = [stack.enter_context(subscribed(node, token, "secret/data/*")) for node in places.values()]
         connect = partial(socket.create_connection, ("127.0.0.1", leader.api_port))
         for size in WRITERS:
             writers = [stack.enter_context(connect()) for _ in range(size)]
             rounds = [
-                _Round(cluster.root_token, numbers, writers, streams).run()
+                _Round(cluster.token, numbers, writers, streams).run()
                 for _ in range(WARM_UP_ROUNDS + min(plan.rounds, ROUNDS_MAX))
             ]
             writes, *delays = zip(*rounds[WARM_UP_ROUNDS:], strict=True)
@@ -71,7 +72,7 @@ class _Round:
             for writer in self._writers:
                 self._send(writer)
             while self._pending or any(len(each) < WRITES_OF_A_ROUND for each in self._arrived.values()):
-                if not (ready := selector.select(REQUEST_SECONDS_MAX)):
+                if not (ready := selector.select(WAIT_SECONDS_MAX)):
                     raise NotReady("a response or an event is missing")
                 now = time.perf_counter()
                 for key, _ in ready:

@@ -3,8 +3,8 @@
 from functools import partial
 from typing import Final
 
+from bench.harness.clusters import temporary_cluster
 from bench.harness.load import Target
-from bench.harness.nodes import temporary_cluster
 from bench.observing.rounds import Plan, Ratio, Side, compare
 
 SECRETS: Final = 1000
@@ -12,7 +12,7 @@ SECRETS: Final = 1000
 
 def measure(plan: Plan) -> list[Ratio]:
     """Compare random reads without and with recording. A round is too short for a flush; the guide has its cost."""
-    with temporary_cluster(plan.program, plan.base_port) as cluster:
+    with temporary_cluster(plan.program) as cluster:
         cluster.request("POST", "sys/mounts/secret", {"type": "kv-v2"})
         for number in range(SECRETS):
             cluster.request("POST", f"secret/data/s{number}", {"data": {"password": "x" * 32}})

@@ -11,9 +11,11 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from bench.harness import load
+from bench.harness.clusters import Cluster, Program
 from bench.harness.load import LoadOptions, NoResponse, Target
-from bench.harness.nodes import Cluster, NodeProcess, Program
+from bench.harness.processes import cpu_seconds_of
 from bench.reporting.tables import Row, Table
+from tests.support.harness import Node
 
 CONNECTIONS: Final = 32
 WARM_UP_ROUNDS: Final = 2
@@ -22,10 +24,9 @@ _Z_95: Final = 1.96
 
 
 class Plan(NamedTuple):
-    """The settings of a run. A second cluster's ports start at `base_port + SECOND_CLUSTER_OFFSET`."""
+    """The settings of a run."""
 
     program: Program
-    base_port: int
     rounds: int
     seconds: float
 
@@ -41,7 +42,7 @@ class Side(NamedTuple):
 
     cluster: Cluster
     targets: Sequence[Target]
-    node: NodeProcess | None = None
+    node: Node | None = None
     token: str = ""
     switch: Callable[[], object] = lambda: None
 
@@ -125,14 +126,14 @@ def sample(side: Side, seconds: float) -> Sample:
 
 
 def _measured(side: Side, seconds: float) -> Sample:
-    address = (side.node or side.cluster.leader).address
+    address = (side.node or side.cluster.leader()).address
     options = LoadOptions(CONNECTIONS, math.ceil(seconds) + 1)
     before = _cpu_seconds(side.cluster)
-    with load.running(address, side.targets, options, token=side.token or side.cluster.root_token) as running:
+    with load.running(address, side.targets, options, token=side.token or side.cluster.token) as running:
         time.sleep(seconds)  # wrk's own duration is in whole seconds
         done = running.end()
     return Sample(done.rate, (_cpu_seconds(side.cluster) - before) / done.requests * 1e6)
 
 
 def _cpu_seconds(cluster: Cluster) -> float:
-    return sum(node.cpu_seconds() for node in cluster.nodes if node.is_running)
+    return sum(cpu_seconds_of(node) for node in cluster.nodes if node.is_running)

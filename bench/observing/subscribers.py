@@ -5,9 +5,10 @@ import resource
 import socket
 from typing import Final
 
+from bench.harness.clusters import Cluster, NotReady, temporary_cluster
 from bench.harness.load import Target
-from bench.harness.nodes import SECOND_CLUSTER_OFFSET, Cluster, NodeProcess, NotReady, temporary_cluster
 from bench.observing.rounds import Plan, Ratio, Side, compare
+from tests.support.harness import Node
 
 SUBSCRIBERS: Final = 1_000
 WRITES: Final = (Target("POST", "secret/data/written/{n}", '{"data":{"password":"0123456789abcdef"}}', count=1_000),)
@@ -25,8 +26,8 @@ def measure(plan: Plan) -> list[Ratio]:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     with (
-        temporary_cluster(plan.program, plan.base_port) as off,
-        temporary_cluster(plan.program, plan.base_port + SECOND_CLUSTER_OFFSET) as on,
+        temporary_cluster(plan.program) as off,
+        temporary_cluster(plan.program) as on,
         contextlib.ExitStack() as stack,
     ):
         _, tokens = prepare(off, SUBSCRIBERS), prepare(on, SUBSCRIBERS)
@@ -44,7 +45,7 @@ def measure(plan: Plan) -> list[Ratio]:
 
 def prepare(cluster: Cluster, count: int) -> list[str]:
     """Mount kv at secret/, and return tokens that may subscribe to it."""
-    leader = cluster.leader
+    leader = cluster.leader()
     cluster.request("POST", "sys/mounts/secret", {"type": "kv-v2"})
     cluster.request("PUT", "sys/policies/acl/subscriber", {"policy": _POLICY})
     made = (
@@ -53,7 +54,7 @@ def prepare(cluster: Cluster, count: int) -> list[str]:
     return [each.json()["auth"]["client_token"] for each in made]
 
 
-def subscribed(node: NodeProcess, token: str, pattern: str) -> socket.socket:
+def subscribed(node: Node, token: str, pattern: str) -> socket.socket:
     """Return a connection whose stream of server-sent events has started."""
     stream = socket.create_connection(("127.0.0.1", node.api_port), timeout=30)
     stream.sendall(
@@ -62,7 +63,7 @@ def subscribed(node: NodeProcess, token: str, pattern: str) -> socket.socket:
     )
     if not (head := _read_until(stream, b"\r\n\r\n")).startswith(b"HTTP/1.1 200"):
         stream.close()
-        raise NotReady(f"node {node.number} refused a subscriber: {head!r}")
+        raise NotReady(f"{node.name} refused a subscriber: {head!r}")
     return stream
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from bench.harness.nodes import Cluster
+from bench.harness.clusters import Cluster
 from bench.reporting.results import RESULTS
 from bench.suite.operations import WARM_UP_SECONDS, Operation
 
@@ -30,7 +30,7 @@ def record(operation: Operation, cluster: Cluster, play: Callable[[], object], s
     command = str(spy) if spy.exists() else shutil.which("py-spy")
     if command is None:
         raise SystemExit("py-spy is not installed: scripts/bench installs it")
-    node = cluster.standbys[0] if operation.on_standby else cluster.leader
+    node = cluster.standbys()[0] if operation.on_standby else cluster.leader()
     assert node.process is not None, "the cluster runs"
     file = RESULTS / f"local-{operation.name.replace(' ', '-').replace(',', '')}.svg"
     # Only threads that hold the interpreter; the others wait for the disk, for requests, or for the interpreter.

@@ -5,7 +5,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from bench.harness.nodes import CONCLAVE, ONE_WORKER, OPENBAO, PEERS, VAULT
+from bench.harness.clusters import CONCLAVE, ONE_WORKER, OPENBAO, PEERS, VAULT
 from bench.reporting.tables import Row, Table
 from bench.suite.operations import Measured
 

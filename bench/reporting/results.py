@@ -23,7 +23,8 @@ from msgspec import Struct
 
 import conclave
 from bench.harness import noise
-from bench.harness.nodes import PEERS, Program, end_children
+from bench.harness.clusters import PEERS, Program
+from bench.harness.processes import end_children
 
 RESULTS: Final = Path(__file__).parents[1] / "results"
 WRITTEN: Final = ("bench/results", "docs/reference/performance.md", "docs/reference/plots")

@@ -12,13 +12,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from bench.harness.nodes import Program, with_workers
+from bench.harness.clusters import Program, with_workers
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 from bench.stores import comparison, new_nodes
 from bench.stores.servers import STORES
 
-BASE_PORT: Final = 25_100
 SIZES: Final = (100_000, 1_000_000)
 
 say = partial(print, flush=True)
@@ -34,7 +33,6 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3, help="measurements, of which the median counts; 0: none (3)")
     parser.add_argument("--failovers", type=int, default=3, help="killed leaders of each program; 0: none (3)")
     parser.add_argument("--sizes", type=int, nargs="*", default=SIZES, help="secrets for new nodes (100000 1000000)")
-    parser.add_argument("--base-port", type=int, default=BASE_PORT, help=f"the first loopback port ({BASE_PORT})")
     arguments = parser.parse_args()
     if not shutil.which("vault"):
         parser.error("vault is not on the PATH; `make bench NAME=stores` installs it")
@@ -45,7 +43,7 @@ def main() -> None:
 
 def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
     conclave, vault = with_workers(arguments.workers), _vault()
-    plan = comparison.Plan(arguments.base_port, arguments.seconds, arguments.rounds, arguments.failovers, say)
+    plan = comparison.Plan(arguments.seconds, arguments.rounds, arguments.failovers, say)
     rates: list[Row] = []
     failovers: list[Row] = []
     starts: list[Row] = []
@@ -57,7 +55,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
             failovers += compared.failovers
         for count in arguments.sizes:
             with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory, start_store() as store:
-                starts.append(new_nodes.measure(conclave, store, Path(directory), plan.base_port, count))
+                starts.append(new_nodes.measure(conclave, store, Path(directory), count))
                 say(f"{store.name}: new nodes serve {count:,} secrets")
     tables = (
         Table(comparison.rate_heads(conclave, vault), rates),
@@ -70,7 +68,7 @@ def _measure(arguments: argparse.Namespace) -> dict[str, Any]:
 def _vault() -> Program:
     """Return Vault, with its version in its name."""
     done = subprocess.run(["vault", "version"], capture_output=True, text=True, check=True, timeout=60)
-    return Program(f"Vault {done.stdout.split()[1].strip('v,')}", ("vault", "server"))
+    return Program(f"Vault {done.stdout.split()[1].strip('v,')}", ("vault",))
 
 
 if __name__ == "__main__":

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from bench.harness import load
+from bench.harness.clusters import Cluster, Program
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import SECOND_CLUSTER_OFFSET, Cluster, Program
 from bench.harness.noise import SETTLE_SECONDS
 from bench.harness.preparing import FEW, WRITE_BODY, enable, fill
 from bench.reporting.tables import Row
@@ -40,7 +40,6 @@ OPERATIONS: Final = (
 class Plan(NamedTuple):
     """The place and the length of a comparison."""
 
-    base_port: int
     seconds: int
     rounds: int
     failovers: int
@@ -83,10 +82,8 @@ def compare(programs: tuple[Program, Program], store: StoreServer, directory: Pa
     """Measure Conclave and its peer, in this order in each pair of figures."""
     with contextlib.ExitStack() as stack:
         clusters = [
-            stack.enter_context(Cluster(program, directory / name, base_port=port, store=store.block(name)))
-            for program, name, port in zip(
-                programs, ("conclave", "vault"), (plan.base_port, plan.base_port + SECOND_CLUSTER_OFFSET), strict=True
-            )
+            stack.enter_context(Cluster(program, directory / name, store=store.block(name)))
+            for program, name in zip(programs, ("conclave", "vault"), strict=True)
         ]
         contenders = [_prepared(cluster) for cluster in clusters]
         rates = [_rate_row(operation, contenders, store, plan) for operation in OPERATIONS if plan.rounds]
@@ -118,7 +115,7 @@ def _rate_row(operation: Operation, contenders: Sequence[_Contender], store: Sto
 
 def _run_round(operation: Operation, contender: _Contender, store: StoreServer, seconds: int) -> Figures:
     cluster, token = contender
-    nodes = cluster.nodes if operation.is_spread else [cluster.leader]
+    nodes = cluster.nodes if operation.is_spread else [cluster.leader()]
     options = LoadOptions(operation.connections // len(nodes), seconds)
     nodes_before, store_before = cluster.usage().cpu_seconds, store.cpu_seconds()
     with contextlib.ExitStack() as stack:

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from bench.harness.nodes import Cluster
+from bench.harness.clusters import Cluster
 from conclave.cluster.external import records
 from conclave.cluster.external.log import StoredLog
 from conclave.cluster.external.records import DATA_KEYS, ROW_OVERHEAD_BYTES, Batch, Checkpoint, Head
@@ -78,7 +78,7 @@ def write_originals(cluster: Cluster) -> Originals:
         data = {"password": password_of(number, version), "username": "bench"}
         cluster.request("POST", path_of(number), {"data": data})
     uuid = cluster.request("GET", "sys/mounts/secret").json()["data"]["uuid"]
-    return Originals(uuid, base64.b64decode(cluster.unseal_key))
+    return Originals(uuid, base64.b64decode(cluster.key))
 
 
 async def fill(driver: Store, originals: Originals, count: int, scratch: Path) -> Filled:

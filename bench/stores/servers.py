@@ -10,7 +10,8 @@ from typing import Final, Protocol
 
 from typing_extensions import override
 
-from bench.harness.nodes import StoreBlock, children_of
+from bench.harness.clusters import StoreBlock
+from bench.harness.processes import children_of
 from conclave.cluster.external.stores.etcd import EtcdSettings, EtcdStore
 from conclave.cluster.external.stores.postgresql import PostgreSqlStore
 from conclave.cluster.external.stores.store import Store

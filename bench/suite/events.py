@@ -3,6 +3,7 @@
 Each is repeated for the programs alternately; the results are the median and the maximum in seconds.
 """
 
+import signal
 import statistics
 import time
 from collections.abc import Callable, Sequence
@@ -11,8 +12,9 @@ from typing import Final
 from msgspec import Struct
 
 from bench.harness import load
+from bench.harness.clusters import Cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import Cluster, NodeProcess
+from tests.support.harness import Node, free_ports
 
 ATTEMPT_SECONDS_MAX: Final = 1.0
 PAUSE_SECONDS: Final = 0.005
@@ -52,28 +54,28 @@ def fail_over(clusters: Sequence[Cluster], rounds: int, say: Callable[[str], Non
 
 
 def _kill_leader(cluster: Cluster) -> tuple[float, float]:
-    leader, standby = cluster.leader, cluster.standbys[0]
+    leader, standby = cluster.leader(), cluster.standbys()[0]
     time.sleep(STEADY_SECONDS)  # a measurement needs real time
     _write_until_done(cluster, standby)
-    leader.kill()
+    leader.end()
     gap = _write_until_done(cluster, standby)
     began = time.monotonic()
     cluster.restart(leader)
     back = time.monotonic() - began
-    cluster.wait_complete()
+    cluster.wait_whole()
     return gap, back
 
 
-def _write_until_done(cluster: Cluster, node: NodeProcess) -> float:
+def _write_until_done(cluster: Cluster, node: Node) -> float:
     """Repeat a write on one node until it is accepted, and return the seconds."""
     began = time.monotonic()
     while True:
         try:
-            response = node.request(
+            response = node.exchange(
                 "POST",
                 "secret/data/failover",
                 {"data": {"k": "v"}},
-                token=cluster.root_token,
+                token=cluster.token,
                 seconds_max=ATTEMPT_SECONDS_MAX,
             )
         except OSError:
@@ -86,29 +88,30 @@ def _write_until_done(cluster: Cluster, node: NodeProcess) -> float:
         time.sleep(PAUSE_SECONDS)
 
 
-def restart_on_other_ports(cluster: Cluster, ports: Sequence[int], say: Callable[[str], None]) -> EventDuration:
-    """Kill all nodes, and start and unseal them on other ports, once per base port; measure the time until a write.
+def restart_on_other_ports(cluster: Cluster, rounds: int, say: Callable[[str], None]) -> EventDuration:
+    """Kill all nodes, and start and unseal them on other ports, once per round; measure the time until a write.
 
     Raises:
         LoadFailed: earlier data is missing.
     """
     seconds = []
-    for number, port in enumerate(ports):
+    for number in range(rounds):
         cluster.request("POST", "secret/data/moved", {"data": {"k": str(number)}})
         for node in cluster.nodes:
-            node.kill()
-            node.move(port, [each.number for each in cluster.nodes])
+            node.end()
+            node.api_port, node.cluster_port = free_ports(2)
+        cluster.configure(retry_join=cluster.nodes)
         began = time.monotonic()
         for node in cluster.nodes:
-            node.start()
+            node.launch()
         for node in cluster.nodes:
-            cluster.wait_listening(node)
-            cluster.unseal(node)
+            node.wait_listening()
+            cluster.enter_key(node)
         _write_until_done(cluster, cluster.nodes[0])
         seconds.append(time.monotonic() - began)
         for node in cluster.nodes:
             if cluster.request("GET", "secret/data/moved", node=node).json()["data"]["data"] != {"k": str(number)}:
-                raise load.LoadFailed(f"node {node.number} has lost what was written before it was moved")
+                raise load.LoadFailed(f"{node.name} has lost what was written before it was moved")
     (duration,) = _summarise("all killed, started on other ports, until a write is accepted", [cluster], [seconds])
     say(f"{duration.name}: {duration.median_seconds:.2f} s")
     return duration
@@ -141,16 +144,16 @@ def unseal_with_leases(cluster: Cluster, held: int, leases: int) -> float:
     token = Target("POST", "auth/token/create", '{"ttl":"24h","policies":["default"]}')
     while held < leases:
         options = LoadOptions(LEASES_CONNECTIONS, LEASES_SECONDS)
-        held += load.run(cluster.leader.address, [token], options, token=cluster.root_token).requests
+        held += load.run(cluster.leader().address, [token], options, token=cluster.token).requests
     node = cluster.nodes[0]
-    node.stop()
-    cluster.restart(node, unseal=False)
+    node.end(signal.SIGTERM)
+    node.start()
     began = time.monotonic()
-    cluster.unseal(node)
+    cluster.enter_key(node)
 
     def serves() -> bool:
         try:
-            return node.request("GET", "auth/token/lookup-self", token=cluster.root_token, seconds_max=5).status == 200
+            return node.exchange("GET", "auth/token/lookup-self", token=cluster.token, seconds_max=5).status == 200
         except OSError:
             return False
 

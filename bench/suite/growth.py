@@ -13,9 +13,10 @@ from typing import Final
 from msgspec import Struct
 
 from bench.harness import load
+from bench.harness.clusters import CONCLAVE, Cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import CONCLAVE, SECOND_CLUSTER_OFFSET, Cluster
 from bench.harness.preparing import VALUE, WRITE_BODY, enable, fill
+from bench.harness.processes import usage_of_node
 from bench.suite.events import unseal_with_leases
 
 CONNECTIONS: Final = 16
@@ -36,13 +37,12 @@ class Plan(Struct, frozen=True):
     """The place and duration of the measurements."""
 
     directory: Path
-    base_port: int
     seconds: int
     say: Callable[[str], None]
 
-    def cluster(self, name: str, size: int = 3, *, ports_later: int = 0) -> Cluster:
+    def cluster(self, name: str, size: int = 3) -> Cluster:
         """Return a cluster that was not started, in a directory of its own."""
-        return Cluster(CONCLAVE, self.directory / name, base_port=self.base_port + ports_later, size=size)
+        return Cluster(CONCLAVE, self.directory / name, size=size)
 
     def done(self, dimension: str, size: int, figures: dict[str, float]) -> Point:
         """Return a point, and report it."""
@@ -56,7 +56,7 @@ def _secrets(plan: Plan, sizes: Sequence[int]) -> list[Point]:
     A second cluster keeps the smallest number, and is measured in alternating rounds, because the machine's speed may change.
     """
     points = []
-    with plan.cluster("secrets") as cluster, plan.cluster("fewest", ports_later=SECOND_CLUSTER_OFFSET) as beside:
+    with plan.cluster("secrets") as cluster, plan.cluster("fewest") as beside:
         for each in (cluster, beside):
             enable(each)
         fewest = sizes[0]
@@ -66,12 +66,12 @@ def _secrets(plan: Plan, sizes: Sequence[int]) -> list[Point]:
             fill(cluster, PLACE, size, held=held)
             held = size
             figures = _reads_and_writes(cluster, plan.seconds, held, beside, fewest)
-            leader = cluster.leader
-            figures["memory, MB"] = leader.usage().resident_bytes / 1e6
+            leader = cluster.leader()
+            figures["memory, MB"] = usage_of_node(leader).resident_bytes / 1e6
             disk = sum(file.stat().st_blocks * 512 for file in leader.data.rglob("*") if file.is_file())
             figures["disk, MB"] = disk / 1e6
             began = time.monotonic()
-            saved = leader.request("GET", "sys/storage/raft/snapshot", token=cluster.root_token, seconds_max=300)
+            saved = leader.exchange("GET", "sys/storage/raft/snapshot", token=cluster.token, seconds_max=300)
             figures["snapshot, s"] = time.monotonic() - began
             figures["snapshot, MB"] = len(saved.body) / 1e6
             points.append(plan.done("secrets", size, figures))
@@ -83,14 +83,14 @@ def _reads_and_writes(cluster: Cluster, seconds: int, held: int, beside: Cluster
 
     Each round also reads from the cluster with the smallest number.
     """
-    leader, token = cluster.leader, cluster.root_token
+    leader, token = cluster.leader(), cluster.token
     path = f"secret/data/{PLACE}/{{n}}"
     known, written = Target("GET", path, count=held), Target("POST", path, WRITE_BODY, count=held)
     few = Target("GET", path, count=fewest)
     reads, writes, reads_beside = [], [], []
     for _ in range(ROUNDS):
         reads_beside.append(
-            load.run(beside.leader.address, [few], LoadOptions(CONNECTIONS, seconds), token=beside.root_token)
+            load.run(beside.leader().address, [few], LoadOptions(CONNECTIONS, seconds), token=beside.token)
         )
         reads.append(load.run(leader.address, [known], LoadOptions(CONNECTIONS, seconds), token=token))
         writes.append(load.run(leader.address, [written], LoadOptions(1, seconds), token=token))
@@ -111,7 +111,7 @@ def _values(plan: Plan, sizes: Sequence[int]) -> list[Point]:
             body = f'{{"data":{{"k":"{"x" * size}"}}}}'
             fill(cluster, f"v{size}", 100, body=body)
             options = LoadOptions(CONNECTIONS, plan.seconds)
-            address, token = cluster.leader.address, cluster.root_token
+            address, token = cluster.leader().address, cluster.token
             write = load.run(address, [Target("POST", f"secret/data/v{size}/{{n}}", body, 100)], options, token=token)
             read = load.run(address, [Target("GET", f"secret/data/v{size}/{{n}}", "", 100)], options, token=token)
             points.append(plan.done("bytes a value", size, _two(read, write)))
@@ -138,7 +138,7 @@ def _nodes(plan: Plan, sizes: Sequence[int]) -> list[Point]:
 
 
 def _read_and_write(cluster: Cluster, connections: int, seconds: int) -> tuple[load.Load, load.Load]:
-    address, token, options = cluster.leader.address, cluster.root_token, LoadOptions(connections, seconds)
+    address, token, options = cluster.leader().address, cluster.token, LoadOptions(connections, seconds)
     read = load.run(address, [Target("GET", f"secret/data/{PLACE}/{{n}}", count=1000)], options, token=token)
     body = f'{{"data":{{"k":"{VALUE}"}}}}'
     write = load.run(address, [Target("POST", "secret/data/w/{n}", body, 1000)], options, token=token)
@@ -164,7 +164,7 @@ def _leases(plan: Plan, sizes: Sequence[int]) -> list[Point]:
         for size in sizes:
             seconds = unseal_with_leases(cluster, held, size)
             held = size
-            memory = cluster.nodes[0].usage().resident_bytes / 1e6
+            memory = usage_of_node(cluster.nodes[0]).resident_bytes / 1e6
             points.append(plan.done("leases", size, {"unseal, s": seconds, "memory, MB": memory}))
     return points
 

@@ -20,8 +20,8 @@ import msgspec
 from msgspec import Struct
 
 from bench.harness import load, noise
+from bench.harness.clusters import Cluster
 from bench.harness.load import Load, LoadOptions, Target
-from bench.harness.nodes import Cluster, NodeProcess
 from bench.harness.preparing import (
     APPROLE,
     FEW,
@@ -35,6 +35,8 @@ from bench.harness.preparing import (
     Setting,
     fill,
 )
+from bench.harness.processes import cpu_seconds_of
+from tests.support.harness import Node
 
 WARM_UP_SECONDS: Final = 1
 ATTEMPTS_MAX: Final = 2
@@ -266,7 +268,7 @@ class _Round(Struct, frozen=True):
 
 
 def _run_round(operation: Operation, cluster: Cluster, prepared: Prepared, seconds: int, *, warms_up: bool) -> _Round:
-    leader = cluster.leader
+    leader = cluster.leader()
     nodes = [leader, *(node for node in cluster.nodes if node is not leader and node.is_running)]
     address = nodes[1 if operation.on_standby else 0].address
     targets = [each for target in operation.targets for each in _filled_in(target, prepared)]
@@ -276,9 +278,9 @@ def _run_round(operation: Operation, cluster: Cluster, prepared: Prepared, secon
         load.run(address, targets, msgspec.structs.replace(options, seconds=WARM_UP_SECONDS), token=token)
     written_before = cluster.written_bytes()
     with _beside(operation.beside, leader, prepared, seconds):
-        before = [node.cpu_seconds() for node in nodes]
+        before = [cpu_seconds_of(node) for node in nodes]
         figures = load.run(address, targets, options, token=token)
-        spent = [node.cpu_seconds() - began for node, began in zip(nodes, before, strict=True)]
+        spent = [cpu_seconds_of(node) - began for node, began in zip(nodes, before, strict=True)]
     written_bytes = cluster.written_bytes() - written_before
     return _Round(figures, [each / figures.requests * 1e6 for each in spent], written_bytes / figures.requests)
 
@@ -289,7 +291,7 @@ def _filled_in(target: Target, prepared: Prepared) -> list[Target]:
 
 
 @contextlib.contextmanager
-def _beside(beside: Beside, leader: NodeProcess, prepared: Prepared, seconds: int) -> Iterator[None]:
+def _beside(beside: Beside, leader: Node, prepared: Prepared, seconds: int) -> Iterator[None]:
     """Put additional load on the leader during this context.
 
     Raises:
@@ -310,7 +312,7 @@ def _beside(beside: Beside, leader: NodeProcess, prepared: Prepared, seconds: in
 
 
 @contextlib.contextmanager
-def _snapshots(leader: NodeProcess, token: str) -> Iterator[None]:
+def _snapshots(leader: Node, token: str) -> Iterator[None]:
     """Save snapshots one after another."""
     stopping = threading.Event()
     failures: list[Exception] = []
@@ -318,7 +320,7 @@ def _snapshots(leader: NodeProcess, token: str) -> Iterator[None]:
     def take() -> None:
         try:
             while not stopping.is_set():
-                leader.request("GET", "sys/storage/raft/snapshot", token=token)
+                leader.exchange("GET", "sys/storage/raft/snapshot", token=token)
         except OSError as error:
             failures.append(error)
 

@@ -95,9 +95,8 @@ class _Storage:
         self.log.close()
 
 
-def reuse(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
+def reuse(directory: Path, say: Say) -> Iterator[Check]:
     """Write, delete and write again; compare the time per write, and the size of the file."""
-    del base_port
     names = [f"app/{number // ENTRIES_IN_A_DIRECTORY}/n{number}" for number in range(REUSED_ENTRIES)]
     chance = random.Random(1)
     chance.shuffle(names)
@@ -140,9 +139,8 @@ def _changed(storage: _Storage, names: Sequence[str], change: Callable[[Director
     return statistics.median(times), largest_bytes
 
 
-def open_large(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
+def open_large(directory: Path, say: Say) -> Iterator[Check]:
     """Open 2 GB stores with a short and a long log."""
-    del base_port
     for log_bytes in OPENED_LOGS_BYTES:
         store = directory / f"open-{log_bytes}"
         _fill(store, log_bytes)
@@ -195,7 +193,7 @@ def _opened(directory: Path) -> float:
     return seconds
 
 
-ITEMS: Final[dict[str, Callable[[Path, int, Say], Iterator[Check]]]] = {
+ITEMS: Final[dict[str, Callable[[Path, Say], Iterator[Check]]]] = {
     "reuse": reuse,
     "open": open_large,
     "catch-up": catch_up,
@@ -203,12 +201,12 @@ ITEMS: Final[dict[str, Callable[[Path, int, Say], Iterator[Check]]]] = {
 }
 
 
-def stress(names: Sequence[str], base_port: int, say: Say) -> list[Check]:
+def stress(names: Sequence[str], say: Say) -> list[Check]:
     """Measure the given items, or all."""
     checks = []
     for name in names or ITEMS:
         with tempfile.TemporaryDirectory(prefix="conclave-bench-") as directory:
-            for check in ITEMS[name](Path(directory), base_port, _named(name, say)):
+            for check in ITEMS[name](Path(directory), _named(name, say)):
                 say(str(check))
                 checks.append(check)
     return checks

@@ -12,6 +12,7 @@ import http.client
 import io
 import os
 import random
+import signal
 import statistics
 import subprocess
 import tarfile
@@ -25,12 +26,13 @@ from typing import IO, Final, Self
 from msgspec import Struct
 
 from bench.harness import load
+from bench.harness.clusters import CONCLAVE, Cluster
 from bench.harness.load import LoadOptions, Target
-from bench.harness.nodes import CONCLAVE, Cluster, NodeProcess
 from bench.harness.preparing import enable
 from bench.harness.stress_report import Check, Say, limited, unlimited
 from conclave.storage.errors import StorageError
 from conclave.storage.snapshot.archive import verify_file
+from tests.support.harness import Node
 
 LOAD_CONNECTIONS: Final = 4
 LOAD_SECONDS: Final = 10
@@ -67,18 +69,18 @@ _SMALL: Final = Target("POST", "secret/data/small/{n}", _BODY, count=10_000)
 # -- a follower that was down --
 
 
-def catch_up(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
+def catch_up(directory: Path, say: Say) -> Iterator[Check]:
     """Let a follower miss entries and catch up; compare the leader's latency during that time with before and after."""
-    with _cluster(directory / "catch-up", base_port) as cluster:
+    with _cluster(directory / "catch-up") as cluster:
         _loaded(cluster)  # creates the secrets that are written again later
         rounds = []
         for _ in range(ROUNDS):
-            rounds.append(_caught_up(cluster, cluster.standbys[0]))
+            rounds.append(_caught_up(cluster, cluster.standbys()[0]))
             say(str(rounds[-1]))
-        follower, leader = cluster.standbys[0], cluster.leader
+        follower, leader = cluster.standbys()[0], cluster.leader()
         cluster.request("POST", "secret/data/last", {"data": {"k": "v"}})
         read = cluster.request("GET", "secret/data/last", node=follower).json()["data"]["data"]
-        snapshots = leader.log_file.read_text().count("opened a snapshot for a follower")
+        snapshots = leader.log.read_text().count("opened a snapshot for a follower")
     yield from _compared("catch-up", rounds)
     yield limited("catch-up", "times that it took no snapshot", ROUNDS - snapshots, 0, "")
     yield limited("catch-up", "reads of the follower that are not the last write", float(read != {"k": "v"}), 0, "")
@@ -102,14 +104,14 @@ def _compared(item: str, rounds: Sequence[_Round]) -> Iterator[Check]:
     yield unlimited(item, "the same in the worst round", worst, "times")
 
 
-def _caught_up(cluster: Cluster, follower: NodeProcess) -> _Round:
-    leader = cluster.leader
+def _caught_up(cluster: Cluster, follower: Node) -> _Round:
+    leader = cluster.leader()
     before_ms = _loaded(cluster)
-    follower.stop()
+    follower.end(signal.SIGTERM)
     target = _applied(cluster, leader) + MISSED_ENTRIES
     while (applied := _applied(cluster, leader)) < target:
         grown = Target("POST", "secret/data/grown/{n}", _BODY, count=10_000, first=applied)
-        load.run(leader.address, [grown], LoadOptions(FILL_CONNECTIONS, FILL_SECONDS), token=cluster.root_token)
+        load.run(leader.address, [grown], LoadOptions(FILL_CONNECTIONS, FILL_SECONDS), token=cluster.token)
     with _load(cluster) as running:
         started = time.perf_counter()
         cluster.restart(follower, niceness=FOLLOWER_NICENESS)
@@ -123,12 +125,12 @@ def _caught_up(cluster: Cluster, follower: NodeProcess) -> _Round:
     return _Round(seconds, statistics.mean((before_ms, _loaded(cluster))), meanwhile_ms)
 
 
-def _cluster(directory: Path, base_port: int) -> contextlib.AbstractContextManager[Cluster]:
+def _cluster(directory: Path) -> contextlib.AbstractContextManager[Cluster]:
     """Start three nodes with a kv-v2 mount that is ready for writes."""
 
     @contextlib.contextmanager
     def started() -> Iterator[Cluster]:
-        with Cluster(CONCLAVE, directory, base_port=base_port) as cluster:
+        with Cluster(CONCLAVE, directory) as cluster:
             enable(cluster)
             yield cluster
 
@@ -138,7 +140,7 @@ def _cluster(directory: Path, base_port: int) -> contextlib.AbstractContextManag
 def _load(cluster: Cluster) -> contextlib.AbstractContextManager[load.Running]:
     """Load the leader until stopped."""
     options = LoadOptions(LOAD_CONNECTIONS, LOAD_SECONDS_MAX)
-    return load.running(cluster.leader.address, [_SMALL], options, token=cluster.root_token)
+    return load.running(cluster.leader().address, [_SMALL], options, token=cluster.token)
 
 
 def _loaded(cluster: Cluster) -> float:
@@ -148,18 +150,18 @@ def _loaded(cluster: Cluster) -> float:
         return running.end().p99_ms
 
 
-def _applied(cluster: Cluster, node: NodeProcess) -> int:
-    response = node.request("GET", "sys/leader", token=cluster.root_token)
+def _applied(cluster: Cluster, node: Node) -> int:
+    response = node.exchange("GET", "sys/leader", token=cluster.token)
     return int(response.json()["raft_applied_index"]) if response.status == 200 else 0
 
 
 # -- a large file --
 
 
-def snapshot(directory: Path, base_port: int, say: Say) -> Iterator[Check]:
+def snapshot(directory: Path, say: Say) -> Iterator[Check]:
     """Save a large state during further writes, verify and corrupt the file, and restore it."""
     file = directory / "large.snap"
-    with _cluster(directory / "snapshot", base_port) as cluster:
+    with _cluster(directory / "snapshot") as cluster:
         values = _fill(cluster)
         say(f"wrote {len(values)} values of {VALUE_BYTES >> 10} KiB")
         yield unlimited("snapshot", "seconds until a node with so much serves again", _restarted(cluster), "s")
@@ -174,10 +176,10 @@ def _fill(cluster: Cluster) -> dict[str, str]:
     chance = random.Random(2)
     count = SNAPSHOT_BYTES // VALUE_BYTES
     values = {f"secret/data/large/{n}": chance.randbytes(16).hex() * (VALUE_BYTES // 32) for n in range(count)}
-    leader = cluster.leader
+    leader = cluster.leader()
     with ThreadPoolExecutor(WRITERS) as pool:
         for response in pool.map(
-            lambda pair: leader.request("POST", pair[0], {"data": {"v": pair[1]}}, token=cluster.root_token),
+            lambda pair: leader.exchange("POST", pair[0], {"data": {"v": pair[1]}}, token=cluster.token),
             values.items(),
         ):
             assert response.status == 200, response.body
@@ -188,7 +190,7 @@ def _restarted(cluster: Cluster) -> float:
     """Restart all nodes, to reset their memory; return the median duration of one restart."""
     times = []
     for node in cluster.nodes:
-        node.stop()
+        node.end(signal.SIGTERM)
         started = time.perf_counter()
         cluster.restart(node)
         times.append(time.perf_counter() - started)
@@ -200,7 +202,7 @@ def _saved(cluster: Cluster, file: Path, say: Say) -> Iterator[Check]:
     rounds = []
     growths = []
     for _ in range(ROUNDS):
-        leader = cluster.leader
+        leader = cluster.leader()
         before_ms = _loaded(cluster)
         with _load(cluster) as running, _Memory([leader]) as memory:
             started = time.perf_counter()
@@ -218,10 +220,10 @@ def _saved(cluster: Cluster, file: Path, say: Say) -> Iterator[Check]:
 class _Memory(threading.Thread):
     """Measures the private memory of nodes."""
 
-    def __init__(self, nodes: list[NodeProcess]) -> None:
+    def __init__(self, nodes: list[Node]) -> None:
         super().__init__(name="memory", daemon=True)
         self._nodes = nodes
-        self._before = {node.number: _anonymous_bytes(node) for node in nodes}
+        self._before = {node.name: _anonymous_bytes(node) for node in nodes}
         self._peaks = dict(self._before)
         self._stopped = threading.Event()
 
@@ -236,34 +238,34 @@ class _Memory(threading.Thread):
     def run(self) -> None:
         while not self._stopped.wait(MEMORY_POLL_SECONDS):
             for node in self._nodes:
-                self._peaks[node.number] = max(self._peaks[node.number], _anonymous_bytes(node))
+                self._peaks[node.name] = max(self._peaks[node.name], _anonymous_bytes(node))
 
-    def growth_bytes(self, node: NodeProcess) -> int:
-        return self._peaks[node.number] - self._before[node.number]
+    def growth_bytes(self, node: Node) -> int:
+        return self._peaks[node.name] - self._before[node.name]
 
 
-def _anonymous_bytes(node: NodeProcess) -> int:
+def _anonymous_bytes(node: Node) -> int:
     assert node.process is not None, "the node runs"
     status = Path(f"/proc/{node.process.pid}/status").read_text()
     line = next(line for line in status.splitlines() if line.startswith("RssAnon:"))
     return int(line.split()[1]) << 10
 
 
-def _download(cluster: Cluster, node: NodeProcess, file: Path) -> None:
+def _download(cluster: Cluster, node: Node, file: Path) -> None:
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=REQUEST_SECONDS_MAX)
     with contextlib.closing(connection), file.open("wb") as target:
-        connection.request("GET", _PATH, headers={"X-Vault-Token": cluster.root_token})
+        connection.request("GET", _PATH, headers={"X-Vault-Token": cluster.token})
         response = connection.getresponse()
         assert response.status == 200, response.read()
         while piece := response.read(COPY_BYTES):
             target.write(piece)
 
 
-def _upload(cluster: Cluster, node: NodeProcess, source: IO[bytes], length: int) -> int:
+def _upload(cluster: Cluster, node: Node, source: IO[bytes], length: int) -> int:
     """Return the status of the response to a restore."""
     connection = http.client.HTTPConnection("127.0.0.1", node.api_port, timeout=REQUEST_SECONDS_MAX)
     with contextlib.closing(connection):
-        headers = {"X-Vault-Token": cluster.root_token, "Content-Length": str(length)}
+        headers = {"X-Vault-Token": cluster.token, "Content-Length": str(length)}
         connection.request("POST", _PATH, source, headers)
         response = connection.getresponse()
         response.read()
@@ -397,7 +399,7 @@ def _accepted(source: IO[bytes], corruptions: Sequence[tuple[int, int]]) -> list
 
 def _restored(cluster: Cluster, file: Path, values: dict[str, str], say: Say) -> Iterator[Check]:
     cluster.request("POST", "secret/data/later", {"data": {"v": "later"}})
-    leader = cluster.leader
+    leader = cluster.leader()
     with _Memory(cluster.nodes) as memory, file.open("rb") as source:
         started = time.perf_counter()
         status = _upload(cluster, leader, source, file.stat().st_size)
@@ -416,15 +418,15 @@ def _restored(cluster: Cluster, file: Path, values: dict[str, str], say: Say) ->
     yield limited("snapshot", "reads that are not of the restored state", wrong, 0, "")
 
 
-def _is_at(cluster: Cluster, node: NodeProcess, leader: NodeProcess) -> bool:
+def _is_at(cluster: Cluster, node: Node, leader: Node) -> bool:
     return _applied(cluster, node) >= _applied(cluster, leader)
 
 
-def _wrong_reads(cluster: Cluster, node: NodeProcess, values: dict[str, str]) -> int:
+def _wrong_reads(cluster: Cluster, node: Node, values: dict[str, str]) -> int:
     """Count the reads of a node that differ from the restored state."""
-    wrong = int(node.request("GET", "secret/data/later", token=cluster.root_token).status != 404)
+    wrong = int(node.exchange("GET", "secret/data/later", token=cluster.token).status != 404)
     for path in random.Random(4).sample(sorted(values), SAMPLED_READS):
-        response = node.request("GET", path, token=cluster.root_token)
+        response = node.exchange("GET", path, token=cluster.token)
         wrong += response.status != 200 or response.json()["data"]["data"] != {"v": values[path]}
     return wrong
 
@@ -433,7 +435,7 @@ def _rejected(cluster: Cluster, file: Path) -> Iterator[Check]:
     """Try to restore corrupt files; nothing may change."""
     size = file.stat().st_size
     cluster.request("POST", "secret/data/kept", {"data": {"v": "kept"}})
-    leader = cluster.leader
+    leader = cluster.leader()
     before = _applied(cluster, leader)
     wrong = 0
     with file.open("rb") as source:

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from bench.harness.nodes import end_children
+from bench.harness.processes import end_children
 from tests.e2e.processes.chaos import Verdict, can_have_small_disks, running
 from tests.e2e.processes.chaos_plans import RAFT_FAULTS, Schedule, chaos, describe, failover, kills, report, steady
 from tests.e2e.processes.lenders import LENDERS

@@ -2,20 +2,17 @@
 
 import pytest
 
-from bench.harness.nodes import ONE_WORKER
+from bench.harness.clusters import ONE_WORKER
 from bench.stores import new_nodes
 from bench.stores.servers import STORES
-from tests.support.harness import free_ports
 
 pytestmark = pytest.mark.suite("stores")
 
 
 @pytest.mark.parametrize("kind", STORES)
 def test_new_nodes_serve_the_generated_checkpoint_and_log(kind, tmp_path):
-    (base_port,) = free_ports(1)
-
     with STORES[kind]() as store:
-        row = new_nodes.measure(ONE_WORKER, store, tmp_path, base_port, 3000)  # checks the secrets that they serve
+        row = new_nodes.measure(ONE_WORKER, store, tmp_path, 3000)  # checks the secrets that they serve
 
     figures = dict(zip(new_nodes.HEADS, row, strict=True))
     assert figures["entries in the log"] > 300

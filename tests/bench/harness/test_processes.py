@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from bench.harness.nodes import written_to_disk
+from bench.harness.processes import written_to_disk
 
 
 def test_what_is_written_to_a_file_counts_as_given_to_its_disk(tmp_path: Path) -> None:
@@ -28,7 +28,7 @@ def test_a_child_that_nobody_knows_of_any_more_is_ended() -> None:
         "import subprocess; print(subprocess.Popen(['sleep', '600'], start_new_session=True, stdout=2).pid, flush=True)"
     )
     ended = subprocess.run(
-        [sys.executable, "-c", f"{left}; from bench.harness.nodes import end_children; end_children()"],
+        [sys.executable, "-c", f"{left}; from bench.harness.processes import end_children; end_children()"],
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
         check=True,

@@ -45,6 +45,7 @@ def test_a_sealed_leader_hands_over_and_new_keys_open_new_nodes(tmp_path, block)
         site.key = made["data"]["keys_base64"][0]
 
         assert [site.get(each, "secret/a") for each in site.nodes] == [{"v": 1}] * 3
+        site.insist(node, "POST", "secret/b", {"v": 2})  # New nodes apply the last batch only after an election.
         site.restart_nodes()
         assert node.request("PUT", "sys/unseal", {"key": old_key})[0] == 400
         site.unseal(*site.nodes)

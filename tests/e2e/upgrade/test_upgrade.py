@@ -3,7 +3,6 @@
 import http.client
 import random
 import signal
-import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -14,7 +13,7 @@ from tests.e2e.processes.chaos import VERSIONS_MAX, NodeRuntime, Run
 from tests.e2e.processes.load import MOUNT, Load, places_of
 from tests.e2e.upgrade.alarms import no_alarm
 from tests.e2e.upgrade.released import SNAPSHOT, Pack, ask, cluster_in, differences, packs, program_of, unpacked
-from tests.support.harness import Cluster, Node, conclave, environment, wait_until
+from tests.support.harness import Cluster, Node, wait_until
 
 CLIENTS = 4
 """Enough to notice a gap; more would make a history that takes long to judge."""
@@ -66,16 +65,8 @@ def lose_a_node_and_restart_the_others(cluster: Cluster) -> None:
     """Stop the first node. Afterwards, no running node has heard from it."""
     for node in cluster.nodes:
         node.end(signal.SIGTERM)
-    for node in cluster.nodes[1:]:
-        node.start()
-    for node in cluster.nodes[1:]:
-        cluster.unseal(node)
-
-
-def start_the_release(node: Node, directory: Path) -> subprocess.CompletedProcess[str]:
-    """Run the release's program on the data of a stopped node, until it ends."""
-    command, variables = conclave("server", f"-config={node.config}"), environment(directory, **program_of(directory))
-    return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
+    cluster.start_nodes(cluster.nodes[1:])
+    cluster.unseal(*cluster.nodes[1:])
 
 
 @pytest.mark.parametrize(
@@ -94,11 +85,8 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(
     pack, cluster = unpacked(packed, tmp_path), cluster_in(tmp_path)
     cluster.key, cluster.token = pack.key, pack.tokens["root"]
     try:
-        for node in cluster.nodes:
-            node.more_environment = program_of(tmp_path)
-            node.start()
-        for node in cluster.nodes:
-            cluster.unseal(node)
+        cluster.start_nodes()
+        cluster.unseal(*cluster.nodes)
         keep_all = {"max_versions": VERSIONS_MAX}  # of what the load writes, to be judged
         assert cluster.leader().request("POST", f"{MOUNT}/config", keep_all, cluster.token)[0] in (200, 204)
         load = Load(places_of(cluster.nodes), cluster.token, canary="canary-of-an-upgrade", seed=1, clients=CLIENTS)
@@ -124,7 +112,8 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_load(
         lose_a_node_and_restart_the_others(cluster)
         assert ask(cluster.leader(), "POST", "sys/mounts/pki", {"type": "pki"}, cluster.token)[0] == 204
         cluster.stop()
-        rejections = [start_the_release(node, tmp_path) for node in cluster.nodes]
+        cluster.configure(more_environment=program_of(tmp_path))
+        rejections = cluster.at_once(lambda node: node.run("server"))
     finally:
         cluster.stop()
 

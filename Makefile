@@ -17,13 +17,13 @@ endif
 
 install: $(VENV)/.installed ## create .venv with what Conclave needs to run (PYTHON, VENV)
 
-$(VENV)/.installed: pyproject.toml
+$(VENV)/.installed: pyproject.toml requirements.lock
 	scripts/install "$(PYTHON)" "$(VENV)"
 	touch $@
 
 tools: $(VENV)/.tools ## add the tools for checks and tests
 
-$(VENV)/.tools: pyproject.toml
+$(VENV)/.tools: pyproject.toml requirements.lock
 	scripts/install "$(PYTHON)" "$(VENV)" dev
 	touch $(VENV)/.installed $@
 

@@ -90,6 +90,7 @@ def test_a_request_without_a_response_is_not_repeated_but_the_next_avoids_the_no
     assert requests(stubs[0]) == ["/v1/b"]
 
 
+@pytest.mark.servers
 def test_an_agent_logs_in_although_its_first_address_is_down(agents, server, stub):
     stub.stop()
     sinks = [{"type": "file", "config": {"path": "token"}}]

@@ -7,6 +7,7 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
 from msgspec import Struct, structs
 
 from conclave.agent import config
@@ -22,6 +23,7 @@ PAGE = (DOCS / "guides/clients/agent.md").read_text(encoding="utf-8")
 REFERENCE = (DOCS / "reference/agent.md").read_text(encoding="utf-8")
 
 
+@pytest.mark.servers
 def test_the_commands_work_as_they_stand(server: Server, tmp_path: Path) -> None:
     script = "\n".join(["set -eu", *re.findall(r"^```sh\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE), "wait $!"])
     variables = environment(tmp_path, VAULT_ADDR=server.address, VAULT_TOKEN="root")

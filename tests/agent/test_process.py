@@ -16,6 +16,7 @@ from tests.agent.stand import LISTENER, Agents, Server, upstream
 from tests.support.harness import conclave
 from tests.support.outside import Asked, HttpResponse, OutsideServer
 
+pytestmark = pytest.mark.servers
 ASKING = {"x-vault-request": "true"}
 
 

@@ -10,12 +10,14 @@ from tests.agent.stand import Server, upstream
 from tests.support.outside import OutsideServer
 
 
+@pytest.mark.servers
 def test_a_redirect_to_the_leader_is_followed(stub: OutsideServer, server: Server) -> None:
     stub.respond = lambda asked: (307, None, {"Location": server.address + asked.path})
 
     assert upstream(stub.address).call("GET", "auth/token/lookup-self", "root")["data"]["policies"] == ["root"]
 
 
+@pytest.mark.servers
 def test_an_unknown_authority_is_rejected(peer: Server) -> None:
     with pytest.raises(CommandError, match="failed to verify certificate"):
         upstream(peer.address).call("GET", "sys/health")
@@ -28,6 +30,7 @@ def test_a_token_with_a_line_break_is_not_shown(stub: OutsideServer) -> None:
         upstream(stub.address).call("GET", "a", "one\ntwo")
 
 
+@pytest.mark.servers
 def test_a_proxy_is_asked_for_a_tunnel(stub: OutsideServer, peer: Server) -> None:
     stub.respond = lambda _: (403, None)
 

@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from conclave.agent.auth.encryption import decrypt, derive
 from tests.agent.stand import BAO, Agents, Server, upstream
 
+pytestmark = pytest.mark.servers
 MIXED = {
     "port": 5432, "zero": 0, "big": 12345678901, "ratio": 1.5, "on": True, "nothing": None, "html": 'p<w&"x\\u003c é',
     "pem": "one\ntwo\n", "long": "many words " * 12 + "end", "a/b": "c", "k10": "", "k9": {}, "K_": [],

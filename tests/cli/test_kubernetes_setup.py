@@ -17,6 +17,7 @@ from tests.support.certificates import CA, issue
 from tests.support.harness import Cluster, Node
 from tests.support.programs import program
 
+pytestmark = pytest.mark.servers
 ODD = "/srv/a b\"c\\d'e${HOME}$(HOME)%n#{x}: ü"
 OLD = issue("CN=old", None, CA)
 OLD_PUBLIC = OLD.key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()

@@ -15,6 +15,7 @@ from conclave.client.settings import Settings
 from tests.cli.conftest import Shell
 from tests.support.harness import Cluster, Node, environment
 
+pytestmark = pytest.mark.servers
 ROOT = "root/issuer/main"
 
 

@@ -9,6 +9,8 @@ import pytest
 from tests.cli.conftest import Shell
 from tests.support.harness import Cluster, Node, wait_until
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture(scope="module")
 def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

@@ -65,7 +65,9 @@ class OnStore:
             member.connection.is_open.set()
 
 
-@pytest.fixture(params=["raft", "memory", "postgresql", "etcd"])
+@pytest.fixture(
+    params=["raft", "memory", *(pytest.param(name, marks=pytest.mark.servers) for name in ("postgresql", "etcd"))]
+)
 def with_trio(request):
     """Run a story with a set-up, and its three members."""
     setup = OnRaft() if request.param == "raft" else OnStore(request.getfixturevalue(f"open_{request.param}"))

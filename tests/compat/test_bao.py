@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.harness import Cluster, Node, environment, started, wait_until
 
+pytestmark = pytest.mark.servers
 BAO = Path(sysconfig.get_path("scripts")) / "bao"
 
 

@@ -9,6 +9,8 @@ from hvac.exceptions import Forbidden, InvalidPath, InvalidRequest
 
 from tests.support.harness import Cluster, started, wait_until
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

@@ -54,6 +54,7 @@ def test_no_rotating_engine_or_method_is_missing_here():
     }
 
 
+@pytest.mark.servers
 def test_the_database_accepts_the_stored_passwords():
     with running(PostgresServer()) as server:
         server.ask("CREATE ROLE keeper SUPERUSER LOGIN PASSWORD 'keeper-0'; CREATE ROLE web LOGIN")
@@ -68,6 +69,7 @@ def test_the_database_accepts_the_stored_passwords():
             assert not world.is_served(("keeper", "keeper-0"))
 
 
+@pytest.mark.servers
 def test_the_directory_accepts_the_stored_passwords(monkeypatch):
     monkeypatch.setattr("tests.support.slapd.CONFIG", CONFIG + "access to * by users write by * read\n")
     with slapd_server() as server, client() as vault:
@@ -86,6 +88,7 @@ def test_the_directory_accepts_the_stored_passwords(monkeypatch):
         auth_of(vault.write("auth/ldap/login/web", {"password": password}, token=""))
 
 
+@pytest.mark.servers
 @pytest.mark.parametrize(("path", "config"), [("aws", "config/root"), ("auth/aws", "config/client")])
 def test_aws_has_only_the_stored_key(moto, path, config):
     aws = moto.reset()

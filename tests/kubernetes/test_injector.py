@@ -20,6 +20,7 @@ from tests.kubernetes.api_server import NAMESPACE, ApiServer
 from tests.kubernetes.reviews import annotated_pod, patched, review_of
 from tests.support.harness import conclave, environment, free_ports, wait_until
 
+pytestmark = pytest.mark.servers
 NOW = dt.datetime(2030, 1, 1, tzinfo=dt.UTC)
 ALONE = Settings({}, NAMESPACE, tls_auto="hook", tls_auto_hosts="injector.shop.svc", tls_secret="shared")
 SHARING = structs.replace(ALONE, use_leader_elector=True)

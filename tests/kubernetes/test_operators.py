@@ -17,6 +17,7 @@ from tests.kubernetes.api_server import ADMIN, NAMESPACE, ApiServer, api_server
 from tests.support.harness import Cluster
 from tests.support.servers import PostgresServer, postgres_server
 
+pytestmark = pytest.mark.servers
 POLICY = "\n".join(
     f'path "{path}/*" {{ capabilities = ["create", "read", "update", "delete", "list"] }}'
     for path in ("secret", "kv", "database", "pki", "transit", "sys/leases")

@@ -19,6 +19,7 @@ from tests.support.outside import outside_server
 from tests.support.radius_server import radius_server
 from tests.support.slapd import slapd_server
 
+pytestmark = pytest.mark.servers
 ROOT = issue("CN=Root", None, CA)
 WEB = issue("CN=web", ROOT)
 PASSWORD = "ann lee-0"

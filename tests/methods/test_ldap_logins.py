@@ -21,6 +21,7 @@ from tests.support.fakes import data_of
 from tests.support.provider_reports import unhealthy
 from tests.support.slapd import CONFIG, GROUPS, PEOPLE, Slapd, listening, relay, slapd_server
 
+pytestmark = pytest.mark.servers
 AUTHORITY = issue("CN=Directory", None, CA)
 REJECTED = "InvalidCredentials: ldap operation failed: failed to bind as user"
 NO_READER = {"binddn": "", "bindpass": ""}

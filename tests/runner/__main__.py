@@ -17,6 +17,7 @@ ISOLATE = ["unshare", "--map-root-user", "--net"]
 
 
 def main(kind="suite", *names):
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # Each process of pytest would rewrite all assertions again.
     if kind == "all":
         return run_all({name: step for name, step in (SUITES | FAULTS).items() if name != "unit"}, is_short=True)
     table = FAULTS if kind == "fault" else SUITES

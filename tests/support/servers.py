@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tests.support.harness import free_ports
 from tests.support.programs import program
 
 START_SECONDS_MAX = 60
@@ -19,9 +20,7 @@ START_SECONDS_MAX = 60
 
 def free_port() -> int:
     """Return a loopback port that nobody uses now."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    return free_ports(1)[0]
 
 
 class Server:

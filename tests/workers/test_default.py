@@ -9,6 +9,7 @@ from conclave.api.moving import TO_MAIN, TO_WORKER
 from tests.support.harness import Cluster, Node, wait_until
 from tests.workers.processes import Line, children
 
+pytestmark = pytest.mark.servers
 TWO_CORES = (
     "from conclave.config import cpu_count as c; os.sched_getaffinity = lambda _: {0, 1}; c._groups = lambda _: ()"
 )

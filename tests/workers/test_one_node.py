@@ -22,6 +22,8 @@ from conclave.storage.state.store import LmdbState
 from tests.support.harness import Authority, Node, started, wait_until
 from tests.workers.processes import children, is_running, lines_to, open_files
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture
 def cluster(tmp_path):

@@ -9,6 +9,8 @@ from conclave.sdk import PIECE_NAMES
 from tests.support.harness import started, wait_until
 from tests.workers.processes import ROUNDS, lines_to, revoke_in_rounds
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):

@@ -74,6 +74,7 @@ def logged_in(server: Server, **keys: Any) -> AutoAuth:
     return auth
 
 
+@pytest.mark.servers
 @pytest.mark.parametrize("name", ["server", "peer"])
 def test_a_revoked_token_is_replaced_but_not_one_without_permissions(request: pytest.FixtureRequest, name: str) -> None:
     server: Server = request.getfixturevalue(name)
@@ -90,6 +91,7 @@ def test_a_revoked_token_is_replaced_but_not_one_without_permissions(request: py
     assert first == kept != auth.token
 
 
+@pytest.mark.servers
 def test_a_wrapped_login_leaves_the_token_to_the_application(server: Server) -> None:
     wrapping = json.loads(logged_in(server, wrap_seconds=60).token)
 

@@ -10,6 +10,7 @@ from conclave.core.leases.jobs import FAILING_ATTEMPTS
 from tests.support.leased_secrets import leased_secret
 from tests.support.ui import links_of, text_of
 
+pytestmark = pytest.mark.servers
 ODD_NAMES = ["größe 漢字", "50%off", "a#b?c=d&e", "<b>bold<b>"]
 
 

@@ -9,6 +9,8 @@ from tests.support.harness import wait_until
 from tests.support.logins import PASSWORD, code_of, new_namespace, new_userpass
 from tests.support.ui import text_of
 
+pytestmark = pytest.mark.servers
+
 
 def log_in(site, visitor, rules="", **user):
     """Log in as a new user; `rules` may contain MOUNT. Return the mount and the token."""

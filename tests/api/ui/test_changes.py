@@ -3,9 +3,12 @@
 import re
 from html import unescape
 
+import pytest
+
 from tests.support.ui import text_of
 from tests.support.ui_kv import VALUE, Stored
 
+pytestmark = pytest.mark.servers
 ACCEPT = {"Accept": "text/event-stream"}
 RULES = """
 path "sys/events/subscribe/*" { capabilities = ["read"] }

@@ -3,8 +3,11 @@
 import json
 
 import httpx
+import pytest
 
 from tests.support.ui import Person, running_site
+
+pytestmark = pytest.mark.servers
 
 
 def test_the_api_does_not_accept_the_cookie(site, admin):

@@ -9,6 +9,7 @@ import pytest
 from tests.support.harness import wait_until
 from tests.support.ui import Person, links_of, running_site, text_of
 
+pytestmark = pytest.mark.servers
 PAGE = "sys/cluster"
 FETCH = {"X-Requested-With": "fetch"}
 MEMBERS = 'path "sys/storage/raft/members" { capabilities = ["read"] }'

@@ -2,6 +2,8 @@ import pytest
 
 from tests.support.ui import text_of
 
+pytestmark = pytest.mark.servers
+
 
 def is_signed_in(visitor):
     return visitor.get("").url.path == "/ui/"

@@ -11,6 +11,8 @@ import pytest
 from conclave.api.ui.submission import ANONYMOUS_FORM_BYTES_MAX, FORM_FIELDS_MAX
 from tests.support.ui import Person, running_site, text_of, ui_cluster
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.mark.parametrize("path", ["/", "/ui", "/ui/", "/ui//"])
 def test_the_root_leads_to_the_login(site, person, path):

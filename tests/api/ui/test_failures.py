@@ -2,8 +2,11 @@
 
 import re
 
+import pytest
+
 from tests.support.ui import links_of, text_of
 
+pytestmark = pytest.mark.servers
 MAY_EXPLAIN = 'path "sys/policies/explain" { capabilities = ["update"] }\n'
 CLOSED = """path "sys/policies/acl/*" { capabilities = ["read"] }
 path "sys/policies/acl/closed-*" { capabilities = ["delete"] }

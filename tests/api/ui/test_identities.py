@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.ui import links_of, text_of
 
+pytestmark = pytest.mark.servers
+
 
 def create(site, kind, **fields):
     """Return the path, id and name of a new entity or group."""

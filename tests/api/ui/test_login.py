@@ -5,6 +5,8 @@ import pytest
 from tests.support.logins import PASSWORD, code_of, enforce_mfa, new_namespace, new_userpass
 from tests.support.ui import links_of, text_of
 
+pytestmark = pytest.mark.servers
+
 
 def log_in(visitor, mount, username="ada", password=PASSWORD, address="sys/login", **more):
     return visitor.submit(address, "userpass", mount=mount, username=username, password=password, **more)

@@ -15,6 +15,7 @@ from tests.support.logins import (
 )
 from tests.support.ui import text_of
 
+pytestmark = pytest.mark.servers
 RETURN_ADDRESS = "http://127.0.0.1/back?app=1"  # no test follows a redirect to it
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from tests.support.ui import links_of, text_of
 
+pytestmark = pytest.mark.servers
 TABLES = [("sys/mounts", "transit", ""), ("sys/auth", "userpass", "auth/")]
 
 

@@ -8,6 +8,8 @@ from tests.support.harness import wait_until
 from tests.support.logins import new_namespace
 from tests.support.ui import text_of
 
+pytestmark = pytest.mark.servers
+
 
 def choices_of(response):
     return re.findall(r'<button [^>]*name="namespace" value="([^"]*)"', response.text)

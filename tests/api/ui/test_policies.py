@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.ui import links_of, text_of
 
+pytestmark = pytest.mark.servers
 LIST = "sys/policies/acl/"
 NEW = LIST + "?view=new"
 EXPLAIN = "sys/policies/explain"

@@ -1,8 +1,12 @@
 """The login forms of GitHub and Okta, and the pages of their mounts."""
 
+import pytest
+
 from tests.support.providers.github import TOKEN, github_server
 from tests.support.providers.okta import PASSWORD, TOTP, USER, okta_server
 from tests.support.ui import text_of
+
+pytestmark = pytest.mark.servers
 
 
 def test_a_member_signs_in_with_a_token_of_github(site, person, admin):

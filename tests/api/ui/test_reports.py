@@ -3,8 +3,12 @@
 import csv
 import io
 
+import pytest
+
 from conclave.api.ui.pages import reports
 from tests.support.ui import links_of, text_of
+
+pytestmark = pytest.mark.servers
 
 
 def test_the_page_and_the_download_show_what_the_token_may_see(site, person):

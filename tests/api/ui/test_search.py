@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.ui import links_of, text_of
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture
 def mount(site):

@@ -4,6 +4,8 @@ import pytest
 
 from tests.support.ui import Person, running_site, text_of
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.mark.ui
 def test_signing_out_at_a_sealed_node_ends_the_session(tmp_path):

@@ -41,6 +41,7 @@ def enter(person, share, path="sys/unseal", **more):
     return person.submit(path, "unseal", share=share, **more)
 
 
+@pytest.mark.servers
 def test_a_new_node_leads_through_init_and_unseal_back_to_the_wanted_page(cluster):
     with visitor(cluster.nodes[0]) as person:
         choice = person.get("sys/cluster")

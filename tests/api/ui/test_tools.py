@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.ui import links_of, text_of
 
+pytestmark = pytest.mark.servers
 WRAP, UNWRAP, LOOKUP, REWRAP = (f"sys/wrapping/{name}" for name in ("wrap", "unwrap", "lookup", "rewrap"))
 
 

@@ -6,6 +6,8 @@ import pytest
 
 from bench.suite import commits
 
+pytestmark = pytest.mark.servers
+
 
 def test_entries_are_committed_on_three_processes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commits, "REPETITIONS", 2)

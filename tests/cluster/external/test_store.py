@@ -12,7 +12,7 @@ from conclave.cluster.external.stores.store import CHANGE_BYTES_MAX, Change
 ALL = ("!", "~", 10_000)
 
 
-@pytest.fixture(params=["memory", "postgresql", "etcd"])
+@pytest.fixture(params=["memory", *(pytest.param(name, marks=pytest.mark.servers) for name in ("postgresql", "etcd"))])
 def with_stores(request):
     """Run a story with so many drivers for one empty store."""
     open_store = request.getfixturevalue(f"open_{request.param}")

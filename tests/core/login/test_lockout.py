@@ -201,6 +201,7 @@ def test_a_lockout_is_only_stored_once_every_member_is_upgraded(method):
     assert (method.is_locked(), method.stored_count()) == (True, 1)
 
 
+@pytest.mark.servers
 @pytest.mark.parametrize(("searches", "stored"), [(True, ["bob"]), (False, ["bob", "x"])])
 def test_invented_names_do_not_prevent_the_lockout_of_a_directorys_user(monkeypatch, searches, stored):
     monkeypatch.setattr(lockout, "NAMES_MAX", 2)

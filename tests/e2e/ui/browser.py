@@ -1,6 +1,8 @@
 """Chromium through Playwright, and the checks that every page must pass."""
 
+import os
 from contextlib import contextmanager
+from unittest.mock import patch
 
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect, sync_playwright
@@ -16,11 +18,13 @@ def chromium():
     """Yield the system's Chromium, which contacts no other host by itself."""
     expect.set_options(timeout=WAIT_MILLISECONDS_MAX)
     arguments = ["--disable-background-networking", "--disable-component-update", "--no-proxy-server"]
-    with (
-        sync_playwright() as playwright,
-        playwright.chromium.launch(executable_path=program("chromium"), args=arguments) as browser,
-    ):
-        yield browser
+    with patch.dict(os.environ, LD_PRELOAD=str(program("libatomic.so.1"))):  # A minimal Debian lacks it.
+        playwright = sync_playwright().start()
+    try:
+        with playwright.chromium.launch(executable_path=program("chromium"), args=arguments) as browser:
+            yield browser
+    finally:
+        playwright.stop()
 
 
 def sign_in(page, address, token):

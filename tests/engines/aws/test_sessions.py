@@ -2,10 +2,14 @@
 
 import json
 
+import pytest
+
 from tests.clients import is_done, rejection
 from tests.engines.aws.world import key_of
 from tests.support.providers.aws_front import result
 from tests.support.providers.moto import allow
+
+pytestmark = pytest.mark.servers
 
 
 def test_a_session_gets_the_policies_of_the_role_and_its_groups(world):

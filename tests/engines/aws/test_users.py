@@ -10,6 +10,8 @@ from tests.engines.aws.world import key_of
 from tests.support.providers.aws_front import result
 from tests.support.providers.moto import allow, texts
 
+pytestmark = pytest.mark.servers
+
 
 def test_a_user_has_the_rights_of_its_role_until_its_lease_expires(world):
     aws = world.aws

@@ -8,6 +8,7 @@ from tests.clients import is_done, rejection
 from tests.engines.database.world import AUTHORITY, CERTIFICATE, HOLDER, OTHER_AUTHORITY, WILD, World, database_world
 from tests.support.database_servers import MariaDbServer, running
 
+pytestmark = pytest.mark.servers
 CREATE = "CREATE USER '{{name}}'@'%' IDENTIFIED BY '{{password}}'; GRANT SELECT ON shop.* TO '{{name}}'@'%';"
 
 

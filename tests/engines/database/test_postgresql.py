@@ -14,6 +14,7 @@ from tests.engines.database.world import AUTHORITY, CERTIFICATE, HOLDER, OTHER_A
 from tests.support.database_servers import PgBouncer, running
 from tests.support.servers import PostgresServer, free_port
 
+pytestmark = pytest.mark.servers
 CREATE = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"""
 
 

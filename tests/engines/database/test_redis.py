@@ -8,6 +8,8 @@ from tests.clients import is_done, rejection
 from tests.engines.database.world import AUTHORITY, CERTIFICATE, OTHER_AUTHORITY, WILD, World, database_world
 from tests.support.database_servers import RedisServer, running
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[RedisServer]:

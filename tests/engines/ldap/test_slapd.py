@@ -14,6 +14,8 @@ from tests.support.fakes import data_of
 from tests.support.providers.google_fixtures import pass_time
 from tests.support.slapd import ADMIN, GROUPS, PEOPLE, Slapd, slapd_server
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture
 def server() -> Iterator[Slapd]:

@@ -192,6 +192,7 @@ def test_templates_are_limited_by_their_results(vault: Client, role: Fields, mes
     assert message in rejection(sign(vault, role, {}, token=token_of_entity(vault, "x" * 1000)))
 
 
+@pytest.mark.servers
 @pytest.mark.parametrize("bits", [256, 384, 521])
 def test_openssh_accepts_the_signatures_of_each_curve(vault: Client, bits: int) -> None:
     vault.delete("ssh/config/ca")
@@ -200,6 +201,7 @@ def test_openssh_accepts_the_signatures_of_each_curve(vault: Client, bits: int) 
     assert f"(using ecdsa-sha2-nistp{bits})" in read_by_openssh(sign(vault, {}, {}))
 
 
+@pytest.mark.servers
 @pytest.mark.parametrize("algorithm", ["", "ssh-rsa", "rsa-sha2-256", "rsa-sha2-512"])
 def test_an_rsa_issuer_signs_with_the_algorithm_of_the_role(vault: Client, algorithm: str) -> None:
     vault.delete("ssh/config/ca")
@@ -208,6 +210,7 @@ def test_an_rsa_issuer_signs_with_the_algorithm_of_the_role(vault: Client, algor
     assert f"(using {algorithm or 'rsa-sha2-256'})" in read_by_openssh(sign(vault, {"algorithm_signer": algorithm}, {}))
 
 
+@pytest.mark.servers
 def test_the_certificate_of_a_security_key_keeps_its_type(vault: Client) -> None:
     name = "sk-ssh-ed25519@openssh.com"
     blob = b"".join(

@@ -19,6 +19,7 @@ from conclave.kubernetes.plugins.transit_key import TransitKey
 from tests.agent.stand import dev_server
 from tests.support.harness import conclave, environment, wait_until
 
+pytestmark = pytest.mark.servers
 SEED = bytes(range(32))
 
 

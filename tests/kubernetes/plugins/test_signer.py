@@ -18,6 +18,7 @@ from conclave.kubernetes.plugins import signer as protocol
 from tests.agent.stand import LISTENER, Agents, dev_server
 from tests.support.harness import conclave, free_ports, wait_until
 
+pytestmark = pytest.mark.servers
 REFERENCE = Path(__file__).resolve().parents[3] / "docs/reference/kubernetes-plugins.md"
 POLICY = """
 path "kubernetes-signer/keys" { capabilities = ["read"] }

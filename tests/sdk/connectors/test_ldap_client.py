@@ -139,6 +139,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         yield World(server, authority.file.read_text())
 
 
+@pytest.mark.servers
 def test_entries_are_added_found_changed_renamed_and_deleted(world: World) -> None:
     name = "B*b (the first), jr."
     world.server.add(
@@ -160,6 +161,7 @@ def test_entries_are_added_found_changed_renamed_and_deleted(world: World) -> No
             directory.find_one(BASE, "cn", "*")
 
 
+@pytest.mark.servers
 def test_a_rejection_has_the_code_and_its_name(world: World) -> None:
     with connected(world.server.settings()) as directory, pytest.raises(DirectoryRejection) as rejected:
         directory.change(EntryChange("delete", f"cn=nobody,{PEOPLE}"))
@@ -168,6 +170,7 @@ def test_a_rejection_has_the_code_and_its_name(world: World) -> None:
     assert str(rejected.value).startswith('LDAP Result Code 32 "No Such Object"')
 
 
+@pytest.mark.servers
 def test_the_first_valid_password_counts(world: World) -> None:
     dn = world.server.add_person("carol")
 
@@ -181,6 +184,7 @@ def test_the_first_valid_password_counts(world: World) -> None:
     assert "wrong-one" not in str(rejected.value)
 
 
+@pytest.mark.servers
 def test_an_empty_password_is_not_sent(world: World) -> None:
     """A directory would take it as a login of nobody, and succeed."""
     with (
@@ -190,11 +194,13 @@ def test_an_empty_password_is_not_sent(world: World) -> None:
         pass
 
 
+@pytest.mark.servers
 def test_nobody_can_search_too(world: World) -> None:
     with connected(DirectorySettings((world.server.url,))) as directory:
         assert directory.search(PEOPLE, "(ou=people)") == [Entry(PEOPLE, {})]
 
 
+@pytest.mark.servers
 @pytest.mark.parametrize("starts_tls", [True, False])
 def test_connections_are_secured_and_certificates_checked(world: World, starts_tls: bool) -> None:
     url = world.server.url if starts_tls else f"ldaps://127.0.0.1:{world.server.secure_port}"
@@ -210,6 +216,7 @@ def test_connections_are_secured_and_certificates_checked(world: World, starts_t
         connected(replace(trusting, urls=(url.replace("127.0.0.1", "localhost"),))).__enter__()
 
 
+@pytest.mark.servers
 def test_addresses_are_tried_in_their_order(world: World) -> None:
     closed = f"ldap://127.0.0.1:{free_port()}"
 

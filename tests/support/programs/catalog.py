@@ -13,6 +13,7 @@ _FOR_MAKE_TEST = {
     "chromium chromium-common fonts-dejavu-core": ["usr/lib/chromium/chromium"],
     "curl": ["usr/bin/curl"],
     "etcd-server etcd-client": ["usr/bin/etcd", "usr/bin/etcdctl"],
+    "libatomic1": ["usr/lib/*-linux-*/libatomic.so.1"],
     "libfaketime": ["usr/lib/*/faketime/libfaketime.so.1"],
     "mariadb-server mariadb-server-core mariadb-client mariadb-client-core": [
         "usr/sbin/mariadbd",

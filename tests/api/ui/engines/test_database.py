@@ -9,6 +9,8 @@ from tests.support.servers import PostgresServer
 from tests.support.ui import links_of, text_of
 from tests.support.ui_engines import database_mount, rule, values_of
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture(scope="module")
 def postgres():

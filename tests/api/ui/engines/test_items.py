@@ -9,6 +9,7 @@ from conclave.api.ui.pages.engines.items import ITEMS_MAX
 from tests.support.ui import links_of, text_of
 from tests.support.ui_engines import OTPAUTH_URL, pki_mount, rule, ssh_mount
 
+pytestmark = pytest.mark.servers
 ODD_NAMES = ["größe 漢字", "50%off", "a#b?c=d&e", "<b>", "items"]
 
 

@@ -13,6 +13,7 @@ from tests.engines.pki.world import KEY, csr
 from tests.support.ui import links_of, text_of
 from tests.support.ui_engines import pki_mount, rule, values_of
 
+pytestmark = pytest.mark.servers
 DAY = 86_400
 
 

@@ -7,6 +7,8 @@ from conclave.api.ui.pages.engines.certificates import describe_ssh
 from tests.support.ui import links_of, text_of
 from tests.support.ui_engines import SSH_KEY, ssh_mount, values_of
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture
 def mount(site):

@@ -5,6 +5,8 @@ import pytest
 from tests.support.ui import text_of
 from tests.support.ui_engines import OTPAUTH_URL, rule, values_of
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture
 def mount(site):

@@ -8,6 +8,8 @@ from conclave.api.ui.pages.engines.items import ITEMS_MAX
 from tests.support.ui import links_of, text_of
 from tests.support.ui_engines import rule, values_of
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture
 def mount(site):

@@ -9,6 +9,7 @@ import pytest
 from tests.support.ui import text_of
 from tests.support.ui_kv import VALUE, OpenEditor, Stored, policy
 
+pytestmark = pytest.mark.servers
 EXACT = (
     r'{"":"no key","big":123456789012345678901234567890,"crlf":"a\r\nb\r","flag":true,"line\nbreak ":"\n x\u0000",'
     r'"nested":{"a":[1.50,null]},"none":null,"power":1e5,"small":0.00000010}'

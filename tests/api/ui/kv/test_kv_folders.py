@@ -8,6 +8,7 @@ import pytest
 from tests.support.ui import links_of, text_of
 from tests.support.ui_kv import VALUE, Stored, crawl, policy
 
+pytestmark = pytest.mark.servers
 ODD_NAMES = ["größe 漢字", "50%off", "a#b?c=d&e", "<b>bold<b>", "config", "metadata"]
 
 

@@ -5,6 +5,8 @@ import pytest
 from tests.support.ui import Person, text_of
 from tests.support.ui_kv import Stored
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture(scope="module")
 def mounts(site):

@@ -22,6 +22,7 @@ from tests.support.fakes import on_loop
 from tests.support.stores.etcd import EtcdCluster, etcd_cluster
 from tests.support.stores.etcd_driver import driver, everything, put
 
+pytestmark = pytest.mark.servers
 AUTHORITY, STRANGER = issue("CN=authority", None, CA), issue("CN=stranger", None, CA)
 LOGIN = {"username": "vault", "password": "hunter2"}
 

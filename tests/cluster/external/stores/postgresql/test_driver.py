@@ -19,6 +19,8 @@ from tests.cluster.external.stores.postgresql.calls import (
 from tests.support.database_servers import PgBouncer, running
 from tests.support.stores.postgresql import connection_url
 
+pytestmark = pytest.mark.servers
+
 
 @in_real_time
 async def test_a_change_takes_effect_wholly_or_not_at_all(server, login):

@@ -9,6 +9,8 @@ from conclave.cluster.external.stores.store import StoreError, StoreMisconfigure
 from tests.cluster.external.stores.postgresql.calls import FIRST, failure_of, in_real_time, opened
 from tests.support.stores.postgresql import LOGIN, connection_url
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture
 def closed_port():

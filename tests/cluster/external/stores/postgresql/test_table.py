@@ -11,6 +11,7 @@ from conclave.cluster.external.stores.store import Change, StoreMisconfigured
 from tests.cluster.external.stores.postgresql.calls import FIRST, SECOND, failure_of, in_real_time, opened_as
 from tests.support.stores.postgresql import connection_url
 
+pytestmark = pytest.mark.servers
 GUIDE = Path(__file__).parents[5] / "docs/guides/operate/postgresql.md"
 OF_VAULT = (
     '(parent_path text COLLATE "C", path text COLLATE "C", key text COLLATE "C", value bytea, PRIMARY KEY (path, key))'

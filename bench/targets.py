@@ -1,0 +1,114 @@
+"""`make bench NAME=… ARGS=…`: run a benchmark by its name, with the programs that it needs.
+
+A run without arguments is recorded, and updates the performance page. A run with arguments needs `--record` for that.
+"""
+
+import importlib.util
+import os
+import shlex
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from tests.support.programs import Missing, path_with
+
+
+class Benchmark(NamedTuple):
+    """Commands of `python -m`, and the programs that they expect on the PATH.
+
+    Attributes:
+        flags: the flag that takes the value of each variable of make.
+    """
+
+    summary: str
+    commands: Sequence[str]
+    programs: Sequence[str] = ("wrk",)
+    flags: Mapping[str, str] = {}
+    is_recorded: bool = True
+
+
+_PEERS: Final = ("wrk", "vault")
+_SOME: Final = {"FIGURES": "--operations"}
+_GROWTH: Final = (
+    "bench --growth secrets=1000,10000,100000,1000000 connections=1,4,16,64,256,1024 nodes=1,3,5 "
+    "values=100,1000,10000,65536 leases=100,10000,100000,1000000"
+)
+_ENGINES: Final = (
+    "bench.logins",
+    "bench.certificates",
+    "bench.certificate_store --sizes 1000000",
+    "bench.signatures --rounds 3",
+    "bench.accounts --expiring 10000 --leases 1000000",
+)
+BENCHMARKS: Final = {
+    "": Benchmark("each layer and each operation", ["bench", "bench --large"], is_recorded=False),
+    "check": Benchmark("fails if a layer has become slower", ["bench.check"], (), is_recorded=False),
+    "headline": Benchmark("the main requests, beside Vault and OpenBao", ["bench.comparisons.headline"], _PEERS, _SOME),
+    "distance": Benchmark("the same with 1 ms between the nodes", ["bench.comparisons.distance"], _PEERS, _SOME),
+    "peer": Benchmark("other requests and restarts, beside both", ["bench --peer", "bench --peer --large"], _PEERS),
+    "stores": Benchmark("PostgreSQL and etcd, beside Vault; the start of new nodes", ["bench.stores"], _PEERS),
+    "standby": Benchmark("each node's CPU for writes through a standby", ["bench.comparisons.standby"], flags=_SOME),
+    "idle": Benchmark("a node's start, idle memory and idle CPU", ["bench.idle"], ()),
+    "failover": Benchmark("each way to lose the leader", ["bench.failover"], (), {"ROUNDS": "--rounds"}),
+    "engines": Benchmark("logins, certificates, signatures and database credentials", _ENGINES),
+    "workers": Benchmark("1 to 16 workers", ["bench.workers"]),
+    "growth": Benchmark("more secrets, connections, nodes, bytes and leases", [_GROWTH], flags={"GROWTH": "--growth"}),
+    "stress": Benchmark("large data sets; needs 20 minutes and 15 GB of disk", ["bench --stress"]),
+    "barrier": Benchmark("the barrier beside bare AES-GCM, and each layer above it", ["bench.barrier"]),
+    "namespaces": Benchmark("one namespace beside many", ["bench.namespaces"]),
+    "search": Benchmark("search in 100,000 secrets", ["bench.search"]),
+    "lists": Benchmark("pages of a large and a small folder", ["bench.comparisons.lists"]),
+    "import": Benchmark("the import of 100,000 secrets and tokens", ["bench.importing"]),
+    "agent": Benchmark("the agent's memory, beside OpenBao's", ["bench.agent"], ()),
+    "signer": Benchmark("Kubernetes' token requests with the signer", ["bench.signer"], ("wrk", "kube-apiserver")),
+    "events": Benchmark("events, read times and the audit chain", ["bench.observing"], flags={"FIGURES": "--figures"}),
+    "integrity": Benchmark("fails if the checks of the state slow down writes", ["bench.integrity"]),
+}
+ALIASES: Final = {"goals": "headline", "floors": "barrier"}
+"""Names of released targets."""
+
+
+def main(words: Sequence[str]) -> int:
+    """Run the benchmark that the first word names; return the exit code."""
+    name, *arguments = words if words and not words[0].startswith("-") else ["", *words]
+    benchmark = BENCHMARKS.get(ALIASES.get(name, name))
+    if benchmark is None:
+        print("make bench NAME=… ARGS=…, with one of these names:")
+        for known, each in BENCHMARKS.items():
+            print(f"  {known or '(none)':12}{each.summary}", *(f"({variable})" for variable in each.flags))
+        return 0 if name == "help" else 2
+    commands = commands_of(benchmark, arguments, os.environ)
+    if arguments and not name:  # The arguments choose what to measure.
+        del commands[1:]
+    if "--record" in commands[0]:
+        commands.append(["bench.pages"])
+    if "--help" not in arguments:
+        _provide(_PEERS if "--peer" in arguments else benchmark.programs, commands[0])
+    for command in commands:
+        if status := subprocess.call([sys.executable, "-m", *command]):
+            return status
+    return 0
+
+
+def commands_of(benchmark: Benchmark, arguments: Sequence[str], environment: Mapping[str, str]) -> list[list[str]]:
+    """Return the words after `python -m` of each command."""
+    given = {name: environment[name].split() for name in benchmark.flags if environment.get(name)}
+    words = [word for name, values in given.items() for word in (benchmark.flags[name], *values)]
+    if benchmark.is_recorded and not arguments and "FIGURES" not in given:
+        words.append("--record")
+    return [[*shlex.split(command), *words, *arguments] for command in benchmark.commands]
+
+
+def _provide(programs: Sequence[str], command: Sequence[str]) -> None:
+    """Put the programs on the PATH, and install the tools for plots and flame graphs if the command draws any."""
+    try:
+        os.environ["PATH"] = path_with(*programs)
+    except Missing as error:
+        raise SystemExit(str(error)) from None
+    if any(word.startswith(("--record", "--flame")) for word in command) and not importlib.util.find_spec("matplotlib"):
+        subprocess.run(["scripts/install", "", ".venv", "bench"], check=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

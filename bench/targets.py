@@ -45,7 +45,9 @@ BENCHMARKS: Final = {
     "": Benchmark("each layer and each operation", ["bench", "bench --large"], is_recorded=False),
     "check": Benchmark("fails if a layer has become slower", ["bench.check"], (), is_recorded=False),
     "headline": Benchmark("the main requests, beside Vault and OpenBao", ["bench.comparisons.headline"], _PEERS, _SOME),
-    "distance": Benchmark("the same with 1 ms between the nodes", ["bench.comparisons.distance"], _PEERS, _SOME),
+    "distance": Benchmark(
+        "the same with 1 ms between the nodes", ["bench.comparisons.distance"], (*_PEERS, "ip"), _SOME
+    ),
     "peer": Benchmark("other requests and restarts, beside both", ["bench --peer", "bench --peer --large"], _PEERS),
     "stores": Benchmark("PostgreSQL and etcd, beside Vault; the start of new nodes", ["bench.stores"], _PEERS),
     "standby": Benchmark("each node's CPU for writes through a standby", ["bench.comparisons.standby"], flags=_SOME),

@@ -16,6 +16,7 @@ from conclave.cluster.external.stores.etcd import EtcdSettings, EtcdStore
 from conclave.cluster.external.stores.postgresql import PostgreSqlStore
 from conclave.cluster.external.stores.store import Store
 from tests.support.database_servers import running
+from tests.support.programs import program
 from tests.support.stores import etcd
 from tests.support.stores.postgresql import LOGIN, PostgresStore, connection_url
 
@@ -58,7 +59,7 @@ class _SyncingPostgres(PostgresStore):
 
 class _PostgreSql(StoreServer):
     def __init__(self, server: PostgresStore) -> None:
-        self.name = f"PostgreSQL {_version(server.programs / 'postgres')}"
+        self.name = f"PostgreSQL {_version(program('postgres'))}"
         self._server = server
         self._url = connection_url(server.port)
         server.execute(VAULT_TABLES, LOGIN)
@@ -82,7 +83,7 @@ class _PostgreSql(StoreServer):
 
 class _Etcd(StoreServer):
     def __init__(self, member: etcd.EtcdMember) -> None:
-        self.name = f"etcd {_version(etcd.PROGRAMS / 'etcd')}"
+        self.name = f"etcd {_version(etcd.etcd_program('etcd'))}"
         self._member = member
 
     @override

@@ -2,7 +2,6 @@
 
 import json
 import stat
-import subprocess
 import sys
 from pathlib import Path
 
@@ -15,7 +14,7 @@ from conclave.formats import hcl
 from conclave.kubernetes.setup.location import signs
 from tests.support.certificates import CA, issue
 from tests.support.harness import Cluster, Node
-from tests.support.programs import program
+from tests.support.systemd import verified
 
 pytestmark = pytest.mark.servers
 ODD = "/srv/a b\"c\\d'e${HOME}$(HOME)%n#{x}: ü"
@@ -261,9 +260,8 @@ def test_odd_paths_stay_text_in_a_unit(operator):
 
     assert r''' "-config=/srv/a b\"c\\d'e$${HOME}$$(HOME)%%n#{x}: ü/signer.hcl"''' in unit
     assert r"""ReadWritePaths="-/srv/a b\"c\\d'e${HOME}$(HOME)%%n#{x}: ü" -/run/conclave-kubernetes""" in unit
-    command = [program("systemd-analyze"), "verify", operator.out / "conclave-signer.service"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (done.returncode, "conclave-signer" in done.stdout + done.stderr) == (0, False), done.stderr
+    code, complaints = verified(operator.out / "conclave-signer.service")
+    assert (code, "conclave-signer" in complaints) == (0, False), complaints
 
 
 @pytest.mark.parametrize(

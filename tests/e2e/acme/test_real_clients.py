@@ -27,7 +27,7 @@ Variables = dict[str, str]
 def variables(tmp_path: Path) -> Iterator[Variables]:
     """Start Conclave and the DNS server, and yield the environment of a client."""
     assert len(Path("/proc/net/route").read_text().splitlines()) <= 1, (
-        "these tests need the namespace of tests/e2e/acme/run"
+        "these tests need the namespace of `make suite NAME=acme`"
     )
     trust = ("VAULT_CACERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE")
     found = environment(

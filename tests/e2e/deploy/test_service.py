@@ -10,7 +10,7 @@ from pathlib import Path
 
 from conclave.server.dev_certificates import AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, certificates
 from tests.support.harness import conclave, environment, free_ports, wait_until
-from tests.support.programs import program
+from tests.support.systemd import verified
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 
@@ -20,9 +20,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     text = (DEPLOY / "systemd" / "conclave.service").read_text()
     unit.write_text(text.replace("/opt/conclave/bin/conclave", sys.executable))  # it must exist
 
-    done = subprocess.run([program("systemd-analyze"), "verify", unit], capture_output=True, text=True, check=False)
-
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    assert verified(unit) == (0, "")
 
 
 def test_the_unit_allows_each_kind_of_socket_that_the_server_opens() -> None:

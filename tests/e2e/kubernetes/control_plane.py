@@ -21,7 +21,7 @@ from tests.kubernetes.api_server import Json
 from tests.support.harness import conclave, environment, free_ports, wait_until
 
 SERVICES = "10.96.0.0/16"
-"""`tests/e2e/kubernetes/run` makes these addresses local."""
+"""`make suite NAME=kubernetes` makes these addresses local."""
 ISSUER = "https://kubernetes.default.svc"
 WAIT_SECONDS_MAX = 180
 _AS_POD = f'mount -t tmpfs none /var/run && mkdir -p {POD_DIRECTORY} && cp "$0"/* {POD_DIRECTORY} && exec "$@"'

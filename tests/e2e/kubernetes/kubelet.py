@@ -1,6 +1,6 @@
 """One kubelet with containerd and runc, which runs pods of busybox on the tests' own network.
 
-It runs in the user namespace of `tests/e2e/kubernetes/run`, without cgroups, so it needs no privileges. There is no
+It runs in the user namespace of `make suite NAME=kubernetes`, without cgroups, so it needs no privileges. There is no
 scheduler and no pod network: `create_pod` names the node and sets `hostNetwork`.
 """
 
@@ -63,7 +63,7 @@ kubelet --config "$0/kubelet.json" --kubeconfig "$1" --hostname-override {NODE} 
 def started_kubelet(plane: ControlPlane) -> Iterator[None]:
     """Run the node. Its pods and mounts end with it, because it has its own process and mount namespaces."""
     missing = [name for name in ("kubelet", "containerd", "ctr", "runc", "busybox") if not shutil.which(name)]
-    assert not missing, f"a node needs {missing}, which tests/e2e/kubernetes/run installs"
+    assert not missing, f"a node needs {missing}, which `make suite NAME=kubernetes` installs"
     (directory := plane.directory / NODE).mkdir()
     (directory / "containerd.toml").write_text(_CONTAINERD)
     (directory / "runc").write_text(_RUNC)

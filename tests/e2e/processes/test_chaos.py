@@ -34,6 +34,7 @@ def test_any_node_may_be_killed_at_any_moment(tmp_path: Path) -> None:
     assert [event.failed for event in verdict.events if event.fault == "kill"] == [[]] * 4
 
 
+@pytest.mark.slow
 def test_a_leader_may_be_lost_in_any_way_while_clients_ask_a_standby(tmp_path: Path) -> None:
     with running(tmp_path, seed=2, has_wires=False) as run:
         run.harm_seconds = HARM_SECONDS
@@ -73,6 +74,7 @@ def test_workers_may_be_killed_and_frozen_while_clients_write(tmp_path: Path) ->
     assert verdict.complaints == []
 
 
+@pytest.mark.slow
 def test_a_node_whose_disk_was_full_comes_back_by_itself(tmp_path: Path) -> None:
     """Needs the right to mount a file system, and fails without it."""
     with running(tmp_path, seed=4, has_small_disks=True) as run:

@@ -4,6 +4,8 @@ import signal
 import stat
 import time
 
+import pytest
+
 from tests.support.harness import Cluster, wait_until
 
 CANARIES = ("canary-mount", "canary-name", "canary-value", "canary-policy")
@@ -113,6 +115,7 @@ def test_everything_is_there_after_all_nodes_were_killed(cluster: Cluster) -> No
     assert [cluster.read(node, "all") for node in cluster.nodes] == [{"value": "survives"}] * 3
 
 
+@pytest.mark.slow
 def test_a_lone_node_answers_neither_reads_nor_writes(cluster: Cluster) -> None:
     lone, *others = cluster.nodes
     cluster.write(lone, "known", value="old")

@@ -5,6 +5,8 @@ import threading
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME
 from tests.e2e.upgrade.released import ask, cluster_in, packs, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead, restore
@@ -87,6 +89,7 @@ def upgrade(cluster: Cluster, node: Node, applications: Applications) -> None:
         assert ask(node, "POST", f"sys/mounts/{kind}-{node.name}", {"type": kind}, cluster.token)[0] == 204
 
 
+@pytest.mark.slow
 def test_certificates_and_accounts_are_issued_throughout_an_upgrade(tmp_path: Path) -> None:
     pack, cluster = unpacked(packs()[-1], tmp_path), cluster_in(tmp_path)
     cluster.key, cluster.token = pack.key, pack.tokens["root"]

@@ -69,6 +69,7 @@ def lose_a_node_and_restart_the_others(cluster: Cluster) -> None:
     cluster.unseal(*cluster.nodes[1:])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("packed", "watched_seconds"),
     [

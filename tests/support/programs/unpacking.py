@@ -38,7 +38,7 @@ for each in "$root"/usr/lib/*-linux-*/ "$root"/usr/lib/*/pulseaudio "$root"/usr/
     export LD_LIBRARY_PATH="$each${{LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}}"
 done
 export PATH="$PATH:$root/usr/bin:$root/usr/sbin" FONTCONFIG_FILE="$root/fonts.conf"
-export SYSTEMD_UNIT_PATH="$root/usr/lib/systemd/system:"
+export SYSTEMD_UNIT_PATH="$root/usr/lib/systemd/user:"
 [ ! -d "$root/usr/lib/erlang" ] || export ERL_ROOTDIR="$root/usr/lib/erlang"
 [ -e /etc/ssl/openssl.cnf ] || export OPENSSL_CONF="$root/etc/ssl/openssl.cnf"
 exec {file} "$@" {arguments}

@@ -49,7 +49,7 @@ class EtcdMember(Server):
     def resume(self) -> None:
         """Start the member on its data. It serves only once its cluster has a quorum."""
         self.start(
-            _etcd("etcd"), *self._identity_flags(), f"--listen-peer-urls=http://127.0.0.1:{self.peer_port}",
+            etcd_program("etcd"), *self._identity_flags(), f"--listen-peer-urls=http://127.0.0.1:{self.peer_port}",
             f"--listen-client-urls={self.url}", f"--advertise-client-urls={self.url}", *self.flags,
         )  # fmt: skip
 
@@ -62,12 +62,12 @@ class EtcdMember(Server):
         copy = self.write("snapshot", "")
         copy.write_bytes(snapshot.read_bytes())
         self.run("rm", "-rf", self.directory / "data")
-        tool = _etcd("etcdutl" if _etcd("etcd").with_name("etcdutl").exists() else "etcdctl")
+        tool = etcd_program("etcdutl" if etcd_program("etcd").with_name("etcdutl").exists() else "etcdctl")
         self.run(tool, "snapshot", "restore", copy, *self._identity_flags())
 
     def ask(self, *words: str | Path) -> str | None:
         """Return what an `etcdctl` command prints; None if it fails."""
-        command = [_etcd("etcdctl"), f"--endpoints={self.url}", *self.client_flags, *words]
+        command = [etcd_program("etcdctl"), f"--endpoints={self.url}", *self.client_flags, *words]
         done = subprocess.run(command, env={}, capture_output=True, text=True, errors="replace", check=False)
         return done.stdout.strip() if done.returncode == 0 else None
 
@@ -170,7 +170,7 @@ def etcd_cluster(size: int = 1, *flags: str, **options: Any) -> Iterator[EtcdClu
         cluster.remove()
 
 
-def _etcd(name: str) -> Path:
+def etcd_program(name: str) -> Path:
     """CONCLAVE_TEST_ETCD names a directory with another version than Debian's."""
     other = os.environ.get("CONCLAVE_TEST_ETCD")
     return Path(other, name) if other else program(name)

@@ -468,11 +468,12 @@ class TlsTransport(Transport):
         loop = asyncio.get_running_loop()
         while True:
             try:
-                accepted, _ = await loop.sock_accept(self._listener)
+                accepted = await _next_connection(self._listener)
             except OSError as error:  # out of file descriptors, or the client is gone already
                 log.warning("cannot take a connection", extra={"reason": str(error)})
                 await asyncio.sleep(0 if isinstance(error, ConnectionError) else RECONNECT_SECONDS_MAX)
                 continue
+            accepted.setblocking(False)
             greeting = loop.create_task(self._greet(accepted), name="greet")
             self._greeting[greeting] = accepted
             greeting.add_done_callback(self._greeting.pop)
@@ -561,6 +562,20 @@ class TlsTransport(Transport):
         if self._open.get((peer, channel)) is connection:
             del self._open[peer, channel]
             self.receiver.peer_disconnected(peer, channel)
+
+
+async def _next_connection(listener: socket.socket) -> socket.socket:
+    """Accept a connection. `loop.sock_accept` would leave it open if it were cancelled just as the connection arrives."""
+    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(listener, readable.set)
+    try:
+        while True:
+            await readable.wait()
+            readable.clear()
+            with contextlib.suppress(BlockingIOError):
+                return listener.accept()[0]
+    finally:
+        loop.remove_reader(listener)
 
 
 async def _all_closed(connections: Iterable[_Connection]) -> bool:

@@ -129,6 +129,24 @@ async def closed(*ends: End) -> None:
         await end.transport.close()
 
 
+@pytest.mark.parametrize("turns", range(5))
+def test_a_connection_that_arrives_during_the_close_is_closed(turns: int) -> None:
+    async def scenario() -> None:
+        end = End(1)
+        await started(end)
+        await asyncio.sleep(0)
+        with socket.create_connection(("127.0.0.1", end.port), WAIT_SECONDS) as client:
+            for _ in range(turns):
+                await asyncio.sleep(0)
+
+            await closed(end)
+
+            with suppress(ConnectionResetError):
+                assert client.recv(1) == b""
+
+    play(scenario())
+
+
 def test_frames_go_both_ways_on_both_lanes() -> None:
     async def scenario() -> None:
         one, two = End(1), End(2)

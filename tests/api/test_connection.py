@@ -168,7 +168,9 @@ def test_only_requests_with_a_token_may_be_long(
     assert (b"a request without a token has at most 2 MiB" in response) is (status == b"413")
 
 
-def test_the_requests_under_way_can_be_listed(serve: Callable[..., Any]) -> None:
+def test_the_requests_under_way_can_be_listed(serve: Callable[..., Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.api.listener.DRAIN_SECONDS_MAX", 0)
+
     async def scenario(served: Any) -> list[tuple[str, str]]:
         served.vault.holds = True
         async with served.connect() as client:

@@ -112,7 +112,10 @@ def test_the_validity_of_certificates_is_checked(node: Node, days: tuple[int, in
     assert (run.code, text in run.out) == (code, True), run.out
 
 
-def test_an_address_in_use_fails_unless_listeners_are_skipped(node: Node, listening: str) -> None:
+def test_an_address_in_use_fails_unless_listeners_are_skipped(
+    node: Node, listening: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("conclave.server.diagnose.running_node.RESPONSE_SECONDS_MAX", 0.05)  # nobody responds
     node.address = listening
 
     assert "already in use" in node.diagnose().out

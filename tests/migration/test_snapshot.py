@@ -53,7 +53,7 @@ def test_any_records_are_read_back_with_any_threshold_of_shares(tmp_path, monkey
         + "".join(random.choices("aZ/ é\n\0\uffff😀", k=random.randint(1, 90))): random.randbytes(
             random.choice([0, 1, 80, 127, 128, 17_000])
         )
-        for _ in range(random.randint(0, 60))
+        for _ in range(random.randint(0, min(60, archive.PIECE_BYTES)))  # each piece is a call to a thread
     }
     write_archive(tmp_path / "s", (entry(*each) for each in keys.stored(sorted(records.items()))), keys.seal, seed)
 

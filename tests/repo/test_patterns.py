@@ -43,7 +43,8 @@ def test_no_group_has_a_possessive_quantifier() -> None:
     found = [
         (str(path.relative_to(ROOT)), text)
         for path in [*source_files(), *(ROOT / "bench").rglob("*.py")]
-        for text in strings(path.read_text())
+        if re.search(r"[*+?}]\+", source := path.read_text())  # Parsing every file takes seconds.
+        for text in strings(source)
         if has_possessive_group(text)
     ]
 

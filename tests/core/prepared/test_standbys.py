@@ -331,6 +331,7 @@ async def test_a_write_that_is_not_recorded_gets_no_response(tmp_path, monkeypat
         await nodes.audit(tmp_path / "log")
         with monkeypatch.context() as patch:
             patch.setattr("conclave.core.audit.broker._Open.take", take)
+            patch.setattr("conclave.core.audit.broker.HAND_OVER_SECONDS", 0.05)
 
             assert "no audit device" in rejection(await nodes.start())
         assert isinstance(await nodes.leader.read(PATH), Response) == is_written

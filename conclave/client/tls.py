@@ -12,7 +12,7 @@ from conclave.formats.text import TextError, read_file
 
 
 def tls_context(settings: Settings) -> ssl.SSLContext:
-    """Build a context for TLS 1.2 or newer that trusts the given authorities, or the system's if none are given.
+    """Build a context that trusts the given authorities, or the system's if none are given.
 
     Raises:
         ServerError: a file of certificates or keys cannot be used.

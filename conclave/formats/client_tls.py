@@ -1,5 +1,6 @@
 """The TLS contexts of clients, from PEM text or files."""
 
+import os
 import ssl
 import sys
 from contextlib import ExitStack
@@ -32,7 +33,7 @@ class Tls(NamedTuple):
         certificate: of this client, with its chain.
         key: of that certificate; None if it is with the certificate.
         server_name: to send and expect instead of the host; empty: none is sent.
-        version_min, version_max: None for those of the system, but at least TLS 1.2.
+        version_min, version_max: None for those of the system.
         protocols: for ALPN.
     """
 
@@ -80,7 +81,7 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
         context = _Context(ssl.PROTOCOL_TLS_CLIENT)
         context.server_name = tls.server_name
     context.check_hostname = tls.checks_chain and tls.checks_name
-    context.minimum_version = tls.version_min or max(context.minimum_version, ssl.TLSVersion.TLSv1_2)
+    context.minimum_version = tls.version_min or context.minimum_version
     context.maximum_version = tls.version_max or context.maximum_version
     if tls.protocols:
         context.set_alpn_protocols(tls.protocols)
@@ -99,10 +100,12 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
 
 
 def https_context(tls: Tls) -> ssl.SSLContext:
-    """Return a `tls_context` that accepts an intermediate authority without its root, if Python's HTTPS clients do."""
+    """Return a `tls_context` that treats SSLKEYLOGFILE and intermediate authorities as Python's HTTPS clients do."""
     context = tls_context(tls)
     if sys.version_info >= (3, 13):
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if (key_log := os.environ.get("SSLKEYLOGFILE")) and not sys.flags.ignore_environment:
+        context.keylog_filename = key_log
     return context
 
 

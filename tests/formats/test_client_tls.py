@@ -12,7 +12,6 @@ def test_chain_and_name_are_verified_by_default(build):
     context = build(Tls())
 
     assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
-    assert context.minimum_version >= ssl.TLSVersion.TLSv1_2
 
 
 def test_https_has_the_rules_of_python_for_chains_but_is_not_strict():
@@ -23,3 +22,10 @@ def test_https_has_the_rules_of_python_for_chains_but_is_not_strict():
 def test_a_text_without_certificates_is_rejected(tls):
     with pytest.raises(TlsError, match="cannot be read as PEM"):
         tls_context(tls)
+
+
+@pytest.mark.parametrize("name", ["minimum_version", "maximum_version", "keylog_filename"])
+def test_https_follows_the_settings_of_the_system(name, monkeypatch, tmp_path):
+    monkeypatch.setenv("SSLKEYLOGFILE", str(tmp_path / "keys"))
+
+    assert getattr(https_context(Tls()), name) == getattr(ssl.create_default_context(), name)

@@ -10,6 +10,7 @@ Source: the section "DSN (Data Source Name)" of the driver's README.
 """
 
 import re
+import ssl
 from collections.abc import Sequence
 from typing import Any, Final
 from urllib.parse import unquote, unquote_plus
@@ -161,6 +162,8 @@ def _tls(given: dict[str, str], details: dict[str, Any]) -> tuple[Tls | None, bo
         certificate=certificate,
         key=key_of(details, "tls_certificate_key"),
         server_name=server_name,
+        version_min=ssl.TLSVersion.TLSv1_2,
+        version_max=ssl.TLSVersion.MAXIMUM_SUPPORTED,
     )
     return tls, not is_requested or mode == "preferred" or given.get("allowFallbackToPlaintext", "").lower() in _TRUE
 

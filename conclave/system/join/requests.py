@@ -203,4 +203,6 @@ def _send(target: JoinTarget, method: str, path: str, body: bytes | None, second
 
 def _tls_context(target: JoinTarget) -> ssl.SSLContext:
     own = f"{target.client_key_pem}\n{target.client_certificate_pem}" if target.client_certificate_pem else None
-    return https_context(Tls(authorities=target.authority_pem or None, certificate=own))
+    return https_context(
+        Tls(authorities=target.authority_pem or None, certificate=own, version_min=ssl.TLSVersion.TLSv1_2)
+    )

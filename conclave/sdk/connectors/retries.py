@@ -11,6 +11,7 @@ Rules it enforces:
 """
 
 import asyncio
+import random
 import time
 from collections.abc import Awaitable, Callable
 from email.utils import mktime_tz, parsedate_tz
@@ -72,7 +73,8 @@ async def with_retries(
     for failures in range(1, attempts_max):
         if not when(reply):
             break
-        seconds = max(pause(reply), backoff_seconds(failures, FIRST_PAUSE_SECONDS))
+        # With less jitter, six attempts would rarely fit into `RETRY_SECONDS_MAX`.
+        seconds = max(pause(reply), backoff_seconds(failures, FIRST_PAUSE_SECONDS, jitter=0) * random.uniform(0.5, 1))
         if time.monotonic() + seconds > deadline:
             break
         await asyncio.sleep(seconds)

@@ -1,5 +1,7 @@
 """Calls are repeated while a provider throttles or fails, never earlier than it asks for, and within limits."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from conclave.sdk.connectors import retries
@@ -37,6 +39,17 @@ async def test_the_last_response_is_returned(statuses, options, calls):
     reply = await with_retries(call, **options)
 
     assert (reply.status, left) == (statuses[calls - 1], statuses[calls:])
+
+
+@on_loop
+async def test_jitter_takes_up_to_half_of_a_pause(monkeypatch):
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 1.0)
+    monkeypatch.setattr("random.uniform", min)
+    monkeypatch.setattr(retries, "asyncio", loop := AsyncMock())
+
+    await with_retries(AsyncMock(return_value=Reply(503, "", b"")), seconds_max=600)
+
+    assert [each.args[0] for each in loop.sleep.await_args_list] == [0.5, 1, 2]
 
 
 @on_loop

@@ -91,7 +91,7 @@ def _has_access(old: os.stat_result, mode: int, owner: tuple[int, int]) -> bool:
 
 
 def _replace(path: Path, content: bytes, mode: int, owner: tuple[int, int], old: os.stat_result | None) -> None:
-    with replacing(path, prefix=".conclave") as file:  # hidden from programs that read a whole directory
+    with replacing(path, prefix=".conclave-") as file:  # hidden from programs that read a whole directory
         file.write(content)
         file.flush()
         if old:

@@ -159,7 +159,7 @@ class Subscription(Worker):
                     follower(change)
         except (NoResponse, Rejected) as error:  # the response to the next request has the cause, too
             log.debug("the stream of events has ended", extra={"reason": type(error).__name__})
-        except ServerError:
+        except (LookupError, TypeError, AttributeError, ValueError, ServerError):
             self._reader.cursor = ""
             raise Rejected("an event has an unknown format", 400) from None
         finally:

@@ -6,6 +6,7 @@ messages of one line and without credentials.
 
 import http.client
 import json
+import re
 import ssl
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -144,7 +145,7 @@ class Upstream:
             )
         except ServerError as error:
             text = f"no response from the server: {error.reason}" if isinstance(error, NoResponse) else str(error)
-            error.args = (redacted(text.replace(url, self.settings.address)),)  # a proxied path may hold a secret
+            error.args = (redacted(re.sub(r'/v1/[^\s"]*', "", text)),)  # a proxied path may hold a secret
             raise
         except ValueError:  # its message quotes the header
             raise AgentError("the token, a header or the path has characters that HTTP does not allow") from None

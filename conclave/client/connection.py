@@ -100,14 +100,21 @@ class Transport:
 
         The body is read, unless `is_stream` accepts the head of the response.
         """
+
+        def is_followed(head: Reply) -> bool:
+            return head.status in redirects and self._settings.are_redirects_followed and bool(head.header("location"))
+
         if keeps_alive and self._is_lean:
             whole = self.fetch(sent, timeout_seconds=timeout_seconds)
             reply = Reply(whole.status, tuple(whole.headers), bytes(whole.body))
         else:
-            reply = self.send(sent, keeps_alive=keeps_alive, timeout_seconds=timeout_seconds).reply(is_stream)
-        if reply.status in redirects and self._settings.are_redirects_followed and (target := reply.header("location")):
-            return self.send(redirected(sent, target), timeout_seconds=timeout_seconds).reply(is_stream)
-        return reply
+            exchange = self.send(sent, keeps_alive=keeps_alive, timeout_seconds=timeout_seconds)
+            reply = exchange.reply(lambda head: not keeps_alive if is_followed(head) else is_stream(head))
+        if not is_followed(reply):
+            return reply
+        if reply.stream:  # the body of a redirect is only read to reuse the connection
+            reply.stream.close()
+        return self.send(redirected(sent, reply.header("location")), timeout_seconds=timeout_seconds).reply(is_stream)
 
     def send(self, request: HttpRequest, *, keeps_alive: bool = False, timeout_seconds: float = 0) -> "Exchange":
         """Send a request, and wait for the head of its response.

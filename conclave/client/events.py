@@ -74,6 +74,7 @@ class EventReader:
 
     def __init__(self, cursor: str = "") -> None:
         self.cursor = cursor
+        self.frame_count = 0
         self._stream: Exchange | None = None
 
     def read(self, stream: Exchange, is_wanted: Callable[[], bool]) -> Iterator[Change | None]:
@@ -98,6 +99,7 @@ class EventReader:
                     if frame.data:
                         yield _change(frame)
                     self.cursor = frame.id or self.cursor
+                    self.frame_count += 1
         raise NoResponse("GET", stream.request.url, "the stream of events has ended")
 
     def interrupt(self) -> None:
@@ -137,22 +139,19 @@ class Subscription:
         Raises:
             ServerError: the first attempt has failed, or another one would fail again.
         """
-        was_connected, failures = False, 0
+        failures = 0
         while not self._closed.is_set():
             query = {name: value for name, value in (self._query | {"cursor": self._reader.cursor}).items() if value}
+            frame_count = self._reader.frame_count
             try:
-                for change in self._reader.read(
-                    self._client.feed(self._path, query), lambda: not self._closed.is_set()
-                ):
-                    was_connected, failures = True, 0
-                    yield change
+                yield from self._reader.read(self._client.feed(self._path, query), lambda: not self._closed.is_set())
             except ServerError as error:
                 if self._closed.is_set():
                     return
-                if not (was_connected and self._reader.cursor and _is_temporary(error)):
+                if not (self._reader.frame_count and _is_temporary(error)):
                     raise
                 self._on_failure(error)
-            failures += 1
+            failures = 1 if self._reader.frame_count > frame_count else failures + 1
             self._closed.wait(backoff_seconds(failures, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX))
 
     def close(self) -> None:

@@ -13,7 +13,7 @@ def replacing(path: Path, *, prefix: str = "") -> Iterator[IO[bytes]]:
 
     Until then, its name starts with `prefix`, or else with the final name.
     """
-    fresh = path.parent / f"{prefix or path.name}.{os.urandom(4).hex()}.incomplete"
+    fresh = path.parent / f"{prefix or path.name + '.'}{os.urandom(4).hex()}.incomplete"
     with open(fresh, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         try:
             yield file

@@ -103,3 +103,10 @@ def test_an_hour_without_events_has_one_notice_and_few_requests(world, caplog, r
     notices = [record.reason for record in caplog.records if record.message.startswith("polling")]
     assert len(world.requests) == requests
     assert [reason in each for each in notices] == [True]
+
+
+def test_an_event_that_a_follower_cannot_read_does_not_end_the_agent(world, caplog):
+    world.events.followers.append(lambda change: change.metadata["absent"])
+    world.step()
+
+    assert "an event has an unknown format" in str([vars(record) for record in caplog.records])

@@ -58,3 +58,11 @@ def test_a_rejection_is_one_line_without_credentials(stub: OutsideServer) -> Non
     with pytest.raises(Rejected, match=r"^GET a: 400 cannot reach amqp://host$") as raised:
         upstream(stub.address).call("GET", "a")
     assert raised.value.cause == "cannot reach amqp://host"
+
+
+def test_an_error_after_a_redirect_does_not_show_the_path(stub: OutsideServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.client.connection.RESPONSE_BYTES_MAX", 1)
+    stub.respond = lambda asked: (307, None, {"Location": "/v1/canary"}) if asked.path == "/v1/a" else (200, b"long")
+
+    with pytest.raises(CommandError, match=f"^the response of {stub.address} is larger"):
+        upstream(stub.address).call("GET", "a")

@@ -6,8 +6,10 @@ import pytest
 
 from conclave.client.api import Client
 from conclave.client.errors import OutputOnly, Rejected, ServerError, Unreachable
+from conclave.client.events import EVENT_STREAM, Subscription
 from conclave.client.settings import Settings
 from tests.support.fake_api import FakeServer
+from tests.support.outside import outside_server
 
 NO_ERRORS: dict[str, list[str]] = {"errors": []}
 
@@ -261,3 +263,27 @@ def test_a_request_can_be_shown_instead_of_sent(server: FakeServer) -> None:
         f'-d \'{{"q":"it\'"\'"\'s"}}\' "{server.address}/v1/secret/x"'
     )
     assert server.seen == []
+
+
+def test_a_feed_follows_a_redirect_only_if_allowed(server: FakeServer) -> None:
+    server.respond("GET /v1/a", 307, Location="/v1/b")
+    server.respond("GET /v1/b", body=b"line")
+
+    assert b"".join(client(server).feed("a", None)) == b"line"
+    with pytest.raises(Rejected, match="Code: 307"):
+        client(server, are_redirects_followed=False).feed("a", None)
+
+
+def test_the_body_of_a_redirect_is_not_needed(server: FakeServer) -> None:
+    server.respond("GET /v1/a", body={})
+
+    with outside_server(lambda _: (307, None, {"Location": f"{server.address}/v1/a", "Content-Length": "9"})) as front:
+        assert Client(Settings(front.address)).request("GET", "a").status == 200
+
+
+def test_a_subscription_fails_if_its_first_stream_is_empty() -> None:
+    with outside_server(lambda _: (200, None, {"Content-Type": EVENT_STREAM})) as front:
+        events = Subscription(Client(Settings(front.address)), "*", lambda _: events.close(), cursor="1")
+
+        with pytest.raises(Unreachable, match="has ended"):
+            list(events)

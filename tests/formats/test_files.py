@@ -36,3 +36,13 @@ def test_a_link_is_replaced_by_a_private_file(target):
         file.write(b"new")
 
     assert (link.lstat().st_mode, link.read_bytes(), target.read_bytes()) == (0o100600, b"new", b"old")
+
+
+def test_a_full_disk_leaves_only_the_old_file(target):
+    full = os.open("/dev/full", os.O_WRONLY)
+    with pytest.raises(OSError, match="No space"), replacing(target) as file:  # noqa: PT012  (the block's end fails)
+        file.write(b"new")
+        os.dup2(full, file.fileno())
+    os.close(full)
+
+    assert [each.read_bytes() for each in target.parent.iterdir()] == [b"old"]

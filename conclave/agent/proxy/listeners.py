@@ -60,7 +60,7 @@ class Listener:
             raise AgentError(f"cannot listen on {self._address}: {error}") from error
 
     def reload(self) -> None:
-        """Read the certificate files; after an `CommandError`, the old ones stay in use."""
+        """Read the certificate files; after an `AgentError`, the old ones stay in use."""
         given = self._settings
         if given.tls_disable or not given.tls_cert_file:
             return

@@ -153,6 +153,5 @@ def _status(error: Exception) -> tuple[Any, str]:
         return _REFUSALS.get(error.status, grpc.StatusCode.FAILED_PRECONDITION), (
             error.cause if error.status == 400 and error.cause else str(error)  # a rule's refusal is for kubectl's user
         )
-    return grpc.StatusCode.UNAVAILABLE if isinstance(error, CommandError) else grpc.StatusCode.INTERNAL, described(
-        error
-    )
+    code = grpc.StatusCode.UNAVAILABLE if isinstance(error, CommandError) else grpc.StatusCode.INTERNAL
+    return code, described(error)

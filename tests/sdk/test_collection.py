@@ -11,6 +11,7 @@ from conclave.sdk import Collection, Context, Engine, Page, Response, exists_in,
 from conclave.sdk.collection import item_patterns
 from conclave.system.routes.whole import System
 from tests.clients import Client, client, is_done, rejection
+from tests.support.fakes import data_of
 
 
 class Pet(Struct):
@@ -113,3 +114,18 @@ def test_pages_add_up_to_the_whole_list(vault: Client, path: str, fields: dict[s
 
     assert pages == [[name] for name in names]
     assert rejection(vault.list(path, query={"after": names[-1]})) == "NotFound"
+
+
+def test_a_page_describes_only_its_own_names(vault: Client) -> None:
+    detailed = data_of(vault.list("sys/policies/detailed/acl", query={"limit": "1"}))
+    older = data_of(vault.list("sys/policy", query={"limit": "1"}))
+
+    assert list(detailed["key_info"]) == detailed["keys"] == older["policies"] == older["keys"] == ["default"]
+
+
+@pytest.mark.parametrize("limit", ["x", "1.5", "9" * 19])
+def test_a_malformed_limit_is_rejected_after_the_policies_are_checked(vault: Client, limit: str) -> None:
+    token, query = vault.new_token(policies=["default"]).client_token, {"limit": limit}
+
+    assert rejection(vault.list("sys/policies/acl", query=query)).startswith("InvalidRequest")
+    assert rejection(vault.list("sys/policies/acl", query=query, token=token)).startswith("PermissionDenied")

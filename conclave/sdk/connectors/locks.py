@@ -53,5 +53,5 @@ async def locked(
 
 
 async def latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
-    """Return a record from the latest state; `ctx.storage` shows it as it was before the wait for a lock."""
+    """Read a record in a step, which fails if the leadership or the token was lost during the wait for a lock."""
     return await ctx.atomically(lambda step: step.storage.get(path, as_type))

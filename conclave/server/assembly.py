@@ -54,7 +54,7 @@ from conclave.storage.state.store import LmdbState
 from conclave.system.backup.schedule import ScheduledSnapshots, remove_unfinished
 from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
-from conclave.system.routes import WHOLE_SYSTEM, BasicSystem
+from conclave.system.routes.whole import System
 from conclave.system.seals import load_seals
 from conclave.system.timekeeper import Timekeeper, mark_last_time
 from conclave.telemetry import logs
@@ -131,9 +131,9 @@ class Server:
         self.declared_audit = DeclaredAudit(self.vault, declared_devices(config), os.urandom)
         self.vault.subscribe(Event.ACTIVE, self.declared_audit.reconcile)
         self.vault.subscribe(Event.STATE_REPLACED, self.declared_audit.reconcile)
-        self.system = BasicSystem(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
+        self.system = System(self.lifecycle, sanitized(config, where), directory, diagnostics(config))
         self.system.webhooks.rules = AddressRules(config.webhooks.allowed_addresses)
-        pipeline.install_system(self.system, WHOLE_SYSTEM)
+        pipeline.install_system(self.system)
         self.scheduled_snapshots = ScheduledSnapshots(self.vault, self.system.snapshots, schedule) if schedule else None
         self.metrics = pipeline.metrics
         self._storage.report_to(self.metrics)

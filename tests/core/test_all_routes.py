@@ -16,7 +16,6 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Declaration, Engine, Operation, Response
 from conclave.sdk.errors import PermissionDenied
-from conclave.system.routes import BasicSystem
 from conclave.system.routes.whole import System
 from tests.clients import Client, client
 from tests.support.fakes import request_for
@@ -230,8 +229,8 @@ def test_every_request_and_every_response_is_recorded(mount: str, tmp_path: Path
 def test_no_part_of_sys_hides_a_handler_of_another() -> None:
     names = [
         name
-        for part in (*BasicSystem.__bases__, *System.__bases__)
-        if part is not BasicSystem and issubclass(part, Engine)
+        for part in System.__bases__
+        if issubclass(part, Engine)
         for name in {declared.handler_name for declared in part.declarations()}
     ]
 

@@ -81,11 +81,9 @@ class Pipeline:
         self.authorizer = Authorizer(self.caches, runtime)
         self.completion = Completion(self.caches, self.metrics.token_creation.add, runtime)
 
-    def install_system(self, system: Engine, whole: str = "") -> None:
-        """Add the engine of `sys/`, which needs the node and this pipeline; see `Engines.complete_later` for `whole`."""
+    def install_system(self, system: Engine) -> None:
+        """Add the engine of `sys/`, which needs the node and this pipeline."""
         self.engines[SYSTEM_ENGINE] = system
-        if whole:
-            self.engines.complete_later(SYSTEM_ENGINE, whole)
         self.planner.add_sealed_operations(system)
 
     def view(self, transaction: Transaction, barrier: Barrier, now_ns: int) -> StateView:

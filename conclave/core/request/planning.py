@@ -88,11 +88,10 @@ class Planner:
             return Plan(None, None, {}, location, rejection=partial(no_handler, location.path), may_leave=True)
         info = router.info(mount, view.limits.default_lease_ttl_seconds, view.limits.max_lease_ttl_seconds)
         declared_path = relative_path.rstrip("/") if request.operation.is_listing else relative_path
-        part = view.engines_of(mount).part_for(mount.engine_key, declared_path)
-        if part is None and view.is_loading(mount):
+        if view.is_loading(mount):
             return _without_engine(location, info, NotLoaded(STILL_LOADING), is_loading=True)
         try:
-            engine = part or view.engines_of(mount).require(mount.engine_key)
+            engine = view.engines_of(mount).require(mount.engine_key)
         except NotLoaded as error:
             return _without_engine(location, info, error, is_missing=mount.engine_key not in view.engines_of(mount))
         try:

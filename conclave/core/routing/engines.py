@@ -30,21 +30,8 @@ class Engines(MutableMapping[str, Engine]):
     def __init__(self, source: Registry[Engine] | Mapping[str, Engine]) -> None:
         self._registry = source if isinstance(source, Registry) else Registry[Engine]({})
         self.loaded: dict[str, Engine] = {} if isinstance(source, Registry) else dict(source)
-        self._wholes: dict[str, Registry[Engine]] = {}
         for name in BUILT_IN_TYPES - {ON_DEMAND}:  # always mounted
             self.find(name)
-
-    def complete_later(self, name: str, whole: str) -> None:
-        """Declare that an object has only some operations. It becomes an object of its subclass when others are needed.
-
-        Args:
-            whole: that subclass, as "module:Class". It adds no state, and no operation for a path that the object has.
-        """
-        self._wholes[name] = Registry({name: whole})
-
-    def part_for(self, name: str, path: str) -> Engine | None:
-        """Return an object of `complete_later` if it serves a path as it is; this imports nothing."""
-        return self.loaded[name] if name in self._wholes and self.loaded[name].declarations_of(path) else None
 
     def is_wanted(self, name: str) -> bool:
         """Tell whether a mounted engine should be imported now, before its first request."""
@@ -52,14 +39,12 @@ class Engines(MutableMapping[str, Engine]):
 
     def is_loading(self, name: str) -> bool:
         """Start the import of an engine if it needs one, and tell whether `load` would wait for it."""
-        if name in self._wholes:
-            return self._wholes[name].is_loading(name)
         return name not in self.loaded and self._registry.is_loading(name)
 
     async def load(self, name: str) -> None:
         """Wait for the import of an engine, for a limited time. Failures are reported by `require`."""
         if self.is_loading(name):
-            await self._wholes.get(name, self._registry).load(name)
+            await self._registry.load(name)
 
     def require(self, name: str) -> Engine:
         """Return an engine.
@@ -72,8 +57,6 @@ class Engines(MutableMapping[str, Engine]):
                 f'this node does not have the plugin "{name}": install its package and name it in the key "plugins", '
                 "or upgrade the node; the mount keeps its data"
             )
-        if name in self._wholes:
-            self.loaded[name].__class__ = self._wholes[name][name]
         return self[name]
 
     def find(self, name: str) -> Engine | None:

@@ -1,8 +1,14 @@
-"""The engine of `sys/` with all its operations. A node imports it at the first request that `BasicSystem` does not serve."""
+"""The engine of `sys/` with all its operations."""
 
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from conclave.system.backup.snapshots import Snapshots
 from conclave.system.events.operations import EventOperations
+from conclave.system.lifecycle import Lifecycle
 from conclave.system.reports.operations import ReportOperations
-from conclave.system.routes import BasicSystem
+from conclave.system.reports.service import Reporting
 from conclave.system.routes.absent import AbsentOperations
 from conclave.system.routes.activity import ActivityOperations
 from conclave.system.routes.audit import AuditOperations
@@ -11,29 +17,42 @@ from conclave.system.routes.ceremonies import CeremonyOperations
 from conclave.system.routes.clock import ClockOperations
 from conclave.system.routes.configuration import ConfigurationOperations
 from conclave.system.routes.explanations import ExplainOperations
+from conclave.system.routes.health import HealthOperations
 from conclave.system.routes.imports import ImportOperations
 from conclave.system.routes.inspection import InspectionOperations
 from conclave.system.routes.keyring import KeyringOperations
 from conclave.system.routes.leases import LeaseOperations
 from conclave.system.routes.mfa import MfaOperations
 from conclave.system.routes.monitor import MonitorOperations
+from conclave.system.routes.mounts import MountOperations
 from conclave.system.routes.namespace_seals import NamespaceSealOperations
 from conclave.system.routes.namespaces import NamespaceLockOperations, NamespaceOperations
 from conclave.system.routes.passwords import PasswordOperations
 from conclave.system.routes.plugins import PluginOperations
+from conclave.system.routes.policies import PolicyOperations
 from conclave.system.routes.policy_checks import PolicyCheckOperations
+from conclave.system.routes.provided import Diagnostics, Watch, no_configuration, no_log
 from conclave.system.routes.quotas import QuotaOperations
+from conclave.system.routes.raft import RaftOperations
 from conclave.system.routes.rekeying import RekeyOperations
+from conclave.system.routes.seal import SealOperations
 from conclave.system.routes.search import SearchOperations
+from conclave.system.routes.snapshots import SnapshotOperations
 from conclave.system.routes.specs import SpecOperations
 from conclave.system.routes.telemetry import TelemetryOperations
 from conclave.system.routes.tools import ToolOperations
 from conclave.system.routes.usage import UsageOperations
 from conclave.system.webhooks.operations import WebhookOperations
+from conclave.system.webhooks.service import Webhooks
 
 
 class System(
-    BasicSystem,
+    SealOperations,
+    RaftOperations,
+    HealthOperations,
+    MountOperations,
+    PolicyOperations,
+    SnapshotOperations,
     KeyringOperations,
     ClockOperations,
     ExplainOperations,
@@ -65,8 +84,17 @@ class System(
     ReportOperations,
     ImportOperations,
 ):
-    """The engine of `sys/`. It has no state of its own, because a running `BasicSystem` becomes one."""
+    """The engine of `sys/`.
 
+    Args:
+        lifecycle: of this node.
+        sanitized_config: this node's configuration without its secrets, for config/state/sanitized.
+        spool_directory: directory for uploaded snapshots while they are checked; None: that of temporary files.
+        diagnostics: the enabled diagnostic paths.
+    """
+
+    type = "system"
+    prefers_specific_patterns = True  # So the order of the bases does not matter.
     unlisted = (
         "activation-flags",
         "auth",
@@ -109,3 +137,20 @@ class System(
         "well-known",
         "wrapping/",
     )
+
+    def __init__(
+        self,
+        lifecycle: Lifecycle,
+        sanitized_config: Mapping[str, Any] | None = None,
+        spool_directory: Path | None = None,
+        diagnostics: Diagnostics | None = None,
+    ) -> None:
+        self.lifecycle = lifecycle
+        self.sanitized_config = sanitized_config or {}
+        self.diagnostics = diagnostics or Diagnostics()
+        self.watch_log: Watch = no_log
+        self.watchers = 0
+        self.webhooks = Webhooks(lifecycle.vault)
+        self.reload_configuration: Callable[[str], Awaitable[None]] = no_configuration
+        self.reporting = Reporting(lifecycle.vault)
+        self.snapshots = Snapshots(lifecycle.vault, spool_directory)

@@ -31,7 +31,6 @@ ON_DEMAND = {
     "conclave.formats.gotemplate",
     "conclave.sdk.connectors.http_client",
     "conclave.server.self_init.procedure",
-    "conclave.system.routes.whole",
     "conclave.workers",
     "http.client",
     "importlib.metadata",

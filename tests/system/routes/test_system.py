@@ -6,12 +6,9 @@ from collections import Counter
 import pytest
 
 from conclave.sdk.engine import Engine
-from conclave.system.routes import BasicSystem
 from conclave.system.routes.whole import System
 
-PARTS = [
-    base for base in (*BasicSystem.__bases__, *System.__bases__) if base is not BasicSystem and issubclass(base, Engine)
-]
+PARTS = [base for base in System.__bases__ if issubclass(base, Engine)]
 
 
 def example(pattern, rest):
@@ -47,22 +44,6 @@ def test_no_pattern_hides_another(rest):
     ]
 
     assert hidden == []
-
-
-@pytest.mark.parametrize("rest", ["a", "a/b"])
-def test_the_basic_system_serves_a_path_as_the_whole_one_does_or_not_at_all(rest):
-    paths = {example(each.pattern, rest) for each in System.declarations()}
-
-    served = {path: found for path in paths if (found := BasicSystem.declarations_of(path))}
-
-    assert {"health", "mounts", "policies/acl"} <= served.keys()
-    assert [path for path, found in served.items() if set(found) != set(System.declarations_of(path))] == []
-
-
-def test_sealed_and_new_nodes_need_only_the_basic_system():
-    needed = {each for each in System.declarations() if each.while_sealed or each.before_init}
-
-    assert needed <= set(BasicSystem.declarations())
 
 
 def test_every_operation_says_what_it_does() -> None:

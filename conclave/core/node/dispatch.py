@@ -50,6 +50,8 @@ class Dispatcher:
             self._local.serve_sealed(match, request, done)
             return
         plan, routed, view = planner.route(request, node.view(node.serving_keys(), node.store.reading()))
+        if node.pipeline.observer is not None:
+            node.pipeline.observer.planned(plan, request)
         if plan.is_loading:
             self._runner.run_when_loaded(plan, self._dispatch, request, done)
             return

@@ -26,6 +26,7 @@ from msgspec import Struct
 from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.cluster.replica import Peers
 from conclave.core.request import outcomes
+from conclave.core.request.observer import Observer
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
@@ -162,6 +163,7 @@ class Forwarder:
     ) -> None:
         self._store_fault = store_fault
         self.writers: dict[RpcKind, Callable[[bytes], Awaitable[bool]]] = {}
+        self.observer: Observer | None = None
         self._peers = peers
         self._executor = executor
         self._now = monotonic_seconds
@@ -199,7 +201,8 @@ class Forwarder:
             raise TooLarge("http: request body too large")
         kind = RpcKind.EXECUTE if response is None else RpcKind.WRAP
         piece = b"" if response is None else outcomes.encode(response)
-        outcome = await self._exchange(kind, request, piece, retry_here, person_seconds)
+        exchange = self._exchange(kind, request, piece, retry_here, person_seconds)
+        outcome = await (exchange if self.observer is None else self.observer.forward(request, exchange))
         return None if outcome is None else _for_client(outcome, request)
 
     async def forward_batch(self, batch: bytes, *, retry_here: Callable[[], bool]) -> Outcome | None:

@@ -47,6 +47,9 @@ class Runner:
         stopped: T | None = None,
     ) -> None:
         """Run a step that begins or resumes a request. If it raises, `done` gets the error."""
+        if (observer := self._node.pipeline.observer) is not None and not observer.is_running(request):
+            observer.run(partial(self.run, step, stopped=stopped), request, done)
+            return
         if self.broker.has_to_hash(request):
             self._node.spawn(self._hash_first(partial(self.run, step, request), request, done, stopped))
             return

@@ -1,4 +1,4 @@
-"""Wraps the parts of a node in spans. Only a node with a `traces` block imports this; the parts do not know of it.
+"""The observer that records spans. Only a node with a `traces` block imports this.
 
     request ─┬─ policy
              ├─ engine ── external call
@@ -12,27 +12,24 @@ program, so no client can put text into a span. `Request.trace_parent` takes the
 import logging
 import os
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final, TypeVar
 
+from typing_extensions import override
+
 import conclave
 from conclave.config.schema import Traces
+from conclave.core.context.node_context import NodeContext
 from conclave.core.context.plans import Plan
 from conclave.core.node.forwarding import Reply
-from conclave.core.node.vault import Vault
-from conclave.core.prepared.preparer import Preparer
 from conclave.core.request.authorization import NeedsLeader
-from conclave.core.request.outcomes import Outcome
-from conclave.core.request.pipeline import SYSTEM_ENGINE, Pipeline
+from conclave.core.request.observer import Handled, Observer
+from conclave.core.request.pipeline import SYSTEM_ENGINE, call_handler
 from conclave.core.state.http_settings import TRACE_HEADER
-from conclave.core.state.state_machine import ProposalResult
-from conclave.core.state.view import StateView
-from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.connectors import external_calls
-from conclave.sdk.engine import Declaration, Engine, Match, Request, Response
+from conclave.sdk.engine import Declaration, Engine, Request
 from conclave.sdk.errors import InternalError, RequestError, Sealed, Unavailable, kind_of
-from conclave.storage.state.transaction import Transaction
 from conclave.telemetry.traces import spans
 from conclave.telemetry.traces.export import Collector, Export
 from conclave.telemetry.traces.sampling import LimitedSampler
@@ -41,13 +38,12 @@ from conclave.telemetry.traces.spans import Span, SpanKind
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 
 _FAILURES: Final = (InternalError, Sealed, Unavailable)
 """The request errors that are the server's fault."""
 
 
-class Tracing:
+class Tracing(Observer):
     """The traces of one process.
 
     Raises:
@@ -81,35 +77,22 @@ class Tracing:
         external_calls.observers.remove(self._external)
         await self._export.stop()
 
-    def wrap_node(self, vault: Vault) -> None:
-        """Trace the requests of a node's main process."""
-        vault.own_headers |= {TRACE_HEADER}
-        vault.http_rules.passed_headers = vault.own_headers
-        vault.handle = self.entry(vault.handle)
-        replace(vault.runner.run, self.resuming(vault.runner.run))
-        self.wrap_pipeline(vault.pipeline)
-        self._wrap_forwarding(vault)
-        self.keep_on_leader(vault.writes.preparer, lambda: False)
-        _wrap_commit(vault)
-
     # -- requests --
 
-    def entry(self, handle: Callable[[Request, Callable[[Outcome], None]], None]) -> Any:
-        """Return a handler that gives each request a span."""
-        return lambda request, done: handle(request, self._begin(request, done))
+    @override
+    def run(self, step: Callable[..., None], request: Request, done: Callable[[T], None]) -> None:
+        if request.id not in self._open:
+            done = self._begin(request, done)
+        with self._open[request.id].entered():
+            step(request, done)
 
-    def resuming(self, run: Callable[..., None]) -> Callable[..., None]:
-        """Return a runner of steps that makes the request's span the current one."""
+    @override
+    def is_running(self, request: Request) -> bool:
+        return request.id in self._open and spans.current() is self._open[request.id]
 
-        def resumed(step: object, request: Request, *more: object) -> None:
-            span = self._open.get(request.id)
-            if span is None:
-                run(step, request, *more)
-            else:
-                with span.entered():
-                    run(step, request, *more)
-
-        return resumed
+    @override
+    def is_recording(self, request: Request) -> bool:
+        return request.id in self._open and self._open[request.id].is_recorded
 
     def _begin(self, request: Request, done: Callable[[T], None]) -> Callable[[T], None]:
         """Start the span of a request, and return a `done` that ends it."""
@@ -136,97 +119,71 @@ class Tracing:
 
         return ended
 
+    @override
+    def planned(self, plan: Plan, request: Request) -> None:
+        if plan.engine is not None and plan.location.mount is not None:  # Only then is the type one of the program's.
+            self._name(request, plan.location.mount.type, plan.declaration)
+
     def _name(self, request: Request, mount_type: str, declaration: Declaration | None) -> None:
-        span = self._open.get(request.id)
-        if span is not None and span.is_recorded:
+        if self.is_recording(request):
             pattern = "" if declaration is None else declaration.pattern
             name = f"{request.operation.value} {mount_type} {pattern}".rstrip()
-            span.describe({"conclave.mount.type": mount_type, "conclave.pattern": pattern}, name)
+            self._open[request.id].describe({"conclave.mount.type": mount_type, "conclave.pattern": pattern}, name)
 
     # -- policies and engines --
 
-    def wrap_pipeline(self, pipeline: Pipeline) -> None:
-        """Name the spans of requests, and add those for policies and engines."""
-        route, perform_sealed = pipeline.planner.route, pipeline.perform_sealed
-        authorize, call_handler = pipeline.authorizer.authorize, pipeline.call_handler
+    @override
+    def authorize(self, plan: Plan, request: Request, check: Callable[[], T]) -> T:
+        if not self.is_recording(request):
+            return check()
+        self.planned(plan, request)
+        with _ending(self._open[request.id].child("policy")):
+            return check()
 
-        def routed(request: Request, root: StateView) -> tuple[Plan, Request, StateView]:
-            plan, local, view = route(request, root)
-            if (
-                plan.engine is not None and plan.location.mount is not None
-            ):  # Only then is the type one of the program's.
-                self._name(request, plan.location.mount.type, plan.declaration)
-            return plan, local, view
-
-        def performed(match: Match, request: Request, now_ns: int) -> Any:
-            self._name(request, SYSTEM_ENGINE, match.declaration)
-            return perform_sealed(match, request, now_ns)
-
-        def authorized(plan: Plan, request: Request, view: StateView) -> TokenRecord | None:
-            span = self._child(request, "policy")
-            if span is None:
-                return authorize(plan, request, view)
-            with _ending(span):
-                return authorize(plan, request, view)
-
-        def called(engine: Engine, declaration: Declaration, arguments: Any, request: Request, context: Any) -> Any:
-            span = self._child(request, "engine")
-            if span is None:
-                return call_handler(engine, declaration, arguments, request, context)
-            span.describe({"code.function.name": f"{type(engine).__name__}.{declaration.handler_name}"})
-            with _ending_on_error(span), span.entered():
-                result = call_handler(engine, declaration, arguments, request, context)
-            if isinstance(result, Coroutine):
-                return spans.Within(span, result, lambda error: _end(span, error))
-            span.end()
-            return result
-
-        replace(route, routed)
-        replace(perform_sealed, performed)
-        replace(authorize, authorized)
-        pipeline.call_handler = called
-
-    def _child(self, request: Request, name: str, kind: SpanKind = SpanKind.INTERNAL) -> Span | None:
-        span = self._open.get(request.id)
-        return span.child(name, kind) if span is not None and span.is_recorded else None
+    @override
+    def call_handler(
+        self, engine: Engine, declaration: Declaration, arguments: Mapping[str, str], request: Request, context: Any
+    ) -> Handled:
+        if not self.is_recording(request):
+            return call_handler(engine, declaration, arguments, request, context)
+        if isinstance(context, NodeContext):  # The operations of sealed nodes have no plan.
+            self._name(request, SYSTEM_ENGINE, declaration)
+        span = self._open[request.id].child("engine")
+        span.describe({"code.function.name": f"{type(engine).__name__}.{declaration.handler_name}"})
+        with _ending_on_error(span), span.entered():
+            result = call_handler(engine, declaration, arguments, request, context)
+        if isinstance(result, Coroutine):
+            return spans.Within(span, result, lambda error: _end(span, error))
+        span.end()
+        return result
 
     # -- other nodes and systems --
 
-    def keep_on_leader(self, preparer: Preparer, is_leading: Callable[[], bool]) -> None:
-        """Let a standby forward the writes whose spans are recorded: a batch of prepared writes belongs to no trace."""
-        wants = preparer.wants
+    @override
+    async def forward(self, request: Request, exchange: Awaitable[T]) -> T:
+        if not self.is_recording(request):
+            return await exchange
+        span = self._open[request.id].child("forward", SpanKind.CLIENT)
+        request.trace_parent = span.traceparent
+        with _ending(span):
+            return await exchange
 
-        def wanted(plan: Plan, request: Request) -> bool:
-            span = self._open.get(request.id)
-            return (span is None or not span.is_recorded or is_leading()) and wants(plan, request)
+    @override
+    def commit(self, propose: Callable[..., None], done: Callable[[T], None], name_of: Callable[[T], str]) -> None:
+        parent = spans.current()
+        if parent is None:
+            propose(done)
+            return
+        span = parent.child("commit")
 
-        replace(wants, wanted)
+        def settled(result: T) -> None:
+            span.describe({"conclave.result": name_of(result)})
+            span.end(has_failed=name_of(result) in ("lost", "unknown", "rejected"))
+            with parent.entered():
+                done(result)
 
-    def _wrap_forwarding(self, vault: Vault) -> None:
-        forward, execute, wrap = vault.forwarder.forward, vault.execution.execute, vault.execution.wrap
-
-        async def forwarded(request: Request, **more: Any) -> Outcome | None:
-            span = self._child(request, "forward", SpanKind.CLIENT)
-            if span is None:
-                return await forward(request, **more)
-            request.trace_parent = span.traceparent
-            with _ending(span):
-                return await forward(request, **more)
-
-        def received(request: Request, done: Callable[[Outcome | Reply], None]) -> Callable[[Outcome | Reply], None]:
-            return done if request.id in self._open else self._begin(request, done)
-
-        def executed(request: Request, request_id: bytes, done: Callable[[Outcome | Reply], None]) -> None:
-            execute(request, request_id, received(request, done))
-
-        def wrapped(
-            request: Request, response: Response, request_id: bytes, done: Callable[[Outcome | Reply], None]
-        ) -> None:
-            wrap(request, response, request_id, received(request, done))
-
-        replace(forward, forwarded)
-        replace(execute, executed)
-        replace(wrap, wrapped)
+        with _ending_on_error(span):
+            propose(settled)
 
     @contextmanager
     def _external(self, call: external_calls.ExternalCall) -> Iterator[None]:
@@ -245,33 +202,6 @@ class Tracing:
         if call.http_status:
             span.describe({"http.response.status_code": call.http_status})
         span.end(has_failed=call.http_status >= 500)
-
-
-def _wrap_commit(vault: Vault) -> None:
-    commit = vault.store.commit
-
-    def committed(transaction: Transaction, done: Callable[[ProposalResult], None], **more: Any) -> None:
-        parent = spans.current()
-        if parent is None or not transaction.has_changes:
-            commit(transaction, done, **more)
-            return
-        span = parent.child("commit")
-
-        def settled(result: ProposalResult) -> None:
-            span.describe({"conclave.result": result.name.lower()})
-            span.end(has_failed=result in (ProposalResult.LOST, ProposalResult.UNKNOWN))
-            with parent.entered():
-                done(result)
-
-        with _ending_on_error(span):
-            commit(transaction, settled, **more)
-
-    replace(commit, committed)
-
-
-def replace(method: F, replacement: F) -> None:
-    """Replace a method of one object."""
-    setattr(method.__self__, method.__name__, replacement)  # type: ignore[attr-defined]  # bound methods have no type
 
 
 def _end(span: Span, error: BaseException | None) -> None:

@@ -5,6 +5,7 @@ the leader executes the request itself. Only handlers in `Engine.preparable` run
 """
 
 import time
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from conclave.core.context.caches import CACHED_PLANS_MAX, bounded_put
@@ -58,9 +59,10 @@ class Preparer:
         clock_shift_ns: the leader's time minus this node's.
     """
 
-    def __init__(self, pipeline: Pipeline, borrow: Borrow) -> None:
+    def __init__(self, pipeline: Pipeline, borrow: Borrow, is_leading: Callable[[], bool] = lambda: False) -> None:
         self.clock_shift_ns = 0
         self._pipeline = pipeline
+        self._is_leading = is_leading
         self._runtime = PreparingRuntime(borrow)
         self._tokens: list[tuple[str, ...]] = []
         self._completion = Completion(pipeline.caches, lambda *labels: self._tokens.append(labels), self._runtime)
@@ -70,6 +72,9 @@ class Preparer:
         """Tell whether to prepare this write."""
         if not plan.is_preparable or request.wrap_ttl_seconds or request.is_forwarding_rejected:
             return False
+        observer = self._pipeline.observer
+        if observer is not None and observer.is_recording(request) and not self._is_leading():
+            return False  # The leader cannot observe the single requests of a standby's batch.
         skips = self._skips.pop(hash(request.path), 0)
         if skips > 1:
             self._skips[hash(request.path)] = skips - 1

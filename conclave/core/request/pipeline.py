@@ -13,7 +13,7 @@ the response then waits for: a commit, the read lease or a read barrier. The ord
 import asyncio
 import os
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Coroutine, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -27,6 +27,7 @@ from conclave.core.login.lockout import Lockouts, claimed_name, is_stored
 from conclave.core.login.mfa import is_enforced
 from conclave.core.request.authorization import Authorizer, NeedsLeader
 from conclave.core.request.completion import Completion, has_content, with_mount_type
+from conclave.core.request.observer import Handled, Observer
 from conclave.core.request.planning import Planner
 from conclave.core.request.request_audit import Audit
 from conclave.core.routing.engines import Engines
@@ -71,7 +72,7 @@ class Pipeline:
         self.methods = Engines(methods)
         self.limits = limits or Limits(DEFAULT_LEASE_TTL_SECONDS, DEFAULT_LEASE_TTL_SECONDS)
         self.runtime = runtime
-        self.call_handler: Callable[..., Response | Coroutine[Any, Any, Response | Step]] = _call  # traces wrap it
+        self.observer: Observer | None = None
         self.ahead_ns = 0  # the cluster's time minus the wall clock
         self.caches = Caches()
         self.namespace_keys: dict[str, bytes] = {}  # filled by `NamespaceKeys`
@@ -120,7 +121,10 @@ class Pipeline:
     def _authorize(self, plan: Plan, request: Request, view: StateView, audit: Audit) -> TokenRecord | None:
         describe = partial(self.authorizer.subject, plan, request, view)
         try:
-            token = self.authorizer.authorize(plan, request, view)
+            if self.observer is None:
+                token = self.authorizer.authorize(plan, request, view)
+            else:
+                token = self.observer.authorize(plan, request, partial(self.authorizer.authorize, plan, request, view))
         except RequestError as error:
             audit.denied(lambda: describe(self.authorizer.known_token(plan, request, view)), error)
             raise
@@ -139,7 +143,8 @@ class Pipeline:
         claimed = self.lockouts.check(context)
         times, began_seconds = plan.times, time.perf_counter()
         try:
-            result = self.call_handler(plan.engine, plan.declaration, plan.arguments, request, context)
+            call = call_handler if self.observer is None else self.observer.call_handler
+            result = call(plan.engine, plan.declaration, plan.arguments, request, context)
             if not isinstance(result, Response):
                 times = None  # the coroutine measures the time
                 later = self._perform_later(result, context, claimed_name(context))
@@ -176,7 +181,8 @@ class Pipeline:
         assert plan.declaration is not None, "and a handler"
         token = self._authorize(plan, request, view, audit)
         context = RequestContext(plan, request, view, token, self.caches, runtime)
-        result = self.call_handler(plan.engine, plan.declaration, plan.arguments, request, context)
+        call = call_handler if self.observer is None else self.observer.call_handler
+        result = call(plan.engine, plan.declaration, plan.arguments, request, context)
         if not isinstance(result, Response):
             result.close()
             raise NeedsLeader
@@ -246,7 +252,8 @@ class Pipeline:
     def perform_sealed(self, match: Match, request: Request, now_ns: int) -> Response | Later:
         """Run an operation that sealed nodes support. It has no token and no audit record."""
         context = NodeContext(request, now_ns, self.ahead_ns, self.runtime)
-        result = self.call_handler(self.engines[SYSTEM_ENGINE], match.declaration, match.arguments, request, context)
+        call = call_handler if self.observer is None else self.observer.call_handler
+        result = call(self.engines[SYSTEM_ENGINE], match.declaration, match.arguments, request, context)
         return (
             _warned(result, context.warnings)
             if isinstance(result, Response)
@@ -303,13 +310,13 @@ def _check_size(declared: Declaration, body: bytes) -> None:
         raise TooLarge(f"a request to this path has at most {declared.body_bytes_max} bytes")
 
 
-def _call(
+def call_handler(
     engine: Engine,
     declaration: Declaration,
     arguments: Mapping[str, str],
     request: Request,
     context: RequestContext | NodeContext,
-) -> Response | Coroutine[Any, Any, Response | Step]:
+) -> Handled:
     """Call a handler with the path's placeholders and its declared fields; warn of unknown fields."""
     _check_size(declaration, request.body)
     handler = getattr(engine, declaration.handler_name)

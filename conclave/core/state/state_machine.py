@@ -21,6 +21,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from enum import Enum
+from functools import partial
 from typing import Final, TypeVar
 
 from msgspec import msgpack, structs
@@ -123,6 +124,7 @@ class ReplicatedState(StateMachine):
         self.on_applied: Callable[[int, bytes], None] | None = None  # gets each index with its write set, if it has one
         self.on_corruption: Callable[[str], None] = lambda _: None  # gets a finding; an empty one after the repair
         self.on_reloaded: Callable[[], None] = lambda: None  # the state environment is another one
+        self.observe_commit: Callable[..., None] | None = None  # `Observer.commit`
         self.advice_on_corruption = WHAT_TO_DO_ABOUT_CORRUPTION
         self.store_fault: Callable[[], str] = lambda: ""
         self.confirm: Callable[[int | None], Awaitable[bool]] | None = None  # once the comparison has started
@@ -243,7 +245,11 @@ class ReplicatedState(StateMachine):
         self.gate.require_intact()
         if self._freeze is not None or transaction.is_outdated:
             raise Unavailable(self._freeze_reason)
-        (self._share if may_share and not request_id else self._propose_with)(transaction.events, write_set, done)
+        propose = self._share if may_share and not request_id else self._propose_with
+        if self.observe_commit is None:
+            propose(transaction.events, write_set, done)
+        else:
+            self.observe_commit(partial(propose, transaction.events, write_set), done, lambda it: it.name.lower())
 
     def mark_time(self) -> None:
         """Propose an entry that has only the time, unless others are in flight; raises like `commit`."""

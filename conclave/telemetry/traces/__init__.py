@@ -4,5 +4,5 @@
     sampling.py   which traces are recorded, and how many
     export.py     the queue, and the thread that sends it to the collector
 
-`core/node/tracing.py` wraps the parts of a node in spans, and `workers/worker/tracing.py` those of a worker.
+`core/node/tracing.py` records the spans of requests.
 """

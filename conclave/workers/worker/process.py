@@ -123,13 +123,14 @@ class Worker:
     def _start_traces(self) -> Callable[[], Awaitable[None]] | None:
         if self._traces is None:
             return None
-        from conclave.workers.worker.tracing import trace  # noqa: PLC0415  (it needs an extra)
+        from conclave.core.node.tracing import Tracing  # noqa: PLC0415  (it needs an extra)
 
         try:
-            return trace(*self._traces, self._serving, self._local, self._channel).stop
+            tracing = self._local.pipeline.observer = Tracing(*self._traces)
         except ValueError as error:  # A file has changed since the start of the node.
             log.warning("cannot export traces", extra={"reason": str(error)})
             return None
+        return tracing.stop
 
     def _passage(self, listener: int) -> Passage:
         send = partial(connections.send, self._connections, listener)

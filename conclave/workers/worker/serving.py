@@ -42,6 +42,7 @@ POLICY_CHECKS: Final = "sys/capabilities"
 """The only paths below `sys/` that workers serve start with this."""
 APPLY_SECONDS: Final = 0.001
 """How long reads wait for entries that the main process is applying. A barrier would take longer."""
+_RESULTS: Final = {Verdict.DONE: "committed", Verdict.REJECTED: "rejected", Verdict.REDO: "repeated"}
 
 
 class _Read(NamedTuple):
@@ -75,7 +76,7 @@ class Serving:
         self._local = local
         self._pipeline = local.pipeline
         self._channel = channel
-        self.preparer = Preparer(local.pipeline, self._borrow)
+        self.preparer = Preparer(local.pipeline, self._borrow, lambda: local.is_leading)
         self._pacer = Pacer(local.http_rules.send_responses)
         self._slow_log = SlowLog(time.monotonic, self._place_of)
         self._reads: list[_Unconfirmed] = []  # these wait for the next barrier
@@ -83,13 +84,18 @@ class Serving:
 
     def handle(self, request: Request, done: Done) -> None:
         """Serve a request: `done` gets its outcome exactly once."""
-        if _is_for_main(request):
+        if not _is_for_main(request):
+            self.attempt(self._dispatch, request, done)
+        elif self._pipeline.observer is None:
             self._relay(request, done)
         else:
-            self.attempt(self._dispatch, request, done)
+            self._pipeline.observer.run(self._relay, request, done)
 
     def attempt(self, step: Callable[[Request, Done], Outcome | None], request: Request, done: Done) -> None:
         """Run a step, which returns the outcome or arranges for `done` to be called. If it raises, relay the request."""
+        if (observer := self._pipeline.observer) is not None and not observer.is_running(request):
+            observer.run(partial(self.attempt, step), request, done)
+            return
         began = self._slow_log.now()
         try:
             outcome = step(request, done)
@@ -116,6 +122,8 @@ class Serving:
     def _dispatch(self, request: Request, done: Done, *, is_confirmed: bool = False) -> Outcome | None:
         local = self._local
         plan, routed, view = self._pipeline.planner.route(request, local.view())
+        if self._pipeline.observer is not None:
+            self._pipeline.observer.planned(plan, request)
         if (
             plan.rejection is not None
             or plan.is_local
@@ -250,7 +258,11 @@ class Serving:
             preparer.clock_shift_ns = reply.clock_shift_ns
             self._conclude(request, done, prepared.response, reply)
 
-        self._channel.request(Commit(prepared.write), replied)
+        if self._pipeline.observer is None:
+            self._channel.request(Commit(prepared.write), replied)
+        else:
+            send = partial(self._channel.request, Commit(prepared.write))
+            self._pipeline.observer.commit(send, replied, lambda reply: _RESULTS[reply.verdict])
 
     def _borrow(self, mount_uuid: str, name: str, keep: Callable[[bytes], None]) -> None:
         self._channel.request(

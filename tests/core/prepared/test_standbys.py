@@ -76,7 +76,7 @@ async def test_the_leader_runs_no_handler_for_kv_tokens_logins_and_certificates(
         await nodes.leader.write("sys/mounts/pki", {"type": "pki"})
         await nodes.leader.write("pki/root/generate/internal", {"common_name": "root", "key_type": "ec", "ttl": "9h"})
         await nodes.leader.write("pki/roles/r", {"allow_any_name": True, "key_type": "ec", "ttl": "1h"})
-        handler, nodes.leader.pipeline.call_handler = nodes.leader.pipeline.call_handler, None
+        handler, nodes.leader.pipeline.perform = nodes.leader.pipeline.perform, None
 
         version = data_of(await nodes.start())["version"]
         tokens = [
@@ -84,7 +84,7 @@ async def test_the_leader_runs_no_handler_for_kv_tokens_logins_and_certificates(
         ]
         serial = data_of(await nodes.start("pki/issue/r", {"common_name": "a"}))["serial_number"]
 
-        nodes.leader.pipeline.call_handler = handler
+        nodes.leader.pipeline.perform = handler
         assert version == data_of(await nodes.leader.read(PATH))["metadata"]["version"]
         assert [
             data_of(await nodes.leader.read("auth/token/lookup-self", token=each))["id"] for each in tokens

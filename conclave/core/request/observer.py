@@ -1,0 +1,40 @@
+"""The observer of a process's requests. It is None, except with traces (`core/node/tracing.py`)."""
+
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from typing import Any, Protocol, TypeAlias, TypeVar
+
+from conclave.core.context.plans import Plan
+from conclave.sdk.engine import Declaration, Engine, Request, Response, Step
+
+T = TypeVar("T")
+Handled: TypeAlias = Response | Coroutine[Any, Any, Response | Step]
+
+
+class Observer(Protocol):
+    """Runs each piece of work that it is given exactly once, and passes on its result or exception."""
+
+    def run(self, step: Callable[..., None], request: Request, done: Callable[[T], None]) -> None:
+        """Begin or resume a request with `step(request, done)`. The request ends with its first `done`."""
+
+    def is_running(self, request: Request) -> bool:
+        """Tell whether the caller is within `run` for this request."""
+
+    def is_recording(self, request: Request) -> bool:
+        """Tell whether this request is among the sampled ones."""
+
+    def planned(self, plan: Plan, request: Request) -> None:
+        """Learn the mount and operation of a request."""
+
+    def authorize(self, plan: Plan, request: Request, check: Callable[[], T]) -> T:
+        """Run the check of token and policies."""
+
+    def call_handler(
+        self, engine: Engine, declaration: Declaration, arguments: Mapping[str, str], request: Request, context: Any
+    ) -> Handled:
+        """Run `pipeline.call_handler`."""
+
+    async def forward(self, request: Request, exchange: Awaitable[T]) -> T:
+        """Wait for the leader."""
+
+    def commit(self, propose: Callable[..., None], done: Callable[[T], None], name_of: Callable[[T], str]) -> None:
+        """Run `propose(done)`; `name_of` describes its result."""

@@ -47,6 +47,7 @@ from conclave.sdk import (
     hints,
     operation,
 )
+from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.databases import NameTaken, Plugin, scanned
 from conclave.sdk.databases.pool import OPEN_MAX
@@ -97,7 +98,8 @@ class Database(Engine):
         account_name(ctx, connection, "role", "name")
         try:
             if connection.is_verified:
-                await opened.verify()
+                async with external_call("database", "verify"):
+                    await opened.verify()
         except RequestError as error:
             raise InvalidRequest(f"error creating database object: error verifying connection: {error}") from None
         finally:
@@ -221,7 +223,8 @@ class Database(Engine):
         # Settings from before a rotation would close the connections that the rotation uses.
         opened = await self._open(ctx, role.db_name)
         try:
-            await opened.create(account.name, password, ctx.to_wall(lease.expires_ns), statements)
+            async with external_call("database", "create"):
+                await opened.create(account.name, password, ctx.to_wall(lease.expires_ns), statements)
         except NameTaken:
             await ctx.atomically(lambda step: _mark_preexisting(step, lease.lease_id))
             raise
@@ -244,7 +247,8 @@ class Database(Engine):
         opened, creation = await self._open(ctx, account.db_name), role.creation_statements
         # The leases of older programs have no hosts.
         hosts = account.hosts or await scanned(creation, lambda: opened.hosts_of(creation))
-        await opened.delete(account.name, role.revocation_statements, hosts)
+        async with external_call("database", "delete"):
+            await opened.delete(account.name, role.revocation_statements, hosts)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -254,7 +258,9 @@ class Database(Engine):
             raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
         renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
         statements = role.renew_statements if role.db_name == account.db_name else []
-        await (await self._open(ctx, account.db_name)).renew(account.name, ctx.to_wall(renewed.expires_ns), statements)
+        opened = await self._open(ctx, account.db_name)
+        async with external_call("database", "renew"):
+            await opened.renew(account.name, ctx.to_wall(renewed.expires_ns), statements)
         return renewed
 
     @override

@@ -5,7 +5,6 @@ Drivers are optional: each is imported when a connection is first opened.
 
 from conclave.engines import DATABASES
 from conclave.sdk import InvalidRequest
-from conclave.sdk.connectors.external_calls import external_call, observers
 from conclave.sdk.databases import Plugin, Settings, driver
 from conclave.sdk.registry import NotLoaded
 
@@ -45,8 +44,4 @@ def check_driver(plugin: str) -> None:
 
 def open_plugin(settings: Settings) -> Plugin:
     """Return a database that opens its connections when they are needed."""
-    plugin = plugin_class(settings.plugin)(settings)
-    if observers:
-        for name in ("verify", "create", "renew", "delete", "set_password"):
-            setattr(plugin, name, external_call("database", name)(getattr(plugin, name)))
-    return plugin
+    return plugin_class(settings.plugin)(settings)

@@ -19,6 +19,7 @@ from conclave.engines.database.fields import has_password_in_address, is_allowed
 from conclave.engines.database.plugins import load_plugin, open_plugin
 from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, Connection, StaticRole
 from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Response
+from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.databases import NotReached, Plugin, Rejected, Settings
 from conclave.sdk.fields.cron import next_ns
@@ -120,7 +121,8 @@ async def rotate(
     role = await ctx.atomically(write_down)
     try:
         opened = database(ctx, role.db_name, connection_of(ctx, role.db_name, name))
-        await opened.set_password(role.username, role.next_password, role.rotation_statements)
+        async with external_call("database", "set_password"):
+            await opened.set_password(role.username, role.next_password, role.rotation_statements)
     except (NotReached, Rejected) as error:
         if new_role is not None:
             await ctx.atomically(lambda step: _forget(step, name, role))
@@ -212,7 +214,8 @@ async def rotate_root(ctx: MountContext, name: str) -> Response:
         raise InvalidRequest("unable to rotate root credentials: write {{password}} for the password in connection_url")
     ctx.emit_on_failure("database/root-rotate-fail", f"config/{name}", name=name)
     await load_plugin(connection.plugin)
-    valid = await database(ctx, name, connection).verify()
+    async with external_call("database", "verify"):
+        valid = await database(ctx, name, connection).verify()
 
     def write_down(step: MountContext) -> Connection:
         found = CONNECTIONS.get(step, name)
@@ -225,7 +228,8 @@ async def rotate_root(ctx: MountContext, name: str) -> Response:
 
     changed = await ctx.atomically(write_down)
     opened = database(ctx, name, changed)
-    await opened.set_password(changed.username, changed.next_password, changed.root_rotation_statements)
+    async with external_call("database", "set_password"):
+        await opened.set_password(changed.username, changed.next_password, changed.root_rotation_statements)
     return await ctx.atomically(lambda step: _commit_root(step, name, changed, changed.next_password))
 
 
@@ -261,7 +265,8 @@ async def _resume_root(ctx: MountContext, name: str) -> None:
     if connection is not None and connection.next_password:
         ctx.emit_on_failure("database/root-rotate-fail", f"config/{name}", name=name)
         await load_plugin(connection.plugin)
-        valid = await database(ctx, name, connection).verify()
+        async with external_call("database", "verify"):
+            valid = await database(ctx, name, connection).verify()
         await ctx.atomically(lambda step: _commit_root(step, name, connection, valid))
 
 

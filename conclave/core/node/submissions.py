@@ -143,19 +143,17 @@ class Submissions:
     def borrow(self, mount_uuid: str, name: str, keep: Callable[[bytes], None]) -> None:
         """Get the leader's copy of a resource; see `prepared.runtime.Borrow`."""
         if self._node.is_active or not self.is_possible:
-            keep(self._validation.pickled_copy(mount_uuid, name))
+            keep(self._validation.encoded_copy(mount_uuid, name))
         else:
             self._node.spawn(self._borrow(_encode((mount_uuid, name)), keep))
 
     async def _borrow(self, message: bytes, keep: Callable[[bytes], None]) -> None:
         """The copy is encrypted for this request and these rules. So only the same program, unsealed, can have made it."""
-        request_id, pickled = uuid.uuid4().bytes, b""
+        request_id, copy = uuid.uuid4().bytes, b""
         try:
             encrypted = await self._forwarder.ask(RpcKind.BORROW, message, request_id)
-            pickled = self._node.serving_keys().barrier.decrypt_record(
-                self._validation.rules_id() + request_id, encrypted
-            )
+            copy = self._node.serving_keys().barrier.decrypt_record(self._validation.rules_id() + request_id, encrypted)
         except (ClusterError, RequestError, StorageError):
             pass  # The leader executes such requests, and a later one asks again.
         finally:
-            keep(pickled)
+            keep(copy)

@@ -4,7 +4,6 @@ Check and proposal are one step on the event loop, and the batch is one transact
 request, whose outcome is the list of verdicts: it happens exactly once, like any other (`forwarding.py`).
 """
 
-import pickle
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -19,7 +18,7 @@ from conclave.core.context.attempts import Attempt
 from conclave.core.local_node import LocalNode
 from conclave.core.node.execution import Execution, Settled
 from conclave.core.node.forwarding import Reply, Validator
-from conclave.core.prepared.messages import PreparedWrite, Verdict, Verdicts, rules_id
+from conclave.core.prepared.messages import PreparedWrite, Verdict, Verdicts, encode_copy, rules_id
 from conclave.core.prepared.read_set import ReadSetCheck
 from conclave.core.request.outcomes import Outcome
 from conclave.sdk.engine import Response
@@ -134,15 +133,14 @@ class Validation(Validator):
 
     # -- copies of resources --
 
-    def pickled_copy(self, mount_uuid: str, name: str) -> bytes:
+    def encoded_copy(self, mount_uuid: str, name: str) -> bytes:
         """Return the substitute for an open resource; empty if it has none."""
-        copy = self._jobs.copy_of(mount_uuid, name)
-        return b"" if copy is None else pickle.dumps(copy)
+        return encode_copy(self._jobs.copy_of(mount_uuid, name))
 
     @override
     def lend(self, message: bytes, request_id: bytes) -> bytes:
-        keys, pickled = self._node.keys, self.pickled_copy(*_decode_name(message))
-        return keys.barrier.encrypt_record(self.rules_id() + request_id, pickled) if keys and pickled else b""
+        keys, copy = self._node.keys, self.encoded_copy(*_decode_name(message))
+        return keys.barrier.encrypt_record(self.rules_id() + request_id, copy) if keys and copy else b""
 
 
 def _response_with(verdicts: Verdicts) -> Response:

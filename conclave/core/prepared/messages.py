@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final
 
-from msgspec import Struct, msgpack
+from msgspec import DecodeError, Raw, Struct, json, msgpack
 
 import conclave
 from conclave.cluster.features import PROTOCOL
@@ -12,6 +12,7 @@ from conclave.core.audit.broker import AuditDevice
 from conclave.core.prepared.read_set import ReadSet
 from conclave.core.request.deferred_audit import RecordPair
 from conclave.core.state.view import Limits
+from conclave.sdk.connectors.resources import Copy, Substitute
 from conclave.storage.barrier.cipher import Barrier
 
 _RULES: Final = b"prepared writes."
@@ -56,3 +57,21 @@ def rules_id(barrier: Barrier, limits: Limits, devices: Sequence[AuditDevice]) -
     lifetimes = (limits.default_lease_ttl_seconds, limits.max_lease_ttl_seconds)
     rules = (program, barrier.keyring.active, lifetimes, sorted(map(_encode, devices)))
     return barrier.child_key(_RULES, _encode(rules)).removeprefix(_RULES)
+
+
+def encode_copy(copy: Copy | None) -> bytes:
+    """Return the message for a copy; empty if there is none, or if JSON cannot hold it."""
+    try:
+        return b"" if copy is None else json.encode((repr(type(copy.thing)), *copy))
+    except TypeError:
+        return b""
+
+
+def decode_copy(message: bytes, settings_type: type[Struct]) -> Copy | None:
+    """Return the copy in a message, if it has one. The sender can only choose among the imported substitutes."""
+    kinds = {repr(each): each for each in Substitute.__subclasses__()}
+    try:
+        kind, settings, version, thing = json.decode(message, type=tuple[str, Raw, bytes, Raw])
+        return Copy(json.decode(settings, type=settings_type), version, json.decode(thing, type=kinds[kind]))
+    except (DecodeError, KeyError, TypeError):
+        return None

@@ -1,6 +1,5 @@
 """The runtime of a handler that is being prepared. It has copies of the leader's resources; all else raises `NeedsLeader`."""
 
-import pickle
 from collections.abc import Callable
 from functools import partial
 from typing import NoReturn, TypeAlias, TypeVar, cast
@@ -9,6 +8,7 @@ from msgspec import Struct
 
 from conclave.cluster.features import PROTOCOL
 from conclave.core.context.caches import bounded_put
+from conclave.core.prepared.messages import decode_copy
 from conclave.core.request.authorization import NeedsLeader
 from conclave.core.uses.notes import Notes
 from conclave.sdk.connectors.resources import OPEN_MAX, Copy
@@ -18,7 +18,7 @@ S = TypeVar("S", bound=Struct)
 R = TypeVar("R", bound=Resource)
 
 Borrow: TypeAlias = Callable[[str, str, Callable[[bytes], None]], None]
-"""Asks for a resource by its mount's id and its name. Calls back once, with a pickled `Copy` or with no bytes."""
+"""Asks for a resource by its mount's id and its name. Calls back once, with the result of `encode_copy`."""
 
 
 class PreparingRuntime:
@@ -50,15 +50,14 @@ class PreparingRuntime:
         if copy is None or copy.settings != settings:
             if key not in self._asked:
                 self._asked.add(key)
-                self._borrow(*key, partial(self._keep, key))
+                self._borrow(*key, partial(self._keep, key, type(settings)))
             raise NeedsLeader
         self.borrowed.append((*key, copy.version))
         return cast("R", copy.thing)
 
-    def _keep(self, key: tuple[str, str], pickled: bytes) -> None:
+    def _keep(self, key: tuple[str, str], settings_type: type[Struct], message: bytes) -> None:
         self._asked.discard(key)
-        if pickled:
-            copy = pickle.loads(pickled)  # noqa: S301  # from this program, with the barrier's key (`Submissions.borrow`)
+        if copy := decode_copy(message, settings_type):
             bounded_put(self._copies, key, copy, OPEN_MAX)
 
     def forget_copies(self) -> None:

@@ -19,7 +19,7 @@ from typing_extensions import override
 
 from conclave.sdk.auth.provider_health import ProviderHealth
 from conclave.sdk.connectors.http_client import HttpClients, Reply
-from conclave.sdk.connectors.resources import Copyable
+from conclave.sdk.connectors.resources import Copyable, Substitute
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.sdk.formats import shown_address
 from conclave.sdk.jwt import BadToken, Claims, PublicKey, SignedToken, read_key_set, verified_claims
@@ -79,16 +79,14 @@ class _KeySet(Struct):
     keys: list[dict[str, Any]]
 
 
-class PublishedKeys:
+class PublishedKeys(Substitute):
     """One version of a provider's keys; in a worker, the substitute for the provider."""
 
-    def __init__(self, entries: list[dict[str, Any]]) -> None:
-        self.keys = read_key_set(entries)
-        self.version = hashlib.sha256(msgspec.json.encode(entries)).digest()
-        self._entries = entries
+    entries: list[dict[str, Any]]
 
-    def __reduce__(self) -> tuple[type, tuple[object]]:
-        return PublishedKeys, (self._entries,)
+    def __post_init__(self) -> None:
+        self.keys = read_key_set(self.entries)
+        self.version = hashlib.sha256(msgspec.json.encode(self.entries)).digest()
 
 
 class Provider(Copyable):

@@ -30,12 +30,16 @@ CALLS_MAX: Final = 16
 """Limit of simultaneous blocking calls per mount; further ones wait."""
 
 
+class Substitute(Struct, dict=True):
+    """Stands for a resource in workers and on standbys. Derive from it directly; the fields are sent as JSON."""
+
+
 class Copy(NamedTuple):
-    """The substitute for a resource in a worker or on a standby."""
+    """One version of a resource's substitute."""
 
     settings: Struct
     version: bytes
-    thing: object  # the substitute
+    thing: Substitute
 
 
 class Copyable(ABC):
@@ -43,7 +47,10 @@ class Copyable(ABC):
 
     @abstractmethod
     def copy(self) -> tuple[bytes, object]:
-        """Return a version that changes with the data, and a picklable substitute. It is called for each write."""
+        """Return a version that changes with the data, and a `Substitute`. It is called for each write.
+
+        With any other object, the leader executes those handlers.
+        """
 
 
 class Lasting:
@@ -88,7 +95,8 @@ class ResourcePool:
         if opened is None or not isinstance(opened.resource, Copyable):
             return None
         self._opened.move_to_end((mount_uuid, name))
-        return Copy(opened.settings, *opened.resource.copy())
+        version, thing = opened.resource.copy()
+        return Copy(opened.settings, version, thing) if isinstance(thing, Substitute) else None
 
     def of_type(self, kind: type[R]) -> list[R]:
         """Return the open resources of one type, of all mounts."""

@@ -1,7 +1,9 @@
 """A standby prepares writes, and the leader commits them: once, and only if it would have done the same."""
 
 import asyncio
+import pickle
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -9,11 +11,12 @@ import pytest
 from conclave.core.audit.devices import DeviceFailed
 from conclave.core.node.forwarding import RpcKind, RpcRequest
 from conclave.core.node.submissions import BATCH_WRITES_MAX
-from conclave.core.prepared.messages import Verdicts
+from conclave.core.prepared.messages import Verdicts, decode_copy, encode_copy
 from conclave.core.request import outcomes
 from conclave.core.state.view import Limits
 from conclave.core.uses.notes import Notes
 from conclave.sdk.auth import identity_provider
+from conclave.sdk.connectors.resources import Copy
 from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest, NotFound, Redirected, Sealed, Unavailable
 from conclave.testing.events import Recorder
@@ -337,17 +340,19 @@ async def test_a_write_that_is_not_recorded_gets_no_response(tmp_path, monkeypat
         assert isinstance(await nodes.leader.read(PATH), Response) == is_written
 
 
+async def enable_jwt(nodes, server):
+    await nodes.leader.write("sys/auth/jwt", {"type": "jwt"})
+    await nodes.leader.write("auth/jwt/config", {"jwks_url": f"{server.address}/keys", "default_role": "r"})
+    await nodes.leader.write("auth/jwt/role/r", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"})
+
+
 @on_loop
 async def test_a_jwt_login_uses_the_leaders_keys_until_one_is_withdrawn(monkeypatch):
     monkeypatch.setattr(identity_provider, "PAUSE_SECONDS", 0.0)
     idp = IdentityProvider()
     with outside_server(idp.respond) as server:
         async with pair() as nodes:
-            await nodes.leader.write("sys/auth/jwt", {"type": "jwt"})
-            await nodes.leader.write("auth/jwt/config", {"jwks_url": f"{server.address}/keys", "default_role": "r"})
-            await nodes.leader.write(
-                "auth/jwt/role/r", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"}
-            )
+            await enable_jwt(nodes, server)
             for _ in range(20):  # The leader fetches the keys, and then the standby borrows them.
                 auth_of(await nodes.start("auth/jwt/login", {"jwt": idp.token()}))
             assert nodes.sent == PREPARED
@@ -358,10 +363,31 @@ async def test_a_jwt_login_uses_the_leaders_keys_until_one_is_withdrawn(monkeypa
 
 
 @on_loop
+async def test_the_leader_serves_the_logins_of_a_resource_without_a_substitute(monkeypatch):
+    monkeypatch.setattr(identity_provider.Provider, "copy", lambda it: (b"1", SimpleNamespace(keys=it._published.keys)))
+    idp = IdentityProvider()
+    with outside_server(idp.respond) as server:
+        async with pair() as nodes:
+            await enable_jwt(nodes, server)
+            for _ in range(20):
+                auth_of(await nodes.start("auth/jwt/login", {"jwt": idp.token()}))
+
+            assert nodes.sent != PREPARED
+
+
+def test_only_a_substitute_is_decoded_from_a_copy():
+    copy = Copy(identity_provider.ProviderSettings("a"), b"1", identity_provider.PublishedKeys([]))
+    sent = encode_copy(copy)
+    messages = (sent, sent.replace(b"PublishedKeys", b"Provider"), sent[:-1], pickle.dumps(copy), b"")
+
+    assert [decode_copy(each, type(copy.settings)) for each in messages] == [copy, None, None, None, None]
+
+
+@on_loop
 async def test_a_copy_that_is_not_encrypted_for_its_request_is_not_used():
     async with pair() as nodes:
         validation, kept = nodes.leader.vault.validation, []
-        validation.pickled_copy = lambda *_: b"a copy"
+        validation.encoded_copy = lambda *_: b"a copy"
         lend = validation.lend
         for forged in (lend, lambda message, _: lend(message, bytes(16)), lambda *_: b"a copy"):
             validation.lend, count = forged, len(kept)

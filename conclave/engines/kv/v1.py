@@ -44,7 +44,7 @@ class KvV1(Engine):
     def summarize(self, storage: Storage, directory: str, path: str, record: bytes) -> Summary:
         return search.summarize(storage, directory, path, record)
 
-    @operation("{path...}", read=True)
+    @operation("{path...}", read=True, invalidated_by=("kv-v1/write", "kv-v1/delete"))
     def read(self, ctx: Context, path: str) -> Response:
         """Read a secret."""
         data = None if not path or path.endswith("/") else ctx.storage.get(f"data/{path}")

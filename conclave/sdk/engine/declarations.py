@@ -38,6 +38,8 @@ class Declaration(Struct, frozen=True):
     audited_in_clear: tuple[str, ...] = ()  # fields of the response that audit devices do not hash
     summary: str = ""
     person_seconds: int = 0  # how long it may wait for a person, in addition to the time limit of its calls
+    counts_uses: bool = False
+    invalidated_by: tuple[str, ...] = ()
 
 
 _DECLARATIONS: Final = "__conclave_operations__"
@@ -67,6 +69,8 @@ def operation(
     body_bytes_max: int = 0,
     audited_in_clear: tuple[str, ...] = (),
     person_seconds: int = 0,
+    counts_uses: bool = False,
+    invalidated_by: tuple[str, ...] = (),
 ) -> Callable[[Handler], Handler]:
     """Declare a method as the handler of one or more operations of a path.
 
@@ -99,6 +103,8 @@ def operation(
             the mount's `audit_non_hmac_response_keys`. They must never contain a secret.
         person_seconds: how long a login may wait for a person, who confirms it on a phone. The time limit of the
             coroutine and the wait of a standby grow by it. Such an operation cannot begin a lease.
+        counts_uses: whether this local operation accepts a token with a use limit. It then runs on the leader first.
+        invalidated_by: the types of the events that outdate its response. A proxy that may get them all can cache it.
 
     Raises:
         TypeError: the method does not match the declaration.
@@ -137,6 +143,8 @@ def operation(
                 audited_in_clear=audited_in_clear,
                 summary=summary,
                 person_seconds=person_seconds,
+                counts_uses=counts_uses,
+                invalidated_by=invalidated_by,
             )
             _check(declared, handler)
             with_declarations(handler, declared)

@@ -29,6 +29,7 @@ class Response(Struct):
     download: Download | None = None  # a streamed body; only for operations about one node
     headers: Mapping[str, str] = {}  # additional headers by name; for engines, only those that the mount allows
     mount_type: str = ""  # of the mount that handled the request; the pipeline sets it
+    is_cacheable: bool = False  # by the proxy that has asked; the pipeline sets it, and it is not forwarded
 
 
 Later: TypeAlias = Coroutine[Any, Any, "Response"]

@@ -209,9 +209,8 @@ def _envelope(request: Request, outcome: Response) -> bytes:
 
 def _mount_type(request: Request, outcome: Response) -> str:
     """Return the type to show. Vault Proxy caches a response of type `kv` until an event arrives, even if none can."""
-    return (
-        "" if request.is_from_proxy and not request.is_followed and outcome.mount_type == "kv" else outcome.mount_type
-    )
+    is_hidden = request.is_from_proxy and not outcome.is_cacheable and outcome.mount_type == "kv"
+    return "" if is_hidden else outcome.mount_type
 
 
 def _doubled(data: bytes) -> bytes:

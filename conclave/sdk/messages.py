@@ -71,7 +71,6 @@ class Request(Struct, omit_defaults=True):
     namespace: str = ""  # "team/app/": that of the header; for handlers, the one that `path` is in
     is_counted: bool = False  # this node's rate limits have admitted it
     is_from_proxy: bool = False  # sent by Vault Proxy, according to its User-Agent
-    is_followed: bool = False  # the core has found that this proxy can get the events of the secret
     needs_token: bool = False  # its listener requires a token even for `Planner.open_paths`
     redacted: tuple[str, ...] = ()  # fields of status responses that its listener hides from clients without a token
     trace_parent: str = ""  # the span of the worker or standby that passes it on; older nodes ignore it

@@ -7,7 +7,6 @@ from conclave.core.policy.acl import Acl
 from conclave.core.state.view import StateView
 from conclave.core.tokens.store import TokenRecord
 from conclave.formats.text import clean_value
-from conclave.sdk.engine import Operation
 from conclave.sdk.errors import PermissionDenied
 
 
@@ -23,16 +22,12 @@ def has_sudo(ctx: RequestContext) -> bool:
     return acl is not None and not {"root", "sudo"}.isdisjoint(acl.capabilities(ctx.request.path))
 
 
-def follows_secret(ctx: RequestContext) -> bool:
-    """Whether a request reads a secret of kv version 1, and its token may get the events of its changes.
-
-    Version 2 does not count, because no test shows that Vault Proxy drops deleted and destroyed versions.
-    """
-    acl, location = ctx.acl, ctx.plan.location
-    if acl is None or ctx.request.operation is not Operation.READ or not is_recording(ctx.view):
+def gets_events(ctx: RequestContext, types: tuple[str, ...]) -> bool:
+    """Whether a client that subscribes in the root namespace gets these events for the path of its request."""
+    acl = ctx.acl
+    if acl is None or ctx.view.namespace.id or not is_recording(ctx.view):
         return False
-    is_unversioned = location.mount is not None and location.mount.engine_key == "kv"
-    return is_unversioned and all(acl.may_subscribe(location.path, each) for each in ("kv-v1/write", "kv-v1/delete"))
+    return all(acl.may_subscribe(ctx.plan.location.path, each) for each in types)
 
 
 def acl_of_caller(ctx: RequestContext, below: StateView | None = None) -> Acl | None:

@@ -18,7 +18,6 @@ from conclave.sdk.engine import Later, Match, Request, Response
 from conclave.sdk.errors import PermissionDenied, RequestError, Unavailable
 
 CUT_OFF: Final = "this node cannot reach a majority of the cluster, which this operation needs"
-SUBSCRIPTIONS: Final = "sys/events/subscribe/"
 NOT_WITH_A_USE_LIMIT: Final = (
     "an operation on one node needs a token without a use limit, because only the leader counts uses"
 )
@@ -63,7 +62,7 @@ class LocalOperations:
         try:
             result = node.pipeline.serve(plan, routed, view, audit)
         except NeedsLeader:
-            if not routed.path.startswith(SUBSCRIPTIONS):
+            if plan.declaration is None or not plan.declaration.counts_uses:
                 raise PermissionDenied(NOT_WITH_A_USE_LIMIT) from None
             result = await self._after_the_leader(plan, request)
         response = result if isinstance(result, Response) else await result
@@ -72,7 +71,7 @@ class LocalOperations:
         return response
 
     async def _after_the_leader(self, plan: Plan, request: Request) -> Response | Later:
-        """Start a subscription whose token has a use limit. The leader authorizes and audits it, and counts the use."""
+        """Serve a request whose token has a use limit. The leader authorizes and audits it, and counts the use."""
         admitted: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._writes.start(plan, request, lambda outcome: None if admitted.done() else admitted.set_result(outcome))
         if isinstance(outcome := await admitted, RequestError):

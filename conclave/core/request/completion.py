@@ -13,7 +13,6 @@ from conclave.core.request import activity, namespace_routing, wrapping
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
 from conclave.sdk.engine import Auth, Login, MountInfo, Request, Response
-from conclave.sdk.engine.reports import Stored
 from conclave.sdk.names import ROOT_NAME
 from conclave.telemetry.metrics import ttl_label
 
@@ -83,9 +82,7 @@ class Completion:
         self._count_token(auth, mount, view)
         activity.note_client(view, mount, auth)
         if self._runtime.uses is not None and login.role and (engine := view.engine_of(mount)) is not None:
-            roles = next((each for each in engine.reported if isinstance(each, Stored)), None)
-            if roles is not None:
-                self._runtime.uses.add(mount.uuid, roles, login.role, view.wall_ns)
+            self._runtime.uses.add_login(mount.uuid, engine.reported, login.role, view.wall_ns)
         return auth, warnings
 
     def _count_token(self, auth: Auth, mount: Mount, view: StateView) -> None:

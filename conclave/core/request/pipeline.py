@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.caches import Caches
-from conclave.core.context.caller import follows_secret
+from conclave.core.context.caller import gets_events
 from conclave.core.context.node_context import NodeContext
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
@@ -150,8 +150,8 @@ class Pipeline:
                 later = self._perform_later(result, context, claimed_name(context))
                 return _timed(later, plan.times, began_seconds)
             response = self.completion.complete(_warned(result, context.warnings), plan, request, view)
-            if request.is_from_proxy and response.mount_type == "kv":
-                request.is_followed = follows_secret(context)
+            if request.is_from_proxy and plan.declaration.invalidated_by:
+                response.is_cacheable = gets_events(context, plan.declaration.invalidated_by)
         except InvalidCredentials as error:
             self.lockouts.count(claimed_name(context), context, error)
             raise

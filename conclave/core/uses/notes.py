@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from typing import Final, TypeAlias
 
-from conclave.sdk.engine.reports import Stored
+from conclave.sdk.engine.reports import Reported, Stored
 
 NOTES_BYTES_MAX: Final = 64 << 20
 """About 250,000 secrets with typical paths. Further ones are dropped; at half of it, the notes are passed on early."""
@@ -36,6 +36,11 @@ class Notes:
         subject = (mount_uuid, stored.directories, name.lower() if stored.is_lower_case else name, is_created)
         if subject in self._times or self._make_room(name):
             self._times[subject] = now_ns
+
+    def add_login(self, mount_uuid: str, reported: Iterable[Reported], role: str, now_ns: int) -> None:
+        """Note the use of a role. Roles are the first stored objects that an auth method declares."""
+        if roles := next((each for each in reported if isinstance(each, Stored)), None):
+            self.add(mount_uuid, roles, role, now_ns)
 
     def merge(self, notes: Iterable[Note], dropped: int) -> None:
         """Add the notes of another process, and the number that it has dropped."""

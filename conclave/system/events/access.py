@@ -16,7 +16,6 @@ from typing_extensions import override
 from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
-from conclave.core.node.local import SUBSCRIPTIONS
 from conclave.core.policy.acl import Acl
 from conclave.core.request.authorization import Authorizer
 from conclave.core.request.namespace_routing import NOT_FOUND, check_open
@@ -29,6 +28,7 @@ from conclave.storage.state.transaction import Transaction
 
 T = TypeVar("T")
 
+SUBSCRIPTIONS: Final = "sys/events/subscribe/"
 NEVER_NS: Final = 1 << 63
 RULES_MAX: Final = 256
 """A token with more rules for events is indexed by their common start."""

@@ -61,7 +61,7 @@ class EventOperations(Engine):
     lifecycle: Lifecycle
     _event_hub: "Hub | None" = None
 
-    @operation("events/subscribe/{event_type...}", read=SubscribeFields, is_local=True)
+    @operation("events/subscribe/{event_type...}", read=SubscribeFields, is_local=True, counts_uses=True)
     async def subscribe_to_events(self, ctx: RequestContext, event_type: str, body: SubscribeFields) -> Response:
         """Stream the events of a type, over a WebSocket or as server-sent events."""
         stream = self._checked_stream(ctx)

@@ -1,7 +1,7 @@
 """What the parts of a node's core share. They depend on this interface; `node/vault.py` implements it and owns them."""
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
@@ -23,11 +23,25 @@ class Event(Enum):
 
     ACTIVE = auto()
     STANDBY = auto()  # also when it is sealed
+    SEAL_REQUESTED = auto()  # the last chance to use the keys; only if an operator seals it
+    KEYS_DROPPED = auto()  # before STANDBY and SEAL_CHANGED
     SEAL_CHANGED = auto()
     RULES_CHANGED = auto()  # keys, audit devices, rate limits or settings of HTTP
-    STATE_REPLACED = auto()  # by a snapshot
+    STATE_DROPPED = auto()  # for a snapshot, which may not be readable yet
+    STATE_OPENED = auto()  # it has become readable: after unsealing, or after STATE_DROPPED
+    STATE_REPLACED = auto()  # by a snapshot; after those two
     STATE_FAILED = auto()  # it is corrupt, or in dispute
     CLOCK_STEERED = auto()  # the cluster's time, or its difference to the wall clock, may have changed
+
+
+class StopPhase(Enum):
+    """When a step of `Vault.stop_steps` runs, in this order."""
+
+    SERVING = auto()
+    HANDING_OVER = auto()  # just before a leader steps down
+    HANDED_OVER = auto()
+    DRAINED = auto()  # the listeners and workers have stopped
+    CLOSING = auto()  # no more requests start; the tasks are cancelled next
 
 
 class LocalNode(Protocol):
@@ -73,6 +87,12 @@ class LocalNode(Protocol):
 
     def failure(self, error: Exception, request_id: str = "") -> RequestError:
         """Report an unexpected exception, and return the client's error for it, without the exception's message."""
+
+    def subscribe(self, event: Event, subscriber: Callable[[], None]) -> Callable[[], None]:
+        """Call a function at each occurrence of an event; return a function that cancels the subscription."""
+
+    def while_active(self, start: Callable[[], None], stop: Callable[[], None]) -> None:
+        """Register work of the active node. It is started again when the state is replaced."""
 
     def publish(self, event: Event) -> None:
         """Call the subscribers of an event, in the order of their subscription."""

@@ -27,7 +27,7 @@ from conclave.config.addresses import Addresses
 from conclave.config.cpu_count import worker_count
 from conclave.config.display import sanitized
 from conclave.config.schema import RaftStorage, ServerConfig
-from conclave.core.local_node import Event
+from conclave.core.local_node import Event, StopPhase
 from conclave.core.node.vault import Vault
 from conclave.core.state.clock import ClusterClock
 from conclave.core.state.state_machine import ReplicatedState
@@ -56,7 +56,7 @@ from conclave.system.join.requests import JoinTarget
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.routes.whole import System
 from conclave.system.seals import load_seals
-from conclave.system.timekeeper import Timekeeper, mark_last_time
+from conclave.system.timekeeper import Timekeeper
 from conclave.telemetry import logs
 from conclave.telemetry.runtime import CollectorWatch
 
@@ -68,7 +68,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 STEP_DOWN_SECONDS_MAX: Final = 5.0
-"""How long a stopping node tries to hand leadership over."""
+"""How long a stopping node tries to hand leadership over, and waits for each step of a feature."""
 STOP_SECONDS_MAX: Final = 10.0
 """How long any one part may take to stop."""
 NO_RECOVERY: Final = "nodes on an external store need no recovery, because any one of them can lead"
@@ -222,20 +222,14 @@ class Server:
         log.info("stopped")
 
     async def _stop_parts(self) -> None:
-        if self.vault.is_active:  # If no other node takes over, this is the last chance to write.
-            await _bounded("storing read times", self.system.reporting.flush(), STEP_DOWN_SECONDS_MAX)
-        await mark_last_time(self.vault)
+        await self._run_steps(StopPhase.SERVING)
+        await self._run_steps(StopPhase.HANDING_OVER)
         if self.vault.is_active:
-            if self._pod_labels is not None:
-                self._pod_labels.freeze()
             await _bounded("handing leadership over", self.node.step_down(), STEP_DOWN_SECONDS_MAX)
-            if self._pod_labels is not None:
-                await self._pod_labels.linger()
-        if self._pod_labels is not None:
-            await self._pod_labels.stop()
+        await self._run_steps(StopPhase.HANDED_OVER)
         draining = [part.stop() for part in (self.listeners, self._pool) if part is not None]
         await _bounded("the listeners", asyncio.gather(*draining), STOP_SECONDS_MAX)
-        await _bounded("storing read times", self.system.reporting.flush(), STEP_DOWN_SECONDS_MAX)
+        await self._run_steps(StopPhase.DRAINED)
         await _bounded("the core", self.vault.stop(), STOP_SECONDS_MAX)
         await _bounded("the node", self.node.stop(hand_over=False), STOP_SECONDS_MAX)
         await _bounded("the store", self.store.stop(), STOP_SECONDS_MAX)
@@ -243,6 +237,10 @@ class Server:
         if self._stop_traces is not None:
             stop_traces, self._stop_traces = self._stop_traces, None
             await stop_traces()
+
+    async def _run_steps(self, phase: StopPhase) -> None:
+        for what, step in self.vault.stop_steps[phase].items():
+            await _bounded(what, step(), STEP_DOWN_SECONDS_MAX)
 
     def reloads(self) -> dict[str, Callable[[ServerConfig], Awaitable[None]]]:
         """Return the reload step of each subsystem (`reloading.py`)."""
@@ -285,7 +283,10 @@ def _pod_labels(config: ServerConfig, lifecycle: Lifecycle) -> "PodLabels | None
         # An unhealthy node leads only if no other is fitter, so the Service for the active node keeps it.
         return "active" if lifecycle.condition == "unhealthy" and lifecycle.vault.is_active else lifecycle.condition
 
-    return PodLabels(config.service_registration, os.environ, condition)
+    labels, steps = PodLabels(config.service_registration, os.environ, condition), lifecycle.vault.stop_steps
+    steps[StopPhase.HANDING_OVER]["the pod's labels"] = labels.freeze
+    steps[StopPhase.HANDED_OVER] |= {"moving the active Service": labels.linger, "the pod's labels": labels.stop}
+    return labels
 
 
 async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> None:

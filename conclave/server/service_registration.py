@@ -83,20 +83,20 @@ class PodLabels:
         else:
             self._task = asyncio.create_task(self._follow(), name="service registration")
 
-    def freeze(self) -> None:
-        """Stop following. A leader does this before its last handover, so that the active Service is never empty."""
-        self._is_following = False
+    async def freeze(self) -> None:
+        """Stop following before a leader's last handover, so that the active Service is never empty."""
+        self._is_following &= self._condition() != "active"
 
     async def linger(self) -> None:
         """Give the active Service time to move after that handover."""
-        if self._task is not None and self._condition() != "active":
+        if self._task is not None and not self._is_following and self._condition() != "active":
             await asyncio.sleep(LINGER_SECONDS)
 
     async def stop(self) -> None:
         """Mark the pod as sealed, within `LAST_PATCH_SECONDS_MAX`."""
         if self._task is None:
             return
-        self.freeze()
+        self._is_following = False
         last = "uninitialized" if self._condition() == "uninitialized" else "sealed"
         try:
             async with asyncio.timeout(LAST_PATCH_SECONDS_MAX):

@@ -553,8 +553,7 @@ class Lifecycle:
         self._unsealer.hold()
         self.reset_progress()
         self.root_key_rotation.stop_following()
-        if chains := self.vault.end_audit_runs():
-            chains.propose_now()
+        self.vault.publish(Event.SEAL_REQUESTED)
         self.vault.seal()
 
     # -- joining: the new node --

@@ -13,7 +13,7 @@ from conclave.cluster.clocks import TOLERANCE_NS, Comparison
 from conclave.cluster.errors import ClusterError
 from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
-from conclave.core.local_node import Event
+from conclave.core.local_node import Event, StopPhase
 from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
 from conclave.core.state.clock import (
@@ -64,6 +64,7 @@ class Timekeeper:
         self._failing_since_ns: dict[Check, int] = {}
         self._clocks.progress, self._clocks.on_sample = clock.progress, self.steer
         node.forwarder.writers[RpcKind.MARK_TIME] = lambda _: _commit_time(node)
+        node.stop_steps[StopPhase.HANDING_OVER]["storing the time"] = lambda: mark_last_time(node)
         for event in (Event.SEAL_CHANGED, Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
             node.subscribe(event, self.steer)
         self.steer()

@@ -26,7 +26,7 @@ from conclave.cluster.errors import ClusterError, NotLeader
 from conclave.cluster.features import Feature
 from conclave.cluster.health import Check
 from conclave.core.background.digests import DIGEST_BYTES, RangeDigest, Verdict, verdict_on
-from conclave.core.local_node import LocalNode
+from conclave.core.local_node import Event, LocalNode
 from conclave.storage.errors import Corrupt, StorageError
 from conclave.storage.state.ranges import ALL_KEYS, KeyRange
 
@@ -103,6 +103,7 @@ class Comparison:
         self._wake = asyncio.Event()
         self._has_differed = False
         self._deadline = 0.0  # of all waits for the first round
+        node.subscribe(Event.STATE_DROPPED, self.state_replaced)
 
     def start(self) -> None:
         """Compare regularly, until the node stops."""

@@ -141,6 +141,7 @@ class JobRunner:
         self._has_pending = True
         self._has_unused_resources = False  # a disabled mount may have open resources
         self._crowded: list[_Queue] = []  # queues with due jobs that could not start yet
+        node.while_active(self.start, self.stop)
 
     # -- leadership --
 

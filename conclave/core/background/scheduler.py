@@ -128,6 +128,7 @@ class Background:
         self._wake = asyncio.Event()
         self._sleeps_until_ns = 0
         self._throttle = Throttle(node.pacer)
+        node.while_active(self.start, self.stop)
         self._is_expiry_last = False
         self._waking_keys: tuple[bytes, ...] = ()
         self._unsubscribe: list[Callable[[], None]] = []

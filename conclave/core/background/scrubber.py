@@ -17,7 +17,7 @@ from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from conclave.core.local_node import LocalNode
+from conclave.core.local_node import Event, LocalNode
 from conclave.storage.barrier.seal import CLEAR_KEYS, KEYRING_KEY, authenticate, check_clear_records
 from conclave.storage.errors import Corrupt, WrongKey
 from conclave.storage.state.ranges import check_count, check_order, first_records
@@ -56,6 +56,8 @@ class Scrubber:
         self._task: asyncio.Task[None] | None = None
         self._steps = self._round()
         self._count = 0
+        node.subscribe(Event.STATE_OPENED, lambda: self.start(is_urgent=True))  # A sealed sender cannot check records.
+        node.subscribe(Event.KEYS_DROPPED, self.stop)
 
     def start(self, *, is_urgent: bool = False) -> None:
         """Start with the first record. During an urgent round, the node does not serve from its state."""

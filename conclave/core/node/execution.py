@@ -26,7 +26,7 @@ from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
 from conclave.core.context.request_context import LeaderServices, RequestContext, Runtime, core_context
 from conclave.core.leases.secret_leases import activate_lease
-from conclave.core.local_node import LocalNode
+from conclave.core.local_node import Event, LocalNode
 from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME, Executor, Reply
 from conclave.core.node.response_cache import ResponseCache
 from conclave.core.node.runner import Runner
@@ -64,10 +64,7 @@ class Execution(Executor, Runtime):
         self._jobs = jobs
         self._threads = threads
         self._response_cache = ResponseCache(node.store.monotonic_seconds)
-
-    def forget(self) -> None:
-        """Drop the responses in memory, when the node is sealed."""
-        self._response_cache.clear()
+        node.subscribe(Event.KEYS_DROPPED, self._response_cache.clear)
 
     # -- requests --
 

@@ -57,6 +57,9 @@ class NamespaceKeys:
         self._held = node.pipeline.namespace_keys
         self._ids: dict[bytes, str] = {}  # of the held keys, by the storage keys of their records
         self._fetching: asyncio.Task[None] | None = None
+        node.subscribe(Event.STATE_OPENED, self.state_replaced)
+        node.subscribe(Event.ACTIVE, self.fetch)
+        node.subscribe(Event.KEYS_DROPPED, self.forget)
 
     def forget(self) -> None:
         """Drop all keys and shares, when this node is sealed."""

@@ -15,7 +15,7 @@ from conclave.cluster.features import PROTOCOL
 from conclave.core.audit.broker import AuditBroker
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.context.attempts import Attempt
-from conclave.core.local_node import LocalNode
+from conclave.core.local_node import Event, LocalNode
 from conclave.core.node.execution import Execution, Settled
 from conclave.core.node.forwarding import Reply, Validator
 from conclave.core.prepared.messages import PreparedWrite, Verdict, Verdicts, encode_copy, rules_id
@@ -44,6 +44,7 @@ class Validation(Validator):
         self._execution = execution
         self._jobs = jobs
         self._broker = broker
+        node.subscribe(Event.STATE_DROPPED, self.read_sets.forget)
 
     def rules_id(self) -> bytes:
         """Return the id of this node's rules; empty if it cannot serve."""

@@ -1,4 +1,4 @@
-"""The core of one node: creates its parts, and starts and stops them as the node changes its state.
+"""The core of one node: creates its parts, which subscribe to the changes of its state in that order.
 
     detached ─ initialize or join ─▶ sealed ─ unseal ─▶ standby ◀─ leadership ─▶ active
                                        ▲─────── seal, removal ──────┘
@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -24,7 +24,7 @@ from conclave.core.background.job_runner import JobRunner
 from conclave.core.background.scheduler import Background
 from conclave.core.background.scrubber import Scrubber
 from conclave.core.context.request_context import WRITE_IN_READ, WRITE_OUTSIDE_STEP
-from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode
+from conclave.core.local_node import VAULT_IS_SEALED, Event, LocalNode, StopPhase
 from conclave.core.node.dispatch import Dispatcher
 from conclave.core.node.event_demand import EventDemand
 from conclave.core.node.execution import Execution
@@ -87,6 +87,7 @@ class Vault(LocalNode):
         node_id: its name in the cluster; set by its lifecycle.
         handle: serves a request.
         own_headers: the request headers that the core reads.
+        stop_steps: what features do when the node stops, by phase and by their name in the log.
         admitting: the number of nodes that are being admitted.
         on_unknown_keyring: called if this node has no root key for the keyring of a new state.
     """
@@ -114,6 +115,7 @@ class Vault(LocalNode):
         self.is_stopping = False
         self.admitting = 0
         self.on_unknown_keyring: Callable[[], None] = self.seal
+        self.stop_steps: dict[StopPhase, dict[str, Callable[[], Awaitable[None]]]] = {each: {} for each in StopPhase}
         self._subscribers: list[tuple[Event, Callable[[], None]]] = []
         self._unsubscribe: list[Callable[[], None]] = []
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -126,15 +128,17 @@ class Vault(LocalNode):
         self.audit_broker.new_chain = lambda device: self.audit_chains.writer(device)  # noqa: PLW0108  (imports late)
         self.rate_limiter = RateLimiter()
         self.threads = Threads()
+        for event in (Event.ACTIVE, Event.STANDBY, Event.STATE_DROPPED):  # Logins of its last term may have ended late.
+            self.subscribe(event, lambda: self.pipeline.lockouts.forget())  # noqa: PLW0108  (the server sets them later)
         self.background = Background(self)
         self.jobs = JobRunner(self)
-        self.scrubber = Scrubber(self)
         self.comparison = Comparison(self)
         self.search_indexes = Indexes(self)
         self.runner = Runner(self, self.audit_broker, self.threads)
         self.execution = Execution(self, self.runner, self.jobs, self.threads)
         self.pipeline = Pipeline(engines, methods, self.execution, limits)
         self.namespace_keys = NamespaceKeys(self, self.background.wake)
+        self.scrubber = Scrubber(self)
         store.store_fault = lambda: membership.store_fault
         self.forwarder = Forwarder(peers, self.execution, time.monotonic, store.store_fault)
         self.event_demand = EventDemand(self, self.forwarder)
@@ -149,10 +153,16 @@ class Vault(LocalNode):
         store.on_replaced = self._state_replaced
         peers.serve(self.forwarder.serve)
 
+    @override
     def subscribe(self, event: Event, subscriber: Callable[[], None]) -> Callable[[], None]:
-        """Call a function at each occurrence of an event; return a function that cancels the subscription."""
         self._subscribers.append((event, subscriber))
         return partial(self._subscribers.remove, (event, subscriber))
+
+    @override
+    def while_active(self, start: Callable[[], None], stop: Callable[[], None]) -> None:
+        self.subscribe(Event.ACTIVE, start)
+        self.subscribe(Event.STATE_REPLACED, lambda: None if self.active_since_ns is None else start())
+        self.subscribe(Event.STANDBY, stop)
 
     @override
     def publish(self, event: Event) -> None:
@@ -165,12 +175,11 @@ class Vault(LocalNode):
         """The chains of audit devices; imported at their first use."""
         from conclave.core.audit.chain.checkpointer import Checkpointer  # noqa: PLC0415
 
-        return Checkpointer(self, partial(self.forwarder.submit, RpcKind.AUDIT_CHECKPOINTS))
-
-    def end_audit_runs(self) -> "Checkpointer | None":
-        """End the runs of chained audit devices; return what commits their checkpoints, if this node has had any."""
-        self.audit_broker.end_runs()
-        return self.audit_chains if "audit_chains" in vars(self) else None
+        chains = Checkpointer(self, partial(self.forwarder.submit, RpcKind.AUDIT_CHECKPOINTS))
+        self.subscribe(Event.STATE_DROPPED, self.audit_broker.end_runs)  # The new state may have older checkpoints.
+        self.subscribe(Event.SEAL_REQUESTED, chains.propose_now)
+        self.stop_steps[StopPhase.CLOSING]["audit checkpoints"] = chains.finish
+        return chains
 
     # -- the state of this node --
 
@@ -197,8 +206,7 @@ class Vault(LocalNode):
         self._follow(keys, AREA_NAMESPACES, self._use_mounts)
         unsealed = area_id(keys.barrier, AREA_UNSEALED)
         self._unsubscribe.append(self.store.overlay.subscribe(unsealed, self.namespace_keys.record_changed))
-        self.namespace_keys.fetch()
-        self.scrubber.start(is_urgent=True)
+        self.publish(Event.STATE_OPENED)
         keys.on_changed = partial(self.publish, Event.RULES_CHANGED)
         self.publish(Event.RULES_CHANGED)
         log.info("unsealed")
@@ -209,18 +217,12 @@ class Vault(LocalNode):
         """Discard all keys; nothing more is read with them."""
         if self.keys is None:
             return
-        self.background.stop()
-        self.jobs.stop()
-        self.scrubber.stop()
-        self.namespace_keys.forget()
         self.active_since_ns = None
         self.keys = None
         self.http_rules.cookie_key = b""
         self.store.barrier = None
+        self.publish(Event.KEYS_DROPPED)
         self.publish(Event.STANDBY)
-        self.execution.forget()
-        self.pipeline.lockouts.forget()
-        self.search_indexes.clear()
         self.pipeline.caches.detach(self.store.overlay)
         for unsubscribe in self._unsubscribe:
             unsubscribe()
@@ -299,8 +301,8 @@ class Vault(LocalNode):
         self.pacer.start_all()
         self.writes.submissions.flush()
         await asyncio.sleep(0)  # A task that is cancelled before its first step would not respond to its request.
-        if chains := self.end_audit_runs():
-            await chains.flush()
+        for step in tuple(self.stop_steps[StopPhase.CLOSING].values()):
+            await step()
         self.background.stop()
         for task in list(self._tasks):
             task.cancel()
@@ -318,12 +320,8 @@ class Vault(LocalNode):
         self._consider_activity()
 
     def _state_replaced(self) -> None:
-        self.comparison.state_replaced()
         self.pipeline.caches.clear()
-        self.validation.read_sets.forget()
-        self.pipeline.lockouts.forget()
-        self.search_indexes.clear()
-        self.audit_broker.end_runs()  # The new state may have older checkpoints, or another key.
+        self.publish(Event.STATE_DROPPED)
         if self.keys is not None and not self.keys.refresh(self.store):
             # Nothing of the old state is left, and this node cannot open the new one. This is called while the last entry of
             # a restore is applied, so nothing else has been proposed in between.
@@ -333,12 +331,8 @@ class Vault(LocalNode):
             self._use_rate_limits(self.keys)
             self._use_settings(self.keys)
             self._use_mounts(self.keys)
-            self.namespace_keys.state_replaced()
+            self.publish(Event.STATE_OPENED)
             self.publish(Event.RULES_CHANGED)
-            self.scrubber.start(is_urgent=True)  # A sealed member cannot check the records that it sends.
-        if self.active_since_ns is not None:
-            self.background.start()  # restart, because the next expiry belongs to the old state
-            self.jobs.start()
         self.publish(Event.STATE_REPLACED)
 
     def _gate_changed(self) -> None:
@@ -353,17 +347,10 @@ class Vault(LocalNode):
         is_working = self.is_active and self.store.gate.is_open
         if is_working and self.active_since_ns is None:
             self.active_since_ns = self.store.wall_ns()
-            self.pipeline.lockouts.forget()  # Logins of its last term may have ended late.
-            self.background.start()
-            self.jobs.start()
-            self.namespace_keys.fetch()
             log.info("active")
             self.publish(Event.ACTIVE)
         elif not is_working and self.active_since_ns is not None:
             self.active_since_ns = None
-            self.background.stop()
-            self.jobs.stop()
-            self.pipeline.lockouts.forget()
             self.publish(Event.STANDBY)
             log.info("standby")
 

@@ -3,7 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING
 
-from conclave.core.local_node import Event
+from conclave.core.local_node import Event, StopPhase
 from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
 from conclave.storage.errors import StorageError
@@ -26,6 +26,8 @@ class Reporting:
         vault.subscribe(Event.RULES_CHANGED, self._follow_settings)
         vault.subscribe(Event.ACTIVE, self._restart_counting)
         vault.subscribe(Event.STANDBY, self._restart_counting)
+        vault.stop_steps[StopPhase.SERVING]["storing read times"] = self._flush_if_active
+        vault.stop_steps[StopPhase.DRAINED]["storing read times"] = self.flush
 
     async def flush(self) -> None:
         """Store the notes of this node and its workers now, if a leader takes them."""
@@ -34,6 +36,10 @@ class Reporting:
             await poll_workers()
         if self._recorder is not None:
             await self._recorder.flush()
+
+    async def _flush_if_active(self) -> None:
+        if self._vault.is_active:  # If no other node takes over, this is the last chance to write.
+            await self.flush()
 
     def _follow_settings(self) -> None:
         vault = self._vault

@@ -149,8 +149,14 @@ class Checkpointer(Keeper):
                 while (due := self._due()) and not await self._deliver(due):  # noqa: ASYNC110  (a pause between attempts)
                     await asyncio.sleep(FINISH_RETRY_SECONDS)
 
+    async def finish(self) -> None:
+        """End the runs, and flush."""
+        self._node.audit_broker.end_runs()
+        await self.flush()
+
     def propose_now(self) -> None:
-        """Propose the due checkpoints if this node leads, without waiting: it is about to discard its keys."""
+        """End the runs, and propose the due checkpoints if this node leads: it is about to discard its keys."""
+        self._node.audit_broker.end_runs()
         due = self._due()
 
         def settled(result: ProposalResult) -> None:

@@ -28,8 +28,9 @@ class Event(Enum):
     SEAL_CHANGED = auto()
     RULES_CHANGED = auto()  # keys, audit devices, rate limits or settings of HTTP
     STATE_DROPPED = auto()  # for a snapshot, which may not be readable yet
-    STATE_OPENED = auto()  # it has become readable: after unsealing, or after STATE_DROPPED
-    STATE_REPLACED = auto()  # by a snapshot; after those two
+    RULES_OUTDATED = auto()  # next, if this node has the keys of that snapshot
+    STATE_OPENED = auto()  # next, and after unsealing: the rules are those of the state
+    STATE_REPLACED = auto()  # by a snapshot; the last of these four
     STATE_FAILED = auto()  # it is corrupt, or in dispute
     CLOCK_STEERED = auto()  # the cluster's time, or its difference to the wall clock, may have changed
 

@@ -199,11 +199,10 @@ class Vault(LocalNode):
         self.http_rules.cookie_key = keys.barrier.cookie_key()
         self.store.barrier = keys.barrier
         self.pipeline.caches.attach(self.store.overlay, keys.barrier)
-        self._follow(keys, AREA_AUDIT, self._use_audit_devices)
-        self._follow(keys, AREA_QUOTAS, self._use_rate_limits)
-        self._follow(keys, AREA_SETTINGS, self._use_settings)
-        self._follow(keys, AREA_MOUNTS, self._use_mounts)
-        self._follow(keys, AREA_NAMESPACES, self._use_mounts)
+        self._follow(keys, self._use_audit_devices, AREA_AUDIT)
+        self._follow(keys, self._use_rate_limits, AREA_QUOTAS)
+        self._follow(keys, self._use_settings, AREA_SETTINGS)
+        self._follow(keys, self._use_mounts, AREA_MOUNTS, AREA_NAMESPACES)
         unsealed = area_id(keys.barrier, AREA_UNSEALED)
         self._unsubscribe.append(self.store.overlay.subscribe(unsealed, self.namespace_keys.record_changed))
         self.publish(Event.STATE_OPENED)
@@ -233,51 +232,44 @@ class Vault(LocalNode):
         log.info("sealed")
         self.publish(Event.SEAL_CHANGED)
 
-    def _follow(self, keys: Keys, area: str, use: Callable[[Keys], None]) -> None:
-        """Call `use` now, and again after each change in an area of records."""
+    def _follow(self, keys: Keys, use: Callable[[StateView], None], *areas: str) -> None:
+        """Call `use` now, after each change in these areas of records, and for each new state."""
+
+        def read() -> None:
+            try:
+                use(self.view(keys, self.store.reading()))
+            except StorageError as error:  # called by the feed, which must not be blocked; the old rules remain
+                self.failure(error)
 
         def changed(_index: int, _key: bytes) -> None:
-            use(keys)
+            read()
             self.publish(Event.RULES_CHANGED)
 
-        self._unsubscribe.append(self.store.overlay.subscribe(area_id(keys.barrier, area), changed))
-        use(keys)
+        self._unsubscribe += [self.store.overlay.subscribe(area_id(keys.barrier, each), changed) for each in areas]
+        self._unsubscribe.append(self.subscribe(Event.RULES_OUTDATED, read))
+        read()
 
-    def _use_audit_devices(self, keys: Keys) -> None:
-        view = self.view(keys, self.store.reading())
+    def _use_audit_devices(self, view: StateView) -> None:
         try:
             self.audit_broker.use(AuditTable(view.area(AREA_AUDIT)).all())
-        except StorageError as error:  # called by the feed, which must not be blocked
+        except StorageError as error:
             self.failure(error)
             if not self.audit_broker.has_devices:  # otherwise, the open ones remain in use
                 self.audit_broker.reject_all()
 
-    def _use_rate_limits(self, keys: Keys) -> None:
-        view = self.view(keys, self.store.reading())
-        try:
-            self.rate_limiter.use(RateLimitTable(view.area(AREA_QUOTAS)).all())
-        except StorageError as error:  # see above; the old limits remain
-            self.failure(error)
+    def _use_rate_limits(self, view: StateView) -> None:
+        self.rate_limiter.use(RateLimitTable(view.area(AREA_QUOTAS)).all())
 
-    def _use_settings(self, keys: Keys) -> None:
-        settings = Settings(self.view(keys, self.store.reading()).area(AREA_SETTINGS))
-        try:
-            self.rate_limiter.configure(settings.quotas)
-            settings.show(self.http_rules)
-        except StorageError as error:  # see above; the old ones remain
-            self.failure(error)
+    def _use_settings(self, view: StateView) -> None:
+        settings = Settings(view.area(AREA_SETTINGS))
+        self.rate_limiter.configure(settings.quotas)
+        settings.show(self.http_rules)
 
-    def _use_mounts(self, keys: Keys) -> None:
-        try:
-            view = self.view(keys, self.store.reading())
-            router, below = view.router, view.namespaces
-            self.http_rules.passed_headers = self.own_headers | router.passed_headers() | below.passed_headers()
-            self.http_rules.wants_certificates = _wants_certificates(view)
-            unloaded = [mount for mount in router.mounts if view.engines_of(mount).is_wanted(mount.engine_key)]
-        except StorageError as error:  # see above; the old ones remain
-            self.failure(error)
-            return
-        if unloaded:
+    def _use_mounts(self, view: StateView) -> None:
+        router, below = view.router, view.namespaces
+        self.http_rules.passed_headers = self.own_headers | router.passed_headers() | below.passed_headers()
+        self.http_rules.wants_certificates = _wants_certificates(view)
+        if unloaded := [mount for mount in router.mounts if view.engines_of(mount).is_wanted(mount.engine_key)]:
             self.spawn(self._load_engines(view, unloaded))
 
     async def _load_engines(self, view: StateView, mounts: Sequence[Mount]) -> None:
@@ -291,7 +283,7 @@ class Vault(LocalNode):
                     self._logged_faults.add(str(error))
                     log.warning("cannot serve a mount", extra={"mount": mount.path, "reason": str(error)})
         if self.keys is not None:
-            with contextlib.suppress(StorageError):  # `_use_mounts` has reported it
+            with contextlib.suppress(StorageError):  # `_follow` has reported it
                 self.http_rules.wants_certificates = _wants_certificates(self.view(self.keys, self.store.reading()))
             self.publish(Event.RULES_CHANGED)
 
@@ -327,10 +319,7 @@ class Vault(LocalNode):
             # a restore is applied, so nothing else has been proposed in between.
             self.on_unknown_keyring()
         if self.keys is not None:
-            self._use_audit_devices(self.keys)
-            self._use_rate_limits(self.keys)
-            self._use_settings(self.keys)
-            self._use_mounts(self.keys)
+            self.publish(Event.RULES_OUTDATED)
             self.publish(Event.STATE_OPENED)
             self.publish(Event.RULES_CHANGED)
         self.publish(Event.STATE_REPLACED)

@@ -150,6 +150,18 @@ async def test_a_subscription_is_one_use_of_its_token():
         assert (await listener.end(), listener.names) == (403, ["a"])
 
 
+@pytest.mark.parametrize(("types", "expected"), [(["*"], True), (["kv-v1/write"], False)])
+@on_loop
+async def test_a_proxy_may_cache_a_secret_only_if_it_gets_all_its_events(types, expected):
+    async with started_vault() as fake:
+        await fake.mount("one/", "kv")
+        await fake.write("one/a", {"a": "1"})
+        token = await new_token(fake, ROUTE + rule("one/*", capabilities=["read", "subscribe"], types=types))
+        await subscribe(fake, token=token)
+
+        assert (await fake.read("one/a", token=token, is_from_proxy=True)).is_cacheable == expected
+
+
 async def add_namespace(fake, name, parent="", **fields):
     shares = data_of(await fake.write(f"{parent}sys/namespaces/{name}", fields)).get("key_shares", [])
     for share in shares[:2]:

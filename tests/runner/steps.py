@@ -54,7 +54,8 @@ SUITES = {
         _pytest("", "--dist loadfile tests/api/ui tests/e2e/ui", CORES),
         "default",
     ),
-    "stores": Step("nodes on PostgreSQL and etcd", _suite("stores", processes=CORES + 1), "default etcdutl"),
+    "stores": Step("nodes on PostgreSQL and etcd", _suite("stores", processes=CORES + 1), "default"),
+    "new-etcd": Step("what only a current etcd shows", _pytest("suite", "--suite=new-etcd tests/e2e/stores", 0)),
     "vault": Step("Vault's client, agent and proxy", _suite("vault"), "default vault gpg gpg-agent gpgconf"),
     "terraform": Step(
         "Terraform on Vault and on Conclave",

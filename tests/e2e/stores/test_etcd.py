@@ -119,8 +119,9 @@ def test_reads_add_no_revision_after_an_upgrade_node_by_node(tmp_path):
         wait_until_reads_leave_the_head_alone(cluster, etcd)
 
 
+@pytest.mark.suite("new-etcd")
 def test_health_and_diagnose_warn_of_a_denied_compaction_until_etcd_compacts_by_itself(tmp_path, monkeypatch):
-    monkeypatch.setenv("CONCLAVE_TEST_ETCD", str(program("etcdutl").parent))  # Debian's lets every user compact.
+    monkeypatch.setenv("CONCLAVE_TEST_ETCD", str(program("etcdutl").parent))  # Older ones let every user compact.
 
     def warnings(cluster):
         return {"store_compaction" in str(node.request("GET", "sys/health")[1]) for node in cluster.nodes}

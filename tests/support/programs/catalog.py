@@ -53,12 +53,14 @@ CONDA = {
     "kubernetes-server=1.34 kubernetes-client=1.34 etcd": ["kube-apiserver", "kubectl"],
     "kubernetes-node=1.34": ["kubelet"],
     "kubernetes-helm=4": ["helm"],
-    "etcd>=3.5.30": ["etcdutl"],
 }
 """Packages of conda-forge, and their programs. Their versions matter, so installed programs are not used."""
+UNSTABLE = {"etcd-client/sid etcd-server/sid": ["etcdutl"]}
 FOR_MAKE_TEST = [Path(each).name for files in _FOR_MAKE_TEST.values() for each in files]
 
-_FILES = {Path(each).name: (packages, each) for packages, files in (DEBIAN | CONDA).items() for each in files}
+_FILES = {
+    Path(each).name: (packages, each) for packages, files in (DEBIAN | CONDA | UNSTABLE).items() for each in files
+}
 
 
 class Missing(SkipTest):
@@ -89,6 +91,8 @@ def _find(name: str) -> Path | str:
     try:
         if packages in CONDA:
             return unpacking.from_conda(CONDA[packages][0], packages) / name
+        if packages in UNSTABLE:
+            return unpacking.from_debian_unstable(packages) / name
         installed = max(Path("/").glob(pattern), default=None) or shutil.which(name, path=path)
         return Path(installed or unpacking.from_debian(packages, pattern))
     except OSError as error:

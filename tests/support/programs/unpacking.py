@@ -85,6 +85,20 @@ def from_debian(packages: str, pattern: str) -> Path:
         return file if file.suffix else _launcher(file, root)
 
 
+def from_debian_unstable(packages: str) -> Path:
+    """Return the directory of the newest programs of these packages, which must need no newer libraries."""
+    root = BUILD / "debian-unstable"
+    with _locked("debian"):
+        if not (stamp := root / "stamps" / packages).exists():
+            stamp.parent.mkdir(parents=True, exist_ok=True)
+            (root / "sid.list").write_text("deb http://deb.debian.org/debian sid main\n")
+            _apt(root, f'Dir::Etc {{ SourceList "/dev/null"; SourceParts "{root}"; }};', "download", *packages.split())
+            for archive in root.glob("archives/*.deb"):
+                _unpack(archive, root)
+            stamp.touch()
+    return root / "usr/bin"
+
+
 def _root() -> Path:
     """Return the directory that stands for /."""
     root = BUILD / "debian"
@@ -106,18 +120,20 @@ def _root() -> Path:
 
 def _download(packages: str) -> list[Path]:
     """Download packages, and the dependencies that are not installed. The machine's own lists may be empty or old."""
-    directory = BUILD / "apt"
+    _apt(BUILD / "apt", "", "install", "--download-only", "--reinstall", "--no-install-recommends", *packages.split())
+    return sorted(BUILD.glob("apt/archives/*.deb"))
+
+
+def _apt(directory: Path, more_config: str, *arguments: str) -> None:
     for name in ("lists/partial", "archives/partial"):
         (directory / name).mkdir(parents=True, exist_ok=True)
     config, updated = directory / "apt.conf", directory / "updated"
-    config.write_text(_APT_CONFIG.format(directory=directory))
-    apt = ["apt-get", "-qq", "-c", str(config)]
+    config.write_text(_APT_CONFIG.format(directory=directory) + more_config)
     if not updated.exists() or time.time() - updated.stat().st_mtime > LISTS_SECONDS_MAX:
         with suppress(OSError):  # One unreachable source need not matter.
-            _run(*apt, "update")
-    _run(*apt, "install", "--download-only", "--reinstall", "--no-install-recommends", *packages.split())
+            _run("apt-get", "-qq", "-c", config, "update")
+    _run("env", "-C", directory / "archives", "apt-get", "-qq", "-c", config, *arguments)
     updated.touch()
-    return sorted(directory.glob("archives/*.deb"))
 
 
 def _unpack(archive: Path, root: Path) -> None:

@@ -10,13 +10,13 @@ WORKDIR /src
 COPY . .
 # What `conclave version` shows. The build does not see the repository; without this argument the image names no commit.
 ARG CONCLAVE_REVISION=
-# The extras of pyproject.toml. Fewer of them make a smaller image.
+# The extras of pyproject.toml, also for the Debian package. Fewer of them make a smaller image.
 ARG EXTRAS=clouds,databases,etcd,kubernetes,ldap,seals,traces
 # A machine with a package index or authority of its own hands them in as secrets, which stay out of every layer.
 RUN --mount=type=secret,id=pip,target=/etc/pip.conf,required=false \
     --mount=type=secret,id=ca,target=/etc/ssl/pip-ca.pem,required=false \
     python3 -m venv --without-pip /opt/conclave \
-    && python3 -m pip --python /opt/conclave/bin/python install --no-cache-dir --disable-pip-version-check ".${EXTRAS:+[$EXTRAS]}" \
+    && sh deploy/install /opt/conclave "$EXTRAS" \
     && sh deploy/image/add-commands.sh
 
 FROM $BASE

@@ -1,11 +1,14 @@
 # For scripts that run containers with podman (source this file). On Debian, as root, it needs no container registry: the base
 # image is made of Debian's own packages. `work` names a folder for temporary files.
 
-install_podman() {
-    command -v podman >/dev/null && command -v podman-compose >/dev/null && command -v debootstrap >/dev/null && return
-    say "installing podman"
-    apt-get update -q
-    apt-get install -q -y --no-install-recommends podman podman-compose buildah runc netavark aardvark-dns iptables debootstrap
+skip() { echo "skipped: $*" >&2; exit 77; }
+
+require_podman() { # [PROGRAM...]: skip the test without root, podman, or one of these programs
+    [ "$(id -u)" = 0 ] || skip "this test needs root"
+    for program in podman runc debootstrap "$@"; do
+        command -v "$program" >/dev/null || skip "this test needs $program; on Debian:" \
+            "apt-get install podman podman-compose buildah runc netavark aardvark-dns iptables iproute2 debootstrap"
+    done
 }
 
 settle_podman() { # runc and modest limits: what works in a container within a container, too
@@ -40,6 +43,12 @@ make_postgres_image() { # IMAGE: a stand-in for the official image, with Debian'
     podman image exists "$1" && return
     say "adding PostgreSQL to the base image"
     podman build -q --runtime runc --network=host --isolation=chroot -t "$1" tests/e2e/compose/postgres
+}
+
+fetch_source() { # the last commit into $work/source, and the wheels that deploy/install needs into $work/wheels
+    git clone -q . "$work/source"
+    scripts/requirements run,build | .venv/bin/pip download -q --cache-dir build/pip --no-deps -d "$work/wheels" -r /dev/stdin \
+        --python-version 3.11 --only-binary :all:
 }
 
 pip_settings() { # what the build needs of this machine's pip: indexes that are reached by HTTP, and whom TLS trusts

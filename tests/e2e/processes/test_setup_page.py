@@ -7,7 +7,7 @@ Only this is replaced on the page:
 | `/etc`, `/opt`, `/usr`, `/var` | directories of each machine's own |
 | 10.0.0.1 to 10.0.0.3; ports 8200, 8201 | 127.0.0.1 to 127.0.0.3; free ports |
 | `NODE=1` | the machine's number, as the page asks for |
-| `python3 -m venv`, `pip` | the package that is being tested; test_packages.py installs a real one |
+| `deploy/install` | the package that is being tested; test_packages.py installs a real one |
 | `useradd`, `chown`, `scp`, `systemctl` | scripts that do for such a directory what these do for a machine |
 
 `make test-setup` follows the page on three containers with a real systemd.
@@ -91,9 +91,9 @@ class Machine:
         commands = self.root / "usr" / "local" / "bin"
         for made in ("home", "etc/systemd/system", "opt/conclave/bin", "opt/conclave/share/conclave", "usr/local/bin"):
             (self.root / made).mkdir(parents=True)
-        for name, text in {"systemctl": SYSTEMCTL, "scp": SCP, "useradd": "", "chown": "", "python3": ""}.items():
+        for name, text in {"systemctl": SYSTEMCTL, "scp": SCP, "useradd": "", "chown": ""}.items():
             self._script(commands / name, text.format(root=self.root, directory=directory))
-        self._script(self.root / "opt/conclave/bin/pip", "")
+        self._script(self.root / "home/deploy/install", "")
         self._script(self.root / "opt/conclave/bin/conclave", f'exec {sys.executable} -W error -m conclave "$@"\n')
         shutil.copy(ROOT / "deploy/systemd/conclave.service", self.root / "opt/conclave/share/conclave")
         self._environment = environment(self.root / "home", BASH_ENV=str(self.root / "exported"))
@@ -101,6 +101,7 @@ class Machine:
 
     @staticmethod
     def _script(file: Path, text: str) -> None:
+        file.parent.mkdir(exist_ok=True)
         file.write_text(f"#!/bin/sh\n{text}")
         file.chmod(0o755)
 

@@ -43,9 +43,10 @@ def metadata(wheel: Path) -> str:
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a repository whose only commit is what this directory holds, committed or not."""
     clone = tmp_path_factory.mktemp("source") / "conclave"
-    shutil.copytree(
-        ROOT, clone, symlinks=True, ignore=shutil.ignore_patterns(".git", ".venv", ".demo", ".*_cache", "__pycache__")
+    ignored = shutil.ignore_patterns(
+        ".git", ".venv", ".demo", ".*_cache", ".hypothesis", "__pycache__", "build", "dist"
     )
+    shutil.copytree(ROOT, clone, symlinks=True, ignore=ignored)
     identity = ("-c", "user.name=test", "-c", "user.email=test@localhost")
     run("git", "init", "-q", cwd=clone)
     run("git", "add", "-A", cwd=clone)

@@ -68,6 +68,11 @@ def list_names(storage: Storage, directory: str, page: Page, show: _Show = _list
     return list_merged(storage, [directory], page, show)
 
 
+def list_selected(storage: Storage, directories: Iterable[str], page: Page, select: _Select) -> Response | Later:
+    """Respond like `list_names`, with the selected names of several directories."""
+    return list_merged(storage, directories, page, select=select)
+
+
 def list_renamed(
     storage: Storage, directories: Iterable[str], page: Page, rename: Callable[[str], str]
 ) -> Response | Later:

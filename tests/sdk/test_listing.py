@@ -72,7 +72,7 @@ def test_a_selection_examines_names_until_its_page_is_full(vault, limit):
         examined.append(name)
         return int(name[1:]) % 2 == 0
 
-    response = vault.run(listing.list_merged(storage, ["data"], listing.Page("n0009", limit), select=is_even))
+    response = vault.run(listing.list_selected(storage, ["data"], listing.Page("n0009", limit), is_even))
 
     assert response.data["keys"] == NAMES[10::2][: limit or None]
     assert examined == NAMES[10:][: 2 * limit - 1 if limit else None]

@@ -50,7 +50,7 @@ def test_the_agent_logs_in_again_when_its_token_is_revoked(pair: Pair, agents: A
     pair.run("kv", "put", "secret/agent", "value=second")
 
     wait_until(lambda: agents.text("out") == "second", "the file has the new value", 120)
-    assert agents.text("token") != token
+    wait_until(lambda: agents.text("token") != token, "the sink has the new token")
 
 
 def test_the_proxy_logs_in_again_when_its_token_is_revoked(pair: Pair, agents: Agents) -> None:
@@ -61,7 +61,7 @@ def test_the_proxy_logs_in_again_when_its_token_is_revoked(pair: Pair, agents: A
     pair.run("token", "revoke", token)
 
     wait_until(lambda: proxied(port, "secret/data/proxy") == "first", "the proxy serves again", 120)
-    assert agents.text("token") != token
+    wait_until(lambda: agents.text("token") != token, "the sink has the new token")
 
 
 @pytest.mark.parametrize("pair", ["vault-at-conclave"], indirect=True)

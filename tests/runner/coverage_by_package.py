@@ -13,6 +13,7 @@ from pathlib import Path
 from tests.runner.steps import QUICK
 
 DIRECTORY = Path("build/coverage")
+DETAILED = ("cluster/", "core/", "storage/", "system/")  # Each of their subpackages has a row.
 
 
 def main(*arguments):
@@ -28,11 +29,8 @@ def main(*arguments):
 def table_of(files):
     packages, total = defaultdict(Counter), Counter()
     for path, file in files.items():
-        parts = Path(path.removeprefix("conclave/")).parent.parts
         counts = {name: value for name, value in file["summary"].items() if name.startswith(("num_", "covered_"))}
-        packages["/".join(parts[: 2 if parts[:1] in (("cluster",), ("core",), ("storage",)) else 1]) or "."].update(
-            counts
-        )
+        packages[package_of(path.removeprefix("conclave/"))].update(counts)
         total.update(counts)
     lines = [f"{'package':22}{'statements':>11}{'lines':>8}{'branches':>10}\n"]
     for name, each in [*sorted(packages.items()), ("total", total)]:
@@ -40,6 +38,10 @@ def table_of(files):
         branch_share = each["covered_branches"] / each["num_branches"] if each["num_branches"] else 1
         lines.append(f"{name:22}{each['num_statements']:11,}{line_share:8.1%}{branch_share:10.1%}\n")
     return "".join(lines)
+
+
+def package_of(path):
+    return "/".join(Path(path).parent.parts[: 2 if path.startswith(DETAILED) else 1]) or "."
 
 
 if __name__ == "__main__":

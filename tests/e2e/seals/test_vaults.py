@@ -23,6 +23,7 @@ from conclave.system.seals.static import StaticKey
 from conclave.system.unseal import retrying
 from conclave.system.unseal.migration import MIGRATING, NOT_UPGRADED
 from conclave.system.unseal.recovery_keys import NO_RECOVERY_KEYS, WRONG_RECOVERY_KEY
+from conclave.system.unseal.root_key_rotation import CHANGING
 from conclave.system.unseal.unsealer import MIGRATION_PENDING, NO_MIGRATION
 from tests.clients import is_done, rejection
 from tests.support.fakes import FakeVault, data_of, on_loop, request_for, started_standby
@@ -266,6 +267,24 @@ async def test_a_new_root_key_keeps_the_recovery_keys() -> None:
         assert config_of(fake).stored_key != before
         await fake.write("sys/seal")
         assert not data_of(await enter(fake, shares_of(fake)))["sealed"]
+
+
+@on_loop
+async def test_a_slow_rotation_does_not_bring_back_replaced_recovery_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with founded(Key("a")) as fake:
+        outdated = await fake.lifecycle.seal_manager.prepare()
+        nonce = data_of(await fake.write(f"{RECOVERY}/init", NEW))["nonce"]
+        made = data_of(await give(fake, nonce, shares_of(fake), f"{RECOVERY}/update"))
+        monkeypatch.setattr(fake.lifecycle.seal_manager, "prepare", lambda: asyncio.sleep(0, outdated))
+
+        assert CHANGING in rejection(await fake.write("sys/rotate/root"))
+
+        await written(fake, "kept")
+        await fake.write("sys/seal")
+        assert WRONG_RECOVERY_KEY in rejection(await enter(fake, shares_of(fake)))
+        await enter(fake, made["keys"][:2])
+        fake.replica.lead()
+        assert await opens(fake)
 
 
 @on_loop

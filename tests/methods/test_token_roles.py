@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from conclave.sdk.engine import Auth
+from conclave.sdk.engine import Auth, Response
 from tests.clients import auth_of, client, is_done, rejection
 from tests.methods.test_tokens import creator, role_token, warnings_of
 from tests.support.fakes import data_of
@@ -265,3 +265,18 @@ def test_policies_of_the_entity_are_told_with_the_tokens_own() -> None:
 
         assert (renewed.policies, renewed.token_policies) == (["default", "own", "theirs"], ["default", "own"])
         assert (looked_up["policies"], looked_up["identity_policies"]) == (["default", "own"], ["theirs"])
+
+
+@pytest.mark.parametrize(
+    ("capability", "allowed"), [("create", ["roles/new"]), ("update", ["roles/old", "create", "create/old"])]
+)
+def test_only_a_new_role_needs_the_capability_create(capability: str, allowed: list[str]) -> None:
+    with client() as vault:
+        vault.write("auth/token/roles/old", {})
+        vault.write("sys/policy/p", {"policy": f'path "auth/token/*" {{ capabilities = ["{capability}"] }}'})
+        token = auth_of(vault.write("auth/token/create", {"policies": ["p"]})).client_token
+
+        paths = ("roles/new", "roles/old", "create", "create/old")
+        outcomes = {path: vault.write(f"auth/token/{path}", {}, token=token) for path in paths}
+
+        assert [path for path in paths if isinstance(outcomes[path], Response)] == allowed

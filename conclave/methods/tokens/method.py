@@ -55,6 +55,7 @@ from conclave.sdk import (
     Step,
     TokenParameters,
     common,
+    exists_in,
     ignored,
     list_renamed,
     operation,
@@ -303,6 +304,7 @@ class TokenMethod(Engine):
 
     # roles
 
+    exists = exists_in(ROLES)
     list_roles = ROLES.lister("List the names of all roles.")
     read_role = ROLES.reader("Show a role.", TokenRole.describe)
 

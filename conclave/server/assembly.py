@@ -297,3 +297,5 @@ async def _bounded(what: str, work: Awaitable[object], seconds_max: float) -> No
         log.warning("did not stop in time", extra={"part": what, "seconds_max": seconds_max})
     except (OSError, StorageError, ClusterError) as error:
         log.warning("did not stop cleanly", extra={"part": what, "reason": str(error)})
+    except Exception:
+        log.exception("did not stop cleanly", extra={"part": what})

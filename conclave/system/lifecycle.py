@@ -553,7 +553,7 @@ class Lifecycle:
         self._unsealer.hold()
         self.reset_progress()
         self.root_key_rotation.stop_following()
-        self.vault.publish(Event.SEAL_REQUESTED)
+        self.vault.publish_despite_failures(Event.SEAL_REQUESTED)
         self.vault.seal()
 
     # -- joining: the new node --

@@ -170,6 +170,15 @@ class Vault(LocalNode):
             if wanted is event:
                 subscriber()
 
+    def publish_despite_failures(self, *events: Event) -> None:
+        """Publish the events of a seal. A subscriber that fails must not leave keys with later ones, such as workers."""
+        for event in events:
+            for subscriber in [each for wanted, each in self._subscribers if wanted is event]:
+                try:
+                    subscriber()
+                except Exception:
+                    log.exception("a step of sealing failed")
+
     @cached_property
     def audit_chains(self) -> "Checkpointer":
         """The chains of audit devices; imported at their first use."""
@@ -220,17 +229,16 @@ class Vault(LocalNode):
         self.keys = None
         self.http_rules.cookie_key = b""
         self.store.barrier = None
-        self.publish(Event.KEYS_DROPPED)
-        self.publish(Event.STANDBY)
+        self.publish_despite_failures(Event.KEYS_DROPPED, Event.STANDBY)
         self.pipeline.caches.detach(self.store.overlay)
         for unsubscribe in self._unsubscribe:
             unsubscribe()
         self._unsubscribe = []
         self.audit_broker.close()
         self.store.gate.set_checking(is_checking=False)
-        self.publish(Event.RULES_CHANGED)
+        self.publish_despite_failures(Event.RULES_CHANGED)
         log.info("sealed")
-        self.publish(Event.SEAL_CHANGED)
+        self.publish_despite_failures(Event.SEAL_CHANGED)
 
     def _follow(self, keys: Keys, use: Callable[[StateView], None], *areas: str) -> None:
         """Call `use` now, after each change in these areas of records, and for each new state."""

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -10,6 +11,7 @@ import pytest
 
 from conclave.cluster.features import PROTOCOL
 from conclave.cluster.replica import NodeState
+from conclave.core.local_node import Event
 from conclave.core.node.execution import OVERLOADED
 from conclave.core.node.forwarding import NO_LEADER
 from conclave.core.node.local import CUT_OFF
@@ -480,6 +482,23 @@ async def test_seal_hands_leadership_over_first() -> None:
 
         assert fake.replica.node_state is NodeState.FOLLOWER
         assert fake.vault.is_sealed
+
+
+@on_loop
+async def test_steps_that_fail_do_not_interrupt_a_seal() -> None:
+    def fail() -> None:
+        raise KeyError
+
+    events = [Event.SEAL_REQUESTED, Event.KEYS_DROPPED, Event.STANDBY, Event.RULES_CHANGED, Event.SEAL_CHANGED]
+    seen: list[Event] = []
+    async with started_vault() as fake:
+        fake.replica.follow()
+        for event in events:
+            fake.vault.subscribe(event, fail)
+            fake.vault.subscribe(event, partial(seen.append, event))
+
+        assert isinstance(await fake.write("sys/seal"), Response)
+        assert (fake.vault.is_sealed, seen) == (True, events)
 
 
 @on_loop

@@ -162,6 +162,17 @@ async def test_a_proxy_may_cache_a_secret_only_if_it_gets_all_its_events(types, 
         assert (await fake.read("one/a", token=token, is_from_proxy=True)).is_cacheable == expected
 
 
+@on_loop
+async def test_a_proxy_may_not_cache_a_secret_of_a_namespace():
+    async with started_vault() as fake:
+        await add_namespace(fake, "team")
+        await fake.write("team/sys/mounts/one", {"type": "kv"})
+        await fake.write("team/one/a", {"a": "1"})
+        await subscribe(fake)
+
+        assert not (await fake.read("team/one/a", is_from_proxy=True)).is_cacheable
+
+
 async def add_namespace(fake, name, parent="", **fields):
     shares = data_of(await fake.write(f"{parent}sys/namespaces/{name}", fields)).get("key_shares", [])
     for share in shares[:2]:

@@ -24,7 +24,7 @@ class Step:
 
 
 def _pytest(markers, more="", processes=CORES + 1):
-    """By default, there are more processes than cores, because tests with servers also wait."""
+    """By default, there are more processes than cores, because tests also wait."""
     return f'pytest -q --junitxml="$REPORT" -n {processes} --dist worksteal -m "{markers}" {more}'
 
 
@@ -40,7 +40,7 @@ _PROVIDERS = "vault consul nomad mongod"
 
 SUITES = {
     "checks": Step("format, lint, types, imports and the manual", "scripts/check --manual"),
-    "unit": Step("the quick tests without servers", _pytest(f"{QUICK} and not servers", "--ignore tests/e2e", CORES)),
+    "unit": Step("the quick tests without servers", _pytest(f"{QUICK} and not servers", "--ignore tests/e2e")),
     "quick": Step("the quick tests, also with servers", _pytest(QUICK), "default"),
     "slow": Step("the tests that take several seconds", _pytest("slow and not long and not ui"), "default"),
     "long": Step("the tests that take half a minute or more", _pytest("long", processes=CORES), "default"),

@@ -19,6 +19,7 @@ def test_accounts_and_leases_agree_whatever_dies(seed: int) -> None:
     assert outcome.writes > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [

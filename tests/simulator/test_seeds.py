@@ -1,4 +1,4 @@
-"""Three hundred seeds in every run, in portions that several processes can share; more by `make simulate SEEDS=10000`.
+"""Three hundred seeds in CI, in portions that several processes can share; more by `make simulate SEEDS=10000`.
 
 What a seed has found gets a history or a test of its own: every change of the simulator makes other histories of the seeds.
 """
@@ -13,7 +13,9 @@ SEEDS = 300
 PORTION_SEEDS = 25
 
 
-@pytest.mark.parametrize("first", range(1, SEEDS + 1, PORTION_SEEDS))
+@pytest.mark.parametrize(
+    "first", [1, *(pytest.param(each, marks=pytest.mark.slow) for each in range(1, SEEDS + 1, PORTION_SEEDS)[1:])]
+)
 def test_no_stickiness_is_broken_in_any_seed(first: int) -> None:
     failures = [outcome.line for seed in range(first, first + PORTION_SEEDS) if (outcome := play(seed)).failure]
 

@@ -167,6 +167,7 @@ class World:
         return whole[: self.random.choice([0, 0, self.random.randint(0, len(whole))])]
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(randoms(use_true_random=True), integers(1, 6))
 def test_search_finds_exactly_what_listing_and_reading_find(random, limit):

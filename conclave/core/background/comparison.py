@@ -37,12 +37,12 @@ DIGEST_PREFIX: Final = b"state digest 1:"
 STEP_RECORDS: Final = 1024
 STEP_BYTES: Final = 1 << 20
 """The size of a range: about two milliseconds. A member hashes up to twice as much, because the range may have grown."""
-STEP_SECONDS: Final = 0.4
-"""Pause between two ranges, for each member: a node also hashes for the others. That takes under one percent of a core."""
+STEP_SECONDS: Final = 0.8
+"""Pause between two ranges, for each member: a node also hashes for the others. That takes under half a percent of a core."""
 FIRST_STEP_SECONDS: Final = 0.02
 """The same in the first round on a state."""
 REST_SECONDS: Final = 30.0
-"""Pause between two rounds; as long as the last round, if that is longer."""
+"""The shortest time from the start of a round to the next."""
 RETRY_SECONDS: Final = 1.0
 """Pause after a tie, or if no member has responded."""
 TIES_MAX: Final = 3
@@ -190,7 +190,8 @@ class Comparison:
             try:
                 range_count = await self.compare(step_seconds)
                 self.completed_seconds = time.time()
-                await self._pause(max(REST_SECONDS, range_count * step_seconds * len(self._node.membership.peers())))
+                pause_seconds = step_seconds * len(self._node.membership.peers())
+                await self._pause(max(pause_seconds, REST_SECONDS - (range_count - 1) * pause_seconds))
                 step_seconds = STEP_SECONDS
             except Exception as error:  # noqa: BLE001  # the loop's edge: the next round starts again
                 self._node.failure(error)

@@ -26,8 +26,8 @@ STEP_RECORDS: Final = 128
 """Records checked between two requests: under a millisecond."""
 STEP_BYTES: Final = 256 * 1024
 """Or this many bytes: a record may have a megabyte."""
-STEP_SECONDS: Final = 0.25
-"""Pause between two steps: a million records take half an hour, and a third of a percent of a core."""
+STEP_SECONDS: Final = 1.0
+"""Pause between two steps: a million records take two hours, and a tenth of a percent of a core."""
 COUNTED_KEYS: Final = 4096
 """Keys counted in one step."""
 COUNT_STEP_SECONDS: Final = 0.01
@@ -36,9 +36,9 @@ AT_ONCE_STEPS: Final = 64
 """So much of the first round is part of unsealing: 8,000 records, in about 40 ms."""
 HOLD_SECONDS_MAX: Final = 8.0
 """A leader serves this long after unsealing, even if its first round is not over. Forwarded requests wait longer."""
-REST_SECONDS_MIN: Final = 60.0
-REST_SECONDS_PER_RECORD: Final = 0.01
-"""The pause between two rounds: five times as long as a round."""
+REST_SECONDS_MIN: Final = 48.0
+REST_SECONDS_PER_RECORD: Final = 0.004
+"""The pause between two rounds: half as long as a round."""
 
 
 class Scrubber:

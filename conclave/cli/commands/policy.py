@@ -95,7 +95,7 @@ def fmt(call: Call) -> int:
 
     $ conclave policy fmt app.hcl
     """
-    from conclave.formats.hcl_layout import format_policy
+    from conclave.cli.policy_layout import format_policy
 
     file = Path(call.argument(0)).expanduser()
     rules = _content(call, call.argument(0), document)

@@ -2,7 +2,7 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import text
 
-from conclave.formats.hcl_layout import format_policy
+from conclave.cli.policy_layout import format_policy
 
 UNTIDY = """# head
 path   "a/*"   { capabilities=["read","list"]

@@ -18,7 +18,7 @@ def load() -> None:
     try:
         importlib.import_module("conclave.core.node.tracing")
     except ImportError as error:
-        raise StartFailed(f"traces need OpenTelemetry: pip install 'conclave-vault[traces]' ({error})") from error
+        raise StartFailed(f"traces need OpenTelemetry: install Conclave with the extra 'traces' ({error})") from error
 
 
 def start(settings: Traces, node_id: str, vault: Vault) -> Callable[[], Awaitable[None]]:

@@ -337,7 +337,7 @@ def _expiry_of(ctx: RequestContext, body: PolicyWrite | PolicyPatch) -> int:
     if body.ttl is not None:
         return ctx.now_ns + body.ttl * NANOSECONDS
     try:
-        return ctx.from_wall(parse_time_ns(body.expiration)) if body.expiration else 0
+        return ctx.from_wall(max(1, parse_time_ns(body.expiration))) if body.expiration else 0
     except ValueError as error:
         raise InvalidRequest(f'error converting input for field "expiration": {error}') from None
 

@@ -379,6 +379,7 @@ def test_a_rule_counts_until_it_ends() -> None:
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
+        ({"expiration": "0"}, "refusing to update policy as expiration time has already elapsed"),
         ({"ttl": 0}, "refusing to update policy as expiration time has already elapsed"),
         ({"expiration": "2001-01-01T00:00:00Z"}, "refusing to update policy as expiration time has already elapsed"),
         ({"expiration": "1h", "ttl": "1h"}, "cannot supply both 'expiration' and 'ttl' for policies"),

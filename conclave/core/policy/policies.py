@@ -404,12 +404,10 @@ def _seconds(path: str, item: hcl.Item) -> int:
 
 
 def _point_in_time(path: str, item: hcl.Item) -> int:
-    """Return a rule's expiry. Only Go's zero time gives 0, which means never."""
     try:
-        time_ns = parse_time_ns(_text(item.value))
+        return max(1, parse_time_ns(_text(item.value)))  # 0 would mean never.
     except ValueError as error:
         _reject(path, item, f'path "{path}": invalid expiration time: {error}')
-    return 0 if time_ns == parse_time_ns("0001-01-01T00:00:00Z") else max(1, time_ns)
 
 
 def parse_time_ns(text: str) -> int:

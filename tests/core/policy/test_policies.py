@@ -353,15 +353,13 @@ def test_a_policy_counts_until_it_ends_and_is_gone_then() -> None:
         assert rejection(vault.read("secret/data/a", token=token)) == "NotFound"
 
 
-@pytest.mark.parametrize(
-    ("end", "has_ended"), [("0", True), ('"1960-01-01T00:00:00Z"', True), ('"0001-01-01T00:00:00Z"', False)]
-)
-def test_a_rule_that_ended_by_1970_grants_nothing(end, has_ended):
+@pytest.mark.parametrize("end", ["0", '"1960-01-01T00:00:00Z"', '"0001-01-01T00:00:00Z"'])
+def test_a_rule_that_ended_by_1970_grants_nothing(end):
     with client() as vault:
         vault.write("sys/policies/acl/app", {"policy": READ_A.replace("{", f"{{ expiration = {end}")})
         token = vault.new_token(policies=["app"]).client_token
 
-        assert rejection(vault.read("secret/data/a", token=token)).startswith("PermissionDenied") == has_ended
+        assert rejection(vault.read("secret/data/a", token=token)).startswith("PermissionDenied")
 
 
 def test_a_rule_counts_until_it_ends() -> None:

@@ -59,6 +59,7 @@ NOTICED_WITHIN_A_FEW_SEEDS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NOTICED_BY_A_HISTORY)
 def test_a_history_played_by_hand_notices_the_broken_rule(name: str) -> None:
     assert history_that_notices(MUTATIONS[name])

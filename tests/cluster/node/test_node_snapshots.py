@@ -109,6 +109,7 @@ def test_a_follower_that_was_away_for_too_long_gets_a_snapshot_and_votes_again()
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_a_follower_whose_snapshot_source_dies_gets_the_state_from_the_next_leader() -> None:
     async def play() -> None:
         cluster = await Cluster().found("a", "b", "c", "d")

@@ -96,6 +96,7 @@ class _Etcd(StoreServer):
 
     @override
     def size_bytes(self) -> int:
+        self._member.ask("snapshot", "save", self._member.directory / "snapshot")  # This commits the last writes.
         return int(self._member.status()["dbSize"])
 
     @override

@@ -12,7 +12,7 @@ from conclave.api.listener_context import render_metrics
 from conclave.core.local_node import Event
 from conclave.core.request.pipeline import Pipeline
 from conclave.sdk.engine import Operation
-from conclave.system.routes.policies import PolicyOperations
+from conclave.system.routes.policies import CapabilityOperations
 from conclave.workers.ipc.channel import LENGTH_BYTES, Channel
 from conclave.workers.ipc.config_sync import rules_of
 from conclave.workers.ipc.ring import MEMORY_BYTES
@@ -70,7 +70,7 @@ class Worker(Client):
         self.channel, theirs = Channel(), Channel()
         runtime = WorkerRuntime()
         pipeline = Pipeline(fake.pipeline.engines, fake.pipeline.methods, runtime)
-        pipeline.install_system(PolicyOperations())
+        pipeline.install_system(CapabilityOperations())
         mirror = Mirror(memory, lambda: fake.overlay._state)
         self.local = LocalState(
             mirror, pipeline, fake.clock.wall_ns, lambda number: self.local.use(number, self._rules)

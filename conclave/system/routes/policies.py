@@ -225,30 +225,6 @@ class PolicyOperations(Engine):
 
     # permissions of a token
 
-    @operation("capabilities-self", update=Paths, writes=False)
-    def own_capabilities(self, ctx: RequestContext, body: Paths) -> Response | Later:
-        """Show the capabilities of the client's own token at some paths."""
-        assert ctx.acl is not None, "this operation is authenticated"
-        return _capabilities(ctx.acl, body.paths or body.path)
-
-    @operation("capabilities", update=TokenPaths, writes=False)
-    def token_capabilities(self, ctx: RequestContext, body: TokenPaths) -> Response | Later:
-        """Show the capabilities of a token at some paths."""
-        if not body.token:
-            raise InvalidRequest("1 error occurred:\n\t* no token found\n\n")
-        record = find_token(ctx.view, body.token)
-        return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
-
-    @operation("capabilities-accessor", update=AccessorPaths, writes=False)
-    def accessor_capabilities(self, ctx: RequestContext, body: AccessorPaths) -> Response | Later:
-        """Show the capabilities of a token at some paths, by its accessor."""
-        if not body.accessor:
-            raise InvalidRequest("missing accessor")
-        record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
-        if record is None:
-            raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
-        return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
-
     @operation("internal/ui/resultant-acl", read=ResultantAclRead)
     def resultant_acl(self, ctx: RequestContext, body: ResultantAclRead) -> Response:
         """Show all permissions of the client's token, for user interfaces; rules with `+` only on request."""
@@ -273,6 +249,36 @@ class PolicyOperations(Engine):
                 "wrapping": RESPONSE_WRAPPING in record.policies,
             }
         )
+
+
+class CapabilityOperations(Engine):
+    """The part of `sys/` that workers serve, too; mixed into `System`."""
+
+    type = "system-capabilities"
+
+    @operation("capabilities-self", update=Paths, writes=False)
+    def own_capabilities(self, ctx: RequestContext, body: Paths) -> Response | Later:
+        """Show the capabilities of the client's own token at some paths."""
+        assert ctx.acl is not None, "this operation is authenticated"
+        return _capabilities(ctx.acl, body.paths or body.path)
+
+    @operation("capabilities", update=TokenPaths, writes=False)
+    def token_capabilities(self, ctx: RequestContext, body: TokenPaths) -> Response | Later:
+        """Show the capabilities of a token at some paths."""
+        if not body.token:
+            raise InvalidRequest("1 error occurred:\n\t* no token found\n\n")
+        record = find_token(ctx.view, body.token)
+        return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
+
+    @operation("capabilities-accessor", update=AccessorPaths, writes=False)
+    def accessor_capabilities(self, ctx: RequestContext, body: AccessorPaths) -> Response | Later:
+        """Show the capabilities of a token at some paths, by its accessor."""
+        if not body.accessor:
+            raise InvalidRequest("missing accessor")
+        record = tokens_of(ctx.view).lookup_accessor(ctx.view.area(AREA_TOKENS), body.accessor, ctx.now_ns)
+        if record is None:
+            raise InvalidRequest("1 error occurred:\n\t* invalid accessor\n\n")
+        return _capabilities(_acl_of_valid(ctx, record), body.paths or body.path)
 
 
 def _below(view: StateView, start: str, *, is_open: bool) -> tuple[Router, str] | None:

@@ -29,7 +29,7 @@ from conclave.system.routes.namespace_seals import NamespaceSealOperations
 from conclave.system.routes.namespaces import NamespaceLockOperations, NamespaceOperations
 from conclave.system.routes.passwords import PasswordOperations
 from conclave.system.routes.plugins import PluginOperations
-from conclave.system.routes.policies import PolicyOperations
+from conclave.system.routes.policies import CapabilityOperations, PolicyOperations
 from conclave.system.routes.policy_checks import PolicyCheckOperations
 from conclave.system.routes.provided import Diagnostics, Watch, no_configuration, no_log
 from conclave.system.routes.quotas import QuotaOperations
@@ -51,6 +51,7 @@ class System(
     RaftOperations,
     HealthOperations,
     MountOperations,
+    CapabilityOperations,
     PolicyOperations,
     SnapshotOperations,
     KeyringOperations,

@@ -27,7 +27,7 @@ from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
 from conclave.storage.state.store import LmdbState
 from conclave.storage.timings import Timings
-from conclave.system.routes.policies import PolicyOperations
+from conclave.system.routes.policies import CapabilityOperations
 from conclave.telemetry.memory import release_memory
 from conclave.telemetry.stack_dumps import log_stacks
 from conclave.workers.ipc import config_sync, connections, messages
@@ -77,7 +77,7 @@ class Worker:
         runtime = self._runtime = WorkerRuntime()
         plugins.add(first.plugins)  # a fork server that was started again has none
         pipeline = Pipeline(ENGINES, METHODS, runtime)
-        pipeline.install_system(PolicyOperations())
+        pipeline.install_system(CapabilityOperations())
         self._local = LocalState(mirror, pipeline, boot_ns, self._await_config)
         self._traces = first.traces
         serving = self._serving = Serving(self._local, self._channel)

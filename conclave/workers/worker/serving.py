@@ -25,6 +25,7 @@ from conclave.core.request.authorization import NeedsLeader
 from conclave.core.request.deferred_audit import DeferredAudit
 from conclave.core.request.outcomes import Done, Outcome, with_headers
 from conclave.core.request.pacing import Pacer
+from conclave.core.request.pipeline import SYSTEM_ENGINE
 from conclave.core.request.slow_log import Place, SlowLog
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.core.state.view import StateView
@@ -38,8 +39,6 @@ from conclave.workers.worker.local_state import LocalState
 
 log = logging.getLogger(__name__)
 
-POLICY_CHECKS: Final = "sys/capabilities"
-"""The only paths below `sys/` that workers serve start with this."""
 APPLY_SECONDS: Final = 0.001
 """How long reads wait for entries that the main process is applying. A barrier would take longer."""
 _RESULTS: Final = {Verdict.DONE: "committed", Verdict.REJECTED: "rejected", Verdict.REDO: "repeated"}
@@ -76,6 +75,8 @@ class Serving:
         self._local = local
         self._pipeline = local.pipeline
         self._channel = channel
+        system = local.pipeline.engines[SYSTEM_ENGINE]
+        self._system_paths = {SYSTEM_PATH + declared.pattern for declared in system.declarations()}
         self.preparer = Preparer(local.pipeline, self._borrow, lambda: local.is_leading)
         self._pacer = Pacer(local.http_rules.send_responses)
         self._slow_log = SlowLog(time.monotonic, self._place_of)
@@ -84,7 +85,7 @@ class Serving:
 
     def handle(self, request: Request, done: Done) -> None:
         """Serve a request: `done` gets its outcome exactly once."""
-        if not _is_for_main(request):
+        if not self._is_for_main(request):
             self.attempt(self._dispatch, request, done)
         elif self._pipeline.observer is None:
             self._relay(request, done)
@@ -105,6 +106,10 @@ class Serving:
             if outcome is not None:
                 done(outcome)
         self._slow_log.ended(request, began)
+
+    def _is_for_main(self, request: Request) -> bool:
+        """Tell whether the path is in a part of `sys/` that this process lacks."""
+        return request.path.startswith(SYSTEM_PATH) and request.path not in self._system_paths
 
     def _place_of(self, request: Request) -> Place:
         try:
@@ -127,7 +132,7 @@ class Serving:
         if (
             plan.rejection is not None
             or plan.is_local
-            or (routed is not request and _is_for_main(routed))
+            or (routed is not request and self._is_for_main(routed))
             or (local.recorder is not None and local.recorder.is_too_large(request))
             or (plan.writes and not self.preparer.wants(plan, request))
         ):
@@ -291,7 +296,3 @@ class Serving:
             done(outcome)
 
         self._channel.request(message, replied)
-
-
-def _is_for_main(request: Request) -> bool:
-    return request.path.startswith(SYSTEM_PATH) and not request.path.startswith(POLICY_CHECKS)

@@ -106,7 +106,7 @@ SUITES = {
 }
 
 FAULTS = {
-    "simulate": Step("more seeds of each simulator (SEEDS or HOURS)", "tests/simulator/run"),
+    "simulate": Step("more seeds of each simulator (SEEDS or HOURS)", "tests/simulator/run", short="SEEDS=100"),
     "chaos": Step(
         "random faults of real nodes (MINUTES, WORKERS, SEED, STORE, PLANT)",
         _NODES

@@ -70,7 +70,7 @@ SUITES = {
     "pki-roles": Step("random pki roles and requests, also on OpenBao", "python -m tests.engines.pki.random_roles"),
     "import": Step(
         "imports from Vault and OpenBao, also with kills (SEED)",
-        'IMPORT_SEED="$SEED" IMPORT_SOURCES="bao vault" '
+        'IMPORT_SEED="${SEED:-$(date +%s)}" IMPORT_SOURCES="bao vault" '
         + _pytest("", "--suite=import --timeout=300 --dist loadfile tests/e2e/importing", CORES),
         f"default {_PROVIDERS} rabbitmq-server",
     ),

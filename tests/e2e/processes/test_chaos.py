@@ -1,7 +1,7 @@
 """Nodes that die, freeze and are cut off under load: nothing acknowledged is lost, nothing happens twice, no read goes back.
 
-Short runs of what `python -m tests.e2e.processes` makes long ones of (docs/internals/testing.md). Times are not judged
-here: other$ tests want the same cores.
+Short runs of what `python -m tests.e2e.processes` makes long ones of (docs/internals/faults.md). Times are not judged
+here: other tests want the same cores.
 """
 
 import contextlib

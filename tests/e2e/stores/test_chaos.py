@@ -1,4 +1,4 @@
-"""Chaos runs on a store notice a leader that is not fenced, and pass with one that is (docs/internals/testing.md)."""
+"""Chaos runs on a store notice a leader that is not fenced, and pass with one that is (docs/internals/faults.md)."""
 
 import pytest
 

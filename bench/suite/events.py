@@ -62,7 +62,8 @@ def _kill_leader(cluster: Cluster) -> tuple[float, float]:
     began = time.monotonic()
     cluster.restart(leader)
     back = time.monotonic() - began
-    cluster.wait_whole()
+    if not leader.storage:  # On a store, nodes do not vote, and Vault reports no index.
+        cluster.wait("all nodes to vote", lambda: cluster.voters() == len(cluster.nodes))
     return gap, back
 
 

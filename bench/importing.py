@@ -20,7 +20,6 @@ from bench.harness.load import LoadOptions, Target
 from bench.reporting import results
 from bench.reporting.tables import Row, Table
 from tests.e2e.importing.multiplied import SECRET, TOKEN, Original, secret_name, token_text
-from tests.support.harness import wait_until
 
 CONNECTIONS: Final = 64
 LOAD_SECONDS_MAX: Final = 600
@@ -88,7 +87,7 @@ def _rate(cluster: Cluster, target: Target, count: int) -> float:
 
     last_index, options = index() + count, LoadOptions(CONNECTIONS, LOAD_SECONDS_MAX)
     with load.running(leader.address, [target], options, token=cluster.token) as running:
-        wait_until(lambda: index() >= last_index, "the writes", LOAD_SECONDS_MAX)
+        cluster.wait("the writes", lambda: index() >= last_index, LOAD_SECONDS_MAX)
         return running.end().rate
 
 

@@ -124,6 +124,10 @@ class Clocks:
         """Note that a peer's certificate is not valid by this node's clock, so that no reading can be exchanged."""
         self._rejected_ns[raft_id] = self.steady_ns()
 
+    def certificate_accepted(self, raft_id: int) -> None:
+        """Note a new connection with a peer: an earlier rejection no longer counts against this node's clock."""
+        self._rejected_ns.pop(raft_id, None)
+
     # -- the results --
 
     def compare(self) -> Comparison:

@@ -172,6 +172,7 @@ class Links(Receiver, Observer):
 
     @override
     def peer_connected(self, peer: int, channel: Channel) -> None:
+        self._clocks.certificate_accepted(peer)
         if channel is Channel.CONTROL:
             self._connected.add(peer)
             self._transport.send(peer, channel, self._announcement())

@@ -274,6 +274,7 @@ class Links(Receiver):
 
     @override
     def peer_connected(self, peer: int, channel: Channel) -> None:
+        self._clocks.certificate_accepted(peer)
         if channel is Channel.CONTROL:
             self._transport.send(peer, channel, self._announcement())
 

@@ -96,3 +96,13 @@ def test_a_rejected_certificate_and_a_differing_clock_are_a_majority(seconds: in
     own.clocks.certificate_rejected(3)
 
     assert own.clocks.rejects_majority is is_wrong
+
+
+def test_rejections_before_a_correction_do_not_count_when_another_clock_goes_wrong() -> None:
+    own, *_ = compared(World(), 0, 0, HOUR)
+
+    for peer in (2, 3):
+        own.clocks.certificate_rejected(peer)
+        own.clocks.certificate_accepted(peer)
+
+    assert not own.clocks.rejects_majority

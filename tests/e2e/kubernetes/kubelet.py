@@ -137,7 +137,8 @@ def _kubelet_config() -> dict[str, object]:
 
 def _image() -> bytes:
     """Return an archive as from `docker save`, with this machine's busybox and the libraries that it needs."""
-    busybox = str(shutil.which("busybox"))
+    # The one on PATH may be a script that starts the unpacked program.
+    busybox = subprocess.check_output(["busybox", "readlink", "/proc/self/exe"], text=True).strip()
     linked = subprocess.run(["ldd", busybox], capture_output=True, text=True, check=False).stdout
     files = {path.lstrip("/"): Path(path).read_bytes() for path in re.findall(r"/\S+", linked)}
     layer = _archive(files | {f"bin/{name}": Path(busybox).read_bytes() for name in ("sh", "sleep", "cat", "wget")})

@@ -39,7 +39,6 @@ for each in "$root"/usr/lib/*-linux-*/ "$root"/usr/lib/*/pulseaudio "$root"/usr/
 done
 export PATH="$PATH:$root/usr/bin:$root/usr/sbin" FONTCONFIG_FILE="$root/fonts.conf"
 export SYSTEMD_UNIT_PATH="$root/usr/lib/systemd/user:"
-[ ! -d "$root/usr/lib/erlang" ] || export ERL_ROOTDIR="$root/usr/lib/erlang"
 [ -e /etc/ssl/openssl.cnf ] || export OPENSSL_CONF="$root/etc/ssl/openssl.cnf"
 exec {file} "$@" {arguments}
 """
@@ -78,6 +77,8 @@ def from_debian(packages: str, pattern: str) -> Path:
             sys.stderr.write(f"unpacking below build/: {packages}\n")
             for archive in _download(packages):
                 _unpack(archive, root)
+            if (erl := root / "usr/bin/erl").exists():  # Debian's script ignores ERL_ROOTDIR.
+                erl.write_text(erl.read_text().replace("=/usr/lib/erlang", f"={shlex.quote(str(root))}/usr/lib/erlang"))
             stamp.touch()
         file = max(root.glob(pattern), default=None)
         if file is None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.runner.__main__ import run_all
+from tests.runner import __main__ as runner
 from tests.runner.steps import FAULTS, SUITES, Step
 
 ROOT = Path(__file__).parents[2]
@@ -40,12 +40,27 @@ def test_the_released_targets_start_their_steps():
 )
 def test_the_summary_has_each_step_and_a_failure_fails_the_run(code, ci, verdict, monkeypatch, capsys):
     monkeypatch.setenv("CI", ci)
+    monkeypatch.setitem(SUITES, "first", Step("", f"exit {code} #"))
+    monkeypatch.setitem(SUITES, "second", Step("", "true"))
 
-    result = run_all({"first": Step("", f"exit {code} #"), "second": Step("", "true")})
+    result = runner.main("suite", "first", "second")
 
     lines = capsys.readouterr().out.partition("summary\n")[2].splitlines()
     assert [line.split()[:2] for line in lines] == [[verdict, "first"], ["passed", "second"]]
     assert result == (verdict == "FAILED")
+
+
+def test_all_runs_each_step_once_and_shows_a_failure_in_the_background(monkeypatch, capsys, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    for table in (SUITES, FAULTS):
+        for name in table:
+            monkeypatch.setitem(table, name, Step("", "echo the cause; false" if name == "soak" else "true"))
+
+    result = runner.main("all")
+
+    output, _, summary = capsys.readouterr().out.partition("summary\n")
+    assert sorted(line.split()[1] for line in summary.splitlines()) == sorted({*SUITES, *FAULTS} - {"unit"})
+    assert (result, "the cause" in output) == (1, True)
 
 
 @pytest.mark.parametrize(("ci", "code", "text"), [("", 0, "1  needs luck"), ("true", 1, "may be skipped: needs luck")])

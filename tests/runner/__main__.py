@@ -4,11 +4,12 @@ import os
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-from tests.runner.steps import FAULTS, SUITES
+from tests.runner.steps import FAULTS, SUITES, TIMED, WAITING
 from tests.support.programs import FOR_MAKE_TEST, Missing, path_with, program
 
 REPORTS = Path("build/reports")
@@ -19,35 +20,56 @@ ISOLATE = ["unshare", "--map-root-user", "--net"]
 def main(kind="suite", *names):
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # Each process of pytest would rewrite all assertions again.
     if kind == "all":
-        return run_all({name: step for name, step in (SUITES | FAULTS).items() if name != "unit"}, is_short=True)
+        return summarize(run_everything())
     table = FAULTS if kind == "fault" else SUITES
     if not names or not table.keys() >= set(names):
         _say(
             f"make {kind} NAME=..., with one of these:", *(f"  {name:13}{step.summary}" for name, step in table.items())
         )
         return 2 if names else 0
-    return run_all({name: table[name] for name in names})
+    return summarize([run_step(name) for name in names])
 
 
-def run_all(steps, *, is_short=False):
-    """Run each step, also after a failure; print the summary, and return the exit code."""
-    lines, has_failed = [], False
-    for name, step in steps.items():
-        _say(f"\n=== {name}: {step.summary}")
-        report, began = REPORTS / f"{name}.xml", time.monotonic()
-        report.unlink(missing_ok=True)
-        variables = dict(each.split("=") for each in step.short.split() if is_short)
-        code = _run(step, variables | os.environ | {"REPORT": str(report)})
-        is_skipped = code == CANNOT_RUN and os.environ.get("CI") != "true"
-        verdict = "skipped" if is_skipped else "FAILED" if code else "passed"
-        has_failed |= verdict == "FAILED"
-        minutes, seconds = divmod(round(time.monotonic() - began), 60)
-        lines.append(f"{verdict:9}{name:13}{minutes:3}:{seconds:02}  {_details(report)}".rstrip())
+def run_everything():
+    """Run each step, also after a failure, and return the lines of the summary."""
+    lines = [run_step(name, is_short=True) for name in TIMED]
+    background = ThreadPoolExecutor(1)
+    try:
+        later = background.map(_run_logged, WAITING)
+        lines += [run_step(name, is_short=True) for name in SUITES | FAULTS if name not in ("unit", *TIMED, *WAITING)]
+        return [*lines, *later]
+    finally:
+        background.shutdown(cancel_futures=True)
+
+
+def run_step(name, output=None, *, is_short=False):
+    """Return the step's line of the summary."""
+    step, report, began = (SUITES | FAULTS)[name], REPORTS / f"{name}.xml", time.monotonic()
+    _say(f"\n=== {name}: {step.summary}" + (f" (see {output.name})" if output else ""))
+    report.unlink(missing_ok=True)
+    variables = dict(each.split("=") for each in step.short.split() if is_short)
+    code = _run(step, variables | os.environ | {"REPORT": str(report)}, output)
+    is_skipped = code == CANNOT_RUN and os.environ.get("CI") != "true"
+    verdict = "skipped" if is_skipped else "FAILED" if code else "passed"
+    minutes, seconds = divmod(round(time.monotonic() - began), 60)
+    return f"{verdict:9}{name:13}{minutes:3}:{seconds:02}  {_details(report)}".rstrip()
+
+
+def summarize(lines):
     _say("\n=== summary", *lines)
-    return int(has_failed)
+    return int(any(line.startswith("FAILED") for line in lines))
 
 
-def _run(step, variables):
+def _run_logged(name):
+    REPORTS.mkdir(parents=True, exist_ok=True)
+    with (log := REPORTS / f"{name}.log").open("w") as output:
+        line = run_step(name, output, is_short=True)
+    if not line.startswith("passed"):
+        _say(log.read_text(errors="replace"), line)
+    return line
+
+
+def _run(step, variables, output):
     programs, command, prefix = step.programs.split(), f"{step.command} {variables.get('ARGS', '')}", []
     if step.is_isolated:
         if subprocess.call([*ISOLATE, "true"]):
@@ -60,7 +82,7 @@ def _run(step, variables):
     except Missing as error:
         _say(error)
         return CANNOT_RUN
-    return subprocess.call([*prefix, "sh", "-c", command], env=variables)
+    return subprocess.call([*prefix, "sh", "-c", command], env=variables, stdout=output, stderr=output)
 
 
 def _prepare(names):

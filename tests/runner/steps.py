@@ -148,3 +148,8 @@ FAULTS = {
         short="MINUTES=1",
     ),
 }
+
+TIMED = ("failover", "steady")
+"""These judge times, so `make test-all` runs nothing beside them."""
+WAITING = ("soak", "chart", "kubernetes", "compose", "systemd", "setup", "package", "acme")
+"""These leave the cores mostly idle, so it runs them beside the others."""

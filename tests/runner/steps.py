@@ -125,7 +125,7 @@ FAULTS = {
     "soak": Step(
         "memory, descriptors and disk level off (MINUTES)",
         "python -m tests.e2e.soak --minutes ${MINUTES:-30}",
-        short="MINUTES=14",
+        short="MINUTES=18",
     ),
     "orphans": Step(
         "no account stays without a lease (ROUNDS, ACCOUNTS)",

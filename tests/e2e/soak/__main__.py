@@ -1,8 +1,8 @@
 """Runs three nodes under a steady load, and fails if memory, descriptors or disk still grow in the second half.
 
 It compares the last sixth of the run with the sixth before its middle. Memory counts by its median; descriptors by their
-lower quartile, because subscribers come and go; the disk by its peak, because the log shrinks by whole segments. The log
-needs five minutes to fill, so a run takes at least twelve.
+lower quartile, because subscribers come and go; the disk by its ninth decile, because the log shrinks by whole segments.
+The log needs five minutes to fill, so a run takes at least twelve.
 """
 # ruff: noqa: T201  (it reports to a terminal)
 
@@ -99,7 +99,7 @@ def _growth(name: str, series: list[Usage]) -> Iterator[tuple[bool, str]]:
 
 def _level(series: list[Usage]) -> Usage:
     memory, descriptors, disk = zip(*series, strict=True)
-    return Usage(statistics.median(memory), statistics.quantiles(descriptors)[0], max(disk))
+    return Usage(statistics.median(memory), statistics.quantiles(descriptors)[0], statistics.quantiles(disk, n=10)[-1])
 
 
 if __name__ == "__main__":

@@ -340,5 +340,5 @@ def test_a_missing_extra_is_named(tmp_path, collector):
     node = Node(tmp_path, "a")
     configure(node, f'traces {{ endpoint = "{collector.url}" }}', PYTHONPATH=str(tmp_path))
 
-    with pytest.raises(AssertionError, match=r"Error starting the server: .* 'conclave-vault\[traces\]'"):
+    with pytest.raises(AssertionError, match=r"Error starting the server: .* the extra 'traces'"):
         node.start()

@@ -139,8 +139,9 @@ FAULTS = {
         short="ROUNDS=1",
     ),
     "revocations": Step(
-        "every worker denies each of 10,000 revoked tokens",
-        "REVOCATION_ROUNDS=10000 " + _pytest("", "tests/workers/test_three_nodes.py -k revoked", 0),
+        "every worker denies each of 10,000 revoked tokens (TOKENS)",
+        "REVOCATION_ROUNDS=${TOKENS:-10000} " + _pytest("", "tests/workers/test_three_nodes.py -k revoked", 0),
+        short="TOKENS=1000",
     ),
     "fuzz-import": Step(
         "damaged snapshots of Vault (MINUTES, SEED)",

@@ -31,7 +31,7 @@ Type=notify
 # Not RuntimeDirectory: it is deleted at a stop, and an API server in a pod would keep the deleted directory.
 ExecStartPre=+mkdir -p -m 0700 {directories}
 ExecStart={command}
-ExecReload=kill -HUP $MAINPID
+ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
 Restart=always
 RestartSec=1
 # Only the socket's owner can connect, and the API server runs as root.

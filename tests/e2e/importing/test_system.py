@@ -77,6 +77,7 @@ def moved(move):
     fill_kv(move.source)
     fill_system(move.source)
     move.unlock_key = fill_openbao(move.source) if move.product == "bao" else ""
+    (move.directory / "logs").mkdir()  # OpenBao would give it mode 600, which only root can enter.
     move.source.write("sys/audit/main", type="file", options={"file_path": str(move.directory / "logs/audit.log")})
     move.target.write("sys/mounts/secret", type="kv-v2")
     move.run()

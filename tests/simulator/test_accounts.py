@@ -11,6 +11,7 @@ SEEDS_MAX = 10
 """Within so many seeds a broken rule is noticed."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, SEEDS + 1))
 def test_accounts_and_leases_agree_whatever_dies(seed: int) -> None:
     outcome = play(seed)

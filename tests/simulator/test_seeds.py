@@ -13,6 +13,7 @@ SEEDS = 300
 PORTION_SEEDS = 25
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "first", [1, *(pytest.param(each, marks=pytest.mark.slow) for each in range(1, SEEDS + 1, PORTION_SEEDS)[1:])]
 )

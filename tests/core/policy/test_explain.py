@@ -76,6 +76,7 @@ def rights(policies: list[Policy]) -> dict[tuple[str, str], bool]:
     return {(path, each): acl.check(path, each) for path in paths for each in OPERATIONS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", range(10))
 def test_explanations_agree_with_decisions_and_grants_are_exact(part: int) -> None:
     random = Random(part)

@@ -27,6 +27,7 @@ def nginx_in(directory: Path) -> list[str]:
     return [str(program("nginx")), "-e", "stderr", "-p", str(directory), "-c", "nginx.conf"]
 
 
+@pytest.mark.slow
 def test_the_commands_give_nginx_a_certificate_and_renew_it(hosts: Hosts, tmp_path: Path) -> None:
     api, http, https = free_ports(3)
     variables = environment(tmp_path, VAULT_ADDR=f"http://127.0.0.1:{api}", VAULT_TOKEN="root")

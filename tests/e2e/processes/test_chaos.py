@@ -64,6 +64,7 @@ def test_members_wires_and_logs_may_fail_at_the_same_time_as_clients_write(tmp_p
     assert verdict.complaints == []
 
 
+@pytest.mark.slow
 def test_workers_may_be_killed_and_frozen_while_clients_write(tmp_path: Path) -> None:
     with running(tmp_path, seed=5, has_wires=False, workers=4) as run:
         run.harm_seconds = HARM_SECONDS

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.harness import environment, started
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -14,6 +16,7 @@ APP = (
 )
 
 
+@pytest.mark.slow
 def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "guides/auth/identity.md").read_text(encoding="utf-8")
     script = "\n".join(re.findall(r"^```sh\n(.*?)^```", text, re.DOTALL | re.MULTILINE))

@@ -4,11 +4,14 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.support.harness import environment, started
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "guides/auth/namespaces.md"
 
 
+@pytest.mark.slow
 def test_the_commands_on_the_page_work(tmp_path: Path) -> None:
     script = "\n".join(re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.DOTALL | re.MULTILINE))
 

@@ -180,5 +180,6 @@ def follow(machines: Sequence[Reader]) -> None:
     assert root not in checked
 
 
+@pytest.mark.slow
 def test_the_page_sets_up_a_cluster_as_it_stands(machines: list[Machine]) -> None:
     follow(machines)

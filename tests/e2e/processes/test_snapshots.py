@@ -63,6 +63,7 @@ def test_a_restored_state_is_on_every_node_and_survives_their_restart(cluster: C
         assert kinds(cluster, node) == {"before"}
 
 
+@pytest.mark.slow
 def test_a_leader_killed_while_it_restores_leaves_one_state_on_all_nodes(cluster: Cluster) -> None:
     fill(cluster, "before")
     status, content = exchange(cluster, cluster.leader(), "GET")

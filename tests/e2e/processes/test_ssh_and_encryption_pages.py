@@ -87,6 +87,7 @@ def sshd_command(home: Path) -> str:
     return f"""unshare --mount sh -ec '{mounts}; exec "$@"' - {program("sshd")}"""
 
 
+@pytest.mark.slow
 @pytest.mark.programs("ssh", "ssh-keygen", "curl")
 def test_the_page_about_ssh_leads_to_logins(variables: dict[str, str], tmp_path: Path) -> None:
     set_up_openssh(tmp_path)

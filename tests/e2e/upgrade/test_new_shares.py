@@ -3,6 +3,8 @@
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.e2e.processes.test_new_shares import INIT, new_share
 from tests.e2e.upgrade.released import cluster_in, packs, program_of, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead
@@ -11,6 +13,7 @@ from tests.support.harness import wait_until
 ONE = {"secret_shares": 1, "secret_threshold": 1}
 
 
+@pytest.mark.slow
 def test_new_shares_wait_for_the_last_member_of_the_first_release_to_be_upgraded(tmp_path: Path) -> None:
     pack, cluster = unpacked(packs()[0], tmp_path), cluster_in(tmp_path)
     cluster.key, cluster.token = pack.key, pack.tokens["root"]

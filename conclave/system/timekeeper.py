@@ -94,6 +94,7 @@ class Timekeeper:
         """Adjust both times."""
         node, clocks = self._node, self._clocks
         if node.keys is not None:
+            self._clock.expects_guide = node.membership.cluster_version() >= Feature.TIME_RESET.version
             with contextlib.suppress(StorageError):  # The scrubber reports it; the last value stays.
                 self._accept(stored_offset_ns(node.view(node.keys, node.store.reading()), ACCEPTED))
         began_ns, found = clocks.steady_ns(), clocks.compare()

@@ -208,6 +208,20 @@ async def test_a_restart_with_a_clock_that_is_behind_brings_no_batch_token_back(
         assert await again.ttl(valid) == HOUR - 1000 - ttl
 
 
+@on_loop
+async def test_a_restarted_standby_revives_no_batch_token_before_it_hears_the_leaders_time() -> None:
+    async with single() as node:
+        expired, valid = await node.token(6, "batch"), await node.token()
+        await node.wait(8)
+
+        async with started_standby(node.fake) as fake:
+            standby = Node(node.world, fake, -2 * HOUR)
+
+            assert (await standby.ttl(expired), await standby.ttl(valid)) == (None, HOUR - 12)
+            exchange(node, standby)
+            assert await standby.ttl(valid) == HOUR - 8
+
+
 @pytest.mark.parametrize("wrong", [0, -5, -13])
 @on_loop
 async def test_a_clock_that_is_a_little_behind_revives_nothing_after_a_crash(wrong: int, tmp_path: Path) -> None:

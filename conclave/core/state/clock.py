@@ -106,6 +106,7 @@ class ClusterClock:
 
     Attributes:
         served_ns: the time up to which this node may have served before its start; not authenticated.
+        expects_guide: whether the active node will announce its time. Earlier releases do not.
     """
 
     def __init__(self, steady_ns: Callable[[], int], reached_ns: Callable[[], int]) -> None:
@@ -116,6 +117,7 @@ class ClusterClock:
         self._base_ns = self._goal_ns = self._estimate_ns = reached_ns() - self._counted_ns
         self._is_settled = self._is_active = self._has_served = False
         self.served_ns = 0
+        self.expects_guide = False
 
     @property
     def has_served(self) -> bool:
@@ -130,7 +132,11 @@ class ClusterClock:
             base_ns += max(-most_ns, min(most_ns, self._goal_ns - base_ns))
         self._counted_ns = steady_ns
         self._base_ns = base_ns = max(base_ns, self._reached_ns() - steady_ns)
-        return steady_ns + (base_ns if self._is_settled else max(base_ns, self._estimate_ns))
+        if self._is_settled:
+            return steady_ns + base_ns
+        if self.expects_guide:  # A standby can serve reads before the first announcement arrives.
+            base_ns += self._unmarked_ns()
+        return steady_ns + max(base_ns, self._estimate_ns)
 
     def progress(self) -> Progress:
         """Return the time and its reliability, for the other members."""
@@ -173,9 +179,13 @@ class ClusterClock:
         self._is_settled, self._has_served = progress.is_settled, True
 
     def _lead(self, *, is_agreed: bool) -> None:
-        is_behind = self._estimate_ns < self._base_ns - TOLERANCE_NS
-        if not self._has_served:  # Batch tokens and secret ids expire without an entry.
-            unmarked_ns = max(0, self.served_ns - self._counted_ns - self._base_ns)
-            self._base_ns += UNMARKED_NS_MAX if is_behind else min(unmarked_ns, UNMARKED_NS_MAX)
-        self._base_ns = max(self._base_ns, self._estimate_ns)
+        self._base_ns = max(self._base_ns + self._unmarked_ns(), self._estimate_ns)
         self._is_settled, self._has_served = is_agreed and self._base_ns - self._estimate_ns <= SLEWED_NS_MAX, True
+
+    def _unmarked_ns(self) -> int:
+        """Return how far the time may be beyond the log after a start: batch tokens expire without an entry."""
+        if self._has_served:
+            return 0
+        if self._estimate_ns < self._base_ns - TOLERANCE_NS:
+            return UNMARKED_NS_MAX
+        return min(max(0, self.served_ns - self._counted_ns - self._base_ns), UNMARKED_NS_MAX)

@@ -514,6 +514,11 @@ class Run:
             for node in self.cluster.nodes:
                 self.workers.wait_complete(node)
             self.workers.trace(self.cluster.nodes)
+            for _ in range(10):  # In a short run, few connections decide the share.
+                if not self.workers.share()[0]:
+                    self.workers.rebalance(self.cluster.nodes)
+                    self.observe()
+                    self.workers.trace(self.cluster.nodes)
             is_enough, line = self.workers.share()
             (self.notes if is_enough else self.complaints).append(line)
 

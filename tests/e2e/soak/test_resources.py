@@ -5,12 +5,12 @@ import contextlib
 import resource
 import socket
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.e2e.soak.clients import LARGE, LARGE_PATH, idle_clients_mb
 from tests.support.harness import Authority, Cluster, Node, wait_until
+from tests.workers.processes import open_files
 
 
 @pytest.fixture(scope="module", params=[pytest.param("1", marks=pytest.mark.long), "2"])
@@ -71,8 +71,9 @@ def test_a_node_without_descriptors_says_so_and_resumes(single: Cluster) -> None
     node = single.nodes[0]
     main = node.pids()[0]
     wait_for_health(node, 200)
+    last_spare = max(int(link.name) for link, name in open_files(main).items() if name == "/dev/null")
 
-    with limited([main], next(n for n in range(1000) if not Path(f"/proc/{main}/fd/{n}").is_symlink())):
+    with limited([main], last_spare + 1):  # Only the spare descriptors are left, for health checks.
         wait_for_health(node, 474, "file_descriptors")
     with limited([main], 3):
         assert node.health() == 0

@@ -21,6 +21,7 @@ VAULT_IS_SEALED: Final = "Vault is sealed"
 class Event(Enum):
     """A change of a node that others can subscribe to."""
 
+    ELECTED = auto()  # it leads, but may be sealed or still check its state
     ACTIVE = auto()
     STANDBY = auto()  # also when it is sealed
     SEAL_REQUESTED = auto()  # the last chance to use the keys; only if an operator seals it

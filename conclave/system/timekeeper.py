@@ -65,7 +65,7 @@ class Timekeeper:
         self._clocks.progress, self._clocks.on_sample = clock.progress, self.steer
         node.forwarder.writers[RpcKind.MARK_TIME] = lambda _: _commit_time(node)
         node.stop_steps[StopPhase.HANDING_OVER]["storing the time"] = lambda: mark_last_time(node)
-        for event in (Event.SEAL_CHANGED, Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
+        for event in (Event.SEAL_CHANGED, Event.ELECTED, Event.ACTIVE, Event.STANDBY, Event.STATE_REPLACED):
             node.subscribe(event, self.steer)
         self.steer()
 

@@ -222,6 +222,23 @@ async def test_a_restarted_standby_revives_no_batch_token_before_it_hears_the_le
             assert await standby.ttl(valid) == HOUR - 8
 
 
+@on_loop
+async def test_a_leader_that_still_checks_its_state_continues_beyond_the_log_only_once() -> None:
+    async with single() as node:
+        fake, token = node.fake, await node.token()
+        fake.replica.follow()
+        again = Node(node.world, fake, -2 * HOUR)
+        fake.store.gate.set_checking(is_checking=True)
+
+        fake.replica.lead()
+        for _ in range(3):
+            fake.store.mark_time()
+            await result_of(fake.store.settled)
+        fake.store.gate.set_checking(is_checking=False)
+
+        assert await again.ttl(token) == HOUR - 12
+
+
 @pytest.mark.parametrize("wrong", [0, -5, -13])
 @on_loop
 async def test_a_clock_that_is_a_little_behind_revives_nothing_after_a_crash(wrong: int, tmp_path: Path) -> None:

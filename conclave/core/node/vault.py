@@ -317,6 +317,8 @@ class Vault(LocalNode):
         self.leading_term = term if node_state is NodeState.LEADER else 0
         if node_state is NodeState.REMOVED:
             self.seal()
+        elif node_state is NodeState.LEADER:
+            self.publish(Event.ELECTED)
         self._consider_activity()
 
     def _state_replaced(self) -> None:

@@ -11,6 +11,10 @@ SET_HIDDEN = """hidden => {
   Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
   document.dispatchEvent(new Event("visibilitychange"));
 }"""
+RECORD_STREAMS = """
+window.streams = [];
+window.EventSource = class extends EventSource { constructor(...given) { super(...given); streams.push(this); } };
+"""
 
 
 def follow(page, address):
@@ -91,10 +95,11 @@ def test_mounts_policies_certificates_and_leases_change(site, page):
 
 def test_a_hidden_tab_has_no_stream_and_catches_up(site, page):
     secret = Stored(site, "secret", site.name("db")).put({"a": "1"})
+    page.add_init_script(RECORD_STREAMS)
     follow(page, f"{site.address}/ui/{secret.path}")
 
-    with page.expect_event("requestfailed", lambda request: request.resource_type == "eventsource"):
-        page.evaluate(SET_HIDDEN, True)
+    page.evaluate(SET_HIDDEN, True)
+    assert set(page.evaluate("streams.map(each => each.readyState === each.CLOSED)")) == {True}
     secret.put({"a": "2"})
     page.evaluate(SET_HIDDEN, False)
 

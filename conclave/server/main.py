@@ -65,6 +65,8 @@ def serve(options: Options, signals: Signals) -> int:
             fork_server = _fork_server(loaded.config, options, stack)
             uvloop.run(run(loaded, options, signals, fork_server))
     except (ConfigError, StartFailed, DevFailed, plugins.PluginError) as error:
+        for handler in logging.getLogger().handlers:  # Threads write the log, and the cause must be the last line.
+            handler.flush()
         print(f"Error starting the server: {error}", file=sys.stderr)  # noqa: T201  (before there is a log)
         return 1
     return 0

@@ -190,7 +190,7 @@ def test_a_client_that_closes_its_half_and_reads_late_gets_every_response(serve:
             await served.until(lambda: connection._is_half_closed)
             served.vault.holds = False
             served.vault.waiting.pop()(large)
-            assert not connection._can_write, "it has more to answer than the client takes"
+            await served.until(lambda: not connection._can_write)  # It has more to send than the client takes.
             assert (await client.rest()).count(b"HTTP/1.1 200") == 40
 
     serve(scenario)

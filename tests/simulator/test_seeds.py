@@ -14,9 +14,7 @@ PORTION_SEEDS = 25
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "first", [1, *(pytest.param(each, marks=pytest.mark.slow) for each in range(1, SEEDS + 1, PORTION_SEEDS)[1:])]
-)
+@pytest.mark.parametrize("first", range(1, SEEDS + 1, PORTION_SEEDS))
 def test_no_stickiness_is_broken_in_any_seed(first: int) -> None:
     failures = [outcome.line for seed in range(first, first + PORTION_SEEDS) if (outcome := play(seed)).failure]
 

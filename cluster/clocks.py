@@ -125,7 +125,7 @@ class Clocks:
         self._rejected_ns[raft_id] = self.steady_ns()
 
     def certificate_accepted(self, raft_id: int) -> None:
-        """Note a new connection with a peer: an earlier rejection no longer counts against this node's clock."""
+        """Note that a peer's certificate is valid by this node's clock, and forget its rejection."""
         self._rejected_ns.pop(raft_id, None)
 
     # -- the results --

@@ -8,7 +8,7 @@ from datetime import datetime
 
 import pytest
 
-from conclave.sdk.connectors.azure import session
+from conclave.providers.azure import session
 from tests.clients import client, is_done, rejection
 from tests.methods.test_token_import import Old
 from tests.support.events import recorded

@@ -2,8 +2,8 @@
 
 import pytest
 
-from conclave.sdk.connectors.azure import session
-from conclave.sdk.connectors.azure.account import Account
+from conclave.providers.azure import session
+from conclave.providers.azure.account import Account
 from tests.clients import auth_of, client, is_done, rejection
 from tests.methods.test_importing import method
 from tests.methods.test_token_import import Old

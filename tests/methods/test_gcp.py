@@ -11,7 +11,7 @@ from conclave.client.cloud_logins.gcp import GcpLogin
 from conclave.client.errors import UsageError
 from conclave.methods.gcp.importing import GcpImporter
 from conclave.methods.gcp.tokens import Instance, Proof
-from conclave.sdk.connectors.google.api import Access
+from conclave.providers.google.api import Access
 from conclave.sdk.importing import SourceLogin
 from tests.clients import auth_of, is_done, rejection
 from tests.support.fakes import data_of

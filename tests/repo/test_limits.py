@@ -102,14 +102,14 @@ from conclave.migration.kv import inputs, manifests
 from conclave.migration.kv.reading import DATA_BYTES_MAX
 from conclave.migration.kv.writing import VERSION_NUMBER_MAX
 from conclave.migration.snapshot import KEPT_BYTES_MAX
+from conclave.providers.aws import client as aws_client
+from conclave.providers.aws import replies as aws_replies
+from conclave.providers.aws.settings import FALLBACKS_MAX
+from conclave.providers.azure import session as azure_session
+from conclave.providers.google.credentials import KEY_FILE_CHARACTERS_MAX
 from conclave.sdk import body_check, jwt, registry, seals
 from conclave.sdk.auth import token_fields
 from conclave.sdk.connectors import http_client, paging
-from conclave.sdk.connectors.aws import client as aws_client
-from conclave.sdk.connectors.aws import replies as aws_replies
-from conclave.sdk.connectors.aws.settings import FALLBACKS_MAX
-from conclave.sdk.connectors.azure import session as azure_session
-from conclave.sdk.connectors.google.credentials import KEY_FILE_CHARACTERS_MAX
 from conclave.sdk.databases import scram
 from conclave.sdk.fields import bodies, cidrs, metadata, role_templates, yaml_text
 from conclave.storage.barrier import sorted_names, tree

@@ -6,6 +6,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from conclave.engines.aws.names import DEFAULT_TEMPLATE, check_template
+from conclave.providers.aws import AwsClient, AwsSettings, Endpoint, Key, RootKey, check_settings
 from conclave.sdk import (
     HIDDEN,
     NOT_SECRET,
@@ -21,7 +22,6 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
-from conclave.sdk.connectors.aws import AwsClient, AwsSettings, Endpoint, Key, RootKey, check_settings
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import Seconds, format_duration
 

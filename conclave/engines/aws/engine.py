@@ -9,8 +9,8 @@ from conclave.engines.aws import static_roles, users
 from conclave.engines.aws.config import ROOT_KEY, ConfigOperations, lease_times
 from conclave.engines.aws.roles import IAM_USER, ROLES, RoleOperations, credential_type
 from conclave.engines.aws.sessions import Issue, Session, issue_session, warn_of_unused
+from conclave.providers.aws import ROOT_TASK
 from conclave.sdk import Feature, HeldLease, InvalidRequest, Lease, MountContext, Step, exists_in, hints, operation
-from conclave.sdk.connectors.aws import ROOT_TASK
 from conclave.sdk.engine.reports import roles_in
 
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")

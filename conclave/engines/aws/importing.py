@@ -9,8 +9,8 @@ from conclave.engines.aws import static_roles, users
 from conclave.engines.aws.config import Config, LeaseTimes, check_config
 from conclave.engines.aws.roles import ROLES, Role, legacy_role
 from conclave.engines.aws.sessions import Session
-from conclave.sdk.connectors.aws import Key
-from conclave.sdk.connectors.aws.root_key import TARGET
+from conclave.providers.aws import Key
+from conclave.providers.aws.root_key import TARGET
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
 from conclave.sdk.importing.external import note_root_schedule, noting_rejection, unfinished_rotations

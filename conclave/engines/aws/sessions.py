@@ -13,8 +13,8 @@ from msgspec import Meta, Struct
 from conclave.engines.aws.config import client_of, configured
 from conclave.engines.aws.names import generate_name, normalized
 from conclave.engines.aws.roles import ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN, Role, tag_list
+from conclave.providers.aws import AwsClient, Fields, session_key
 from conclave.sdk import Context, InvalidRequest, MountContext, Response, Step, Unavailable
-from conclave.sdk.connectors.aws import AwsClient, Fields, session_key
 from conclave.sdk.formats import Seconds
 
 DEFAULT_SECONDS: Final = 3600

@@ -11,6 +11,18 @@ from msgspec.structs import replace
 
 from conclave.engines.aws.config import client_of, configured
 from conclave.engines.aws.roles import TEXT_CHARACTERS_MAX
+from conclave.providers.aws import AwsClient, AwsError, Key
+from conclave.providers.aws.access_keys import (
+    KEYS_MAX,
+    RESUME_SECONDS,
+    Intent,
+    create_key,
+    delete_key,
+    delete_unrecorded,
+    list_keys,
+    new_intent,
+)
+from conclave.providers.aws.root_key import TARGET
 from conclave.sdk import (
     Collection,
     Context,
@@ -25,18 +37,6 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
-from conclave.sdk.connectors.aws import AwsClient, AwsError, Key
-from conclave.sdk.connectors.aws.access_keys import (
-    KEYS_MAX,
-    RESUME_SECONDS,
-    Intent,
-    create_key,
-    delete_key,
-    delete_unrecorded,
-    list_keys,
-    new_intent,
-)
-from conclave.sdk.connectors.aws.root_key import TARGET
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in

@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from conclave.engines.aws.config import client_of, configured, lease_times
 from conclave.engines.aws.names import generate_name, normalized
 from conclave.engines.aws.roles import Role, tag_list
+from conclave.providers.aws import AwsClient, AwsError, Key
+from conclave.providers.aws.access_keys import RESUME_SECONDS, create_key, missing_ok
+from conclave.providers.aws.root_key import TARGET
 from conclave.sdk import InvalidRequest, MountContext, Response, Step
-from conclave.sdk.connectors.aws import AwsClient, AwsError, Key
-from conclave.sdk.connectors.aws.access_keys import RESUME_SECONDS, create_key, missing_ok
-from conclave.sdk.connectors.aws.root_key import TARGET
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS
 

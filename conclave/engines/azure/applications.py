@@ -19,10 +19,10 @@ from msgspec import Meta, Struct, structs
 from conclave.engines.azure import grants
 from conclave.engines.azure.grants import Grant
 from conclave.engines.azure.roles import AUDIENCES, ROLES, Role
+from conclave.providers.azure.passwords import NewPassword, Registration, password_fields
+from conclave.providers.azure.resource_ids import Guid
+from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session, fault_of, is_missing, literal
 from conclave.sdk import InvalidRequest, MountContext, RequestError, Unavailable
-from conclave.sdk.connectors.azure.passwords import NewPassword, Registration, password_fields
-from conclave.sdk.connectors.azure.resource_ids import Guid
-from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session, fault_of, is_missing, literal
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.connectors.retries import is_throttled

@@ -8,6 +8,18 @@ from typing_extensions import override
 from conclave.engines.azure import applications, passwords
 from conclave.engines.azure.applications import APPLICATIONS, Application, Work
 from conclave.engines.azure.roles import ROLES, Role, WriteRole, changed, described, resolved
+from conclave.providers.azure.account import (
+    ACCOUNT_PATH,
+    Account,
+    AccountFields,
+    account_of,
+    described_account,
+    node_variable,
+    write_account,
+)
+from conclave.providers.azure.resource_ids import check_guid
+from conclave.providers.azure.rotation import finish_rotation, retried_alone, rotate_root
+from conclave.providers.azure.session import Session
 from conclave.sdk import (
     Context,
     Engine,
@@ -22,18 +34,6 @@ from conclave.sdk import (
     keeps_omitted,
     operation,
 )
-from conclave.sdk.connectors.azure.account import (
-    ACCOUNT_PATH,
-    Account,
-    AccountFields,
-    account_of,
-    described_account,
-    node_variable,
-    write_account,
-)
-from conclave.sdk.connectors.azure.resource_ids import check_guid
-from conclave.sdk.connectors.azure.rotation import finish_rotation, retried_alone, rotate_root
-from conclave.sdk.connectors.azure.session import Session
 from conclave.sdk.connectors.locks import latest
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine.reports import roles_in

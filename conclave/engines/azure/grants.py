@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from msgspec import Struct, structs
 
 from conclave.engines.azure.roles import AUTHORIZATION, AUTHORIZATION_VERSION, Role
-from conclave.sdk.connectors.azure.resource_ids import check_id
-from conclave.sdk.connectors.azure.session import NotReplicated, Session, fault_of, is_missing
+from conclave.providers.azure.resource_ids import check_id
+from conclave.providers.azure.session import NotReplicated, Session, fault_of, is_missing
 from conclave.sdk.crypto import new_uuid
 
 

@@ -11,9 +11,9 @@ from conclave.engines.azure.engine import TARGET, Config, Credential
 from conclave.engines.azure.grants import Grant
 from conclave.engines.azure.passwords import PASSWORDS, Password
 from conclave.engines.azure.roles import ROLES, AzureGroup, AzureRole, Role
-from conclave.sdk.connectors.azure.resource_ids import check_guid, check_id
+from conclave.providers.azure.importing import import_account
+from conclave.providers.azure.resource_ids import check_guid, check_id
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
-from conclave.sdk.importing.azure import import_account
 
 _UNFINISHED: Final = "Vault was creating or removing an application or its role assignments"
 

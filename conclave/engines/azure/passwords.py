@@ -11,9 +11,9 @@ from msgspec import Struct, structs
 
 from conclave.engines.azure.applications import APPLICATIONS, Application
 from conclave.engines.azure.roles import Role
+from conclave.providers.azure.passwords import add_password, remove_named_password, remove_password
+from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session
 from conclave.sdk import Context, InvalidRequest
-from conclave.sdk.connectors.azure.passwords import add_password, remove_named_password, remove_password
-from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session
 from conclave.sdk.connectors.locks import locked
 
 PASSWORDS: Final = "passwords/"

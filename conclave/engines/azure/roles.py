@@ -10,12 +10,12 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec import Meta, Struct, structs
 
+from conclave.providers.azure.account import PASSWORD_SECONDS_MAX
+from conclave.providers.azure.passwords import Registration
+from conclave.providers.azure.resource_ids import Guid, check_guid, check_id, is_guid, is_same
+from conclave.providers.azure.session import Session, literal
 from conclave.sdk import Collection, InvalidRequest, common
 from conclave.sdk.auth.checks import overwritten
-from conclave.sdk.connectors.azure.account import PASSWORD_SECONDS_MAX
-from conclave.sdk.connectors.azure.passwords import Registration
-from conclave.sdk.connectors.azure.resource_ids import Guid, check_guid, check_id, is_guid, is_same
-from conclave.sdk.connectors.azure.session import Session, literal
 from conclave.sdk.formats import Seconds, clean_value
 
 T = TypeVar("T")

@@ -14,6 +14,7 @@ from msgspec import Meta, Struct, structs
 from typing_extensions import override
 
 from conclave.engines.consul.roles import ROLES, Role, WriteRole, described_role, new_role, token_fields
+from conclave.providers.acl_client import BOOTSTRAP_PATH, Access, AclClient, Id, bootstrap, checked_access
 from conclave.sdk import (
     MULTILINE,
     Context,
@@ -31,7 +32,6 @@ from conclave.sdk import (
     hints,
     operation,
 )
-from conclave.sdk.connectors.acl_client import BOOTSTRAP_PATH, Access, AclClient, Id, bootstrap, checked_access
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import clean_value, shown_address

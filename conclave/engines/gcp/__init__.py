@@ -10,7 +10,7 @@
 * `cleanups`         the records that remove accounts and bindings, whichever process dies
 * `bindings`, `resources`, `policies`  the text of bindings, the APIs of their resources, and changes of IAM policies
 
-Start with `cleanups.py`, and with `sdk/connectors/google/keys.py` for keys.
+Start with `cleanups.py`, and with `providers/google/keys.py` for keys.
 
 Source: Vault's API page "Google Cloud secrets engine".
 """

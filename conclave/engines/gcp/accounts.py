@@ -9,11 +9,11 @@ from msgspec import Meta, Struct, structs
 from conclave.engines.gcp import cleanups, records
 from conclave.engines.gcp.bindings import as_text, read_bindings
 from conclave.engines.gcp.records import KEYS, ROLESET, TOKENS, Account, TokenKey
+from conclave.providers.google.api import SETTLE_SECONDS, Google, ServiceAccount, is_temporary_or_missing, result
+from conclave.providers.google.credentials import ACCOUNT_ID, account_name
+from conclave.providers.google.keys import adopt, create_key, retire
+from conclave.providers.google.mounts import GoogleMount, google_of
 from conclave.sdk import CALL_SECONDS_MAX, MULTILINE, NOT_SECRET, InvalidRequest, MountContext, Response, read_as_map
-from conclave.sdk.connectors.google.api import SETTLE_SECONDS, Google, ServiceAccount, is_temporary_or_missing, result
-from conclave.sdk.connectors.google.credentials import ACCOUNT_ID, account_name
-from conclave.sdk.connectors.google.keys import adopt, create_key, retire
-from conclave.sdk.connectors.google.mounts import GoogleMount, google_of
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.formats import NANOSECONDS, clean_value
 

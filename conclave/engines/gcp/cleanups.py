@@ -14,10 +14,10 @@ from msgspec import Struct
 from conclave.engines.gcp.bindings import Bindings, without
 from conclave.engines.gcp.policies import withdraw
 from conclave.engines.gcp.records import wanted_roles
+from conclave.providers.google.api import TARGET, Google
+from conclave.providers.google.credentials import account_name
+from conclave.providers.google.mounts import access_of
 from conclave.sdk import MountContext, RequestError, Response, Step, Unavailable
-from conclave.sdk.connectors.google.api import TARGET, Google
-from conclave.sdk.connectors.google.credentials import account_name
-from conclave.sdk.connectors.google.mounts import access_of
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.crypto import new_base62
 

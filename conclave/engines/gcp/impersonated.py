@@ -11,6 +11,9 @@ from msgspec import Meta, Struct, structs
 from conclave.engines.gcp import accounts
 from conclave.engines.gcp.issuing import token_response
 from conclave.engines.gcp.settings import config_of
+from conclave.providers.google.api import Bearer, result
+from conclave.providers.google.credentials import account_name
+from conclave.providers.google.mounts import google_of
 from conclave.sdk import (
     NOT_SECRET,
     Collection,
@@ -23,9 +26,6 @@ from conclave.sdk import (
     keeps_omitted,
     operation,
 )
-from conclave.sdk.connectors.google.api import Bearer, result
-from conclave.sdk.connectors.google.credentials import account_name
-from conclave.sdk.connectors.google.mounts import google_of
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import Seconds
 

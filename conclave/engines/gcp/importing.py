@@ -12,12 +12,12 @@ from conclave.engines.gcp.impersonated import IMPERSONATED, IMPERSONATED_ACCOUNT
 from conclave.engines.gcp.issuing import KeyLease
 from conclave.engines.gcp.records import ROLESET, STATIC, Account, TokenKey
 from conclave.engines.gcp.settings import Config
+from conclave.providers.google.api import TARGET
+from conclave.providers.google.credentials import read_credentials
+from conclave.providers.google.importing import import_access
+from conclave.providers.google.keys import Key, retire
 from conclave.sdk import InvalidRequest
-from conclave.sdk.connectors.google.api import TARGET
-from conclave.sdk.connectors.google.credentials import read_credentials
-from conclave.sdk.connectors.google.keys import Key, retire
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
-from conclave.sdk.importing.google import import_access
 
 _LEASE_FIELDS: Final = {ROLESET: "role_set", STATIC: "static_account"}
 

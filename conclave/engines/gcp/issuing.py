@@ -1,6 +1,6 @@
 """The secrets of rolesets and static accounts: access tokens, and keys with leases.
 
-A key's lease begins in the step that cancels the key's removal (`sdk/connectors/google/keys.py`), so it has the key's id.
+A key's lease begins in the step that cancels the key's removal (`providers/google/keys.py`), so it has the key's id.
 """
 
 from typing import Annotated, Any, Final
@@ -15,6 +15,9 @@ from typing_extensions import override
 from conclave.engines.gcp.accounts import missing
 from conclave.engines.gcp.records import KEYS, REPORTED, ROLESET, STATIC, TOKENS, Account
 from conclave.engines.gcp.settings import config_of
+from conclave.providers.google.api import SETTLE_SECONDS, TARGET, Rejected
+from conclave.providers.google.keys import Key, NewKey, adopt, create_key, remove_key
+from conclave.providers.google.mounts import google_of
 from conclave.sdk import (
     NOT_SECRET,
     Context,
@@ -29,9 +32,6 @@ from conclave.sdk import (
     hints,
     operation,
 )
-from conclave.sdk.connectors.google.api import SETTLE_SECONDS, TARGET, Rejected
-from conclave.sdk.connectors.google.keys import Key, NewKey, adopt, create_key, remove_key
-from conclave.sdk.connectors.google.mounts import google_of
 from conclave.sdk.formats import NANOSECONDS, Seconds, base64_text
 
 JSON_FILE: Final = "TYPE_GOOGLE_CREDENTIALS_FILE"

@@ -16,8 +16,8 @@ from msgspec import Struct
 
 from conclave.engines.gcp.bindings import Bindings, by_resource
 from conclave.engines.gcp.resources import Resource, Style
+from conclave.providers.google.api import ATTEMPTS_MAX, Google, is_temporary, result
 from conclave.sdk import RequestError, Unavailable
-from conclave.sdk.connectors.google.api import ATTEMPTS_MAX, Google, is_temporary, result
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.connectors.retries import with_retries
 

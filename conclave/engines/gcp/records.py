@@ -11,10 +11,10 @@ from msgspec import Struct
 
 from conclave.engines.gcp.bindings import Bindings, by_resource
 from conclave.engines.gcp.resources import Resource
+from conclave.providers.google.api import ServiceAccount
+from conclave.providers.google.credentials import Credentials
+from conclave.providers.google.keys import Key
 from conclave.sdk import Collection, Storage
-from conclave.sdk.connectors.google.api import ServiceAccount
-from conclave.sdk.connectors.google.credentials import Credentials
-from conclave.sdk.connectors.google.keys import Key
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
 

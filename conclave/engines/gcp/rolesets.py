@@ -15,8 +15,7 @@ from conclave.engines.gcp.accounts import AccountFields, AccountOperations
 from conclave.engines.gcp.cleanups import Cleanup
 from conclave.engines.gcp.policies import grant, held_roles
 from conclave.engines.gcp.records import ROLESETS, Account
-from conclave.sdk import Context, InvalidRequest, MountContext, Response, common, hints, keeps_omitted, operation
-from conclave.sdk.connectors.google.api import (
+from conclave.providers.google.api import (
     SETTLE_SECONDS,
     Google,
     Rejected,
@@ -24,9 +23,10 @@ from conclave.sdk.connectors.google.api import (
     is_temporary_or_missing,
     result,
 )
-from conclave.sdk.connectors.google.credentials import PROJECT_ID, account_name
-from conclave.sdk.connectors.google.keys import ABANDONED_SECONDS
-from conclave.sdk.connectors.google.mounts import google_of
+from conclave.providers.google.credentials import PROJECT_ID, account_name
+from conclave.providers.google.keys import ABANDONED_SECONDS
+from conclave.providers.google.mounts import google_of
+from conclave.sdk import Context, InvalidRequest, MountContext, Response, common, hints, keeps_omitted, operation
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.formats import NANOSECONDS, clean_value
 

@@ -5,9 +5,9 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from conclave.engines.gcp.resources import SERVICES
+from conclave.providers.google.mounts import AccessFields, GoogleMount, access_change, access_of, described_access
 from conclave.sdk import Context, MountContext, Response, Step, common, keeps_omitted, operation, or_not_found
 from conclave.sdk.auth.checks import overwritten
-from conclave.sdk.connectors.google.mounts import AccessFields, GoogleMount, access_change, access_of, described_access
 from conclave.sdk.formats import Seconds
 
 

@@ -12,10 +12,10 @@ from conclave.engines.gcp.accounts import AccountFields, AccountOperations
 from conclave.engines.gcp.bindings import without
 from conclave.engines.gcp.policies import grant, held_roles
 from conclave.engines.gcp.records import STATIC_ACCOUNTS, Account
+from conclave.providers.google.api import SETTLE_SECONDS
+from conclave.providers.google.keys import ABANDONED_SECONDS
+from conclave.providers.google.mounts import google_of
 from conclave.sdk import MountContext, Response, common, hints, keeps_omitted, operation
-from conclave.sdk.connectors.google.api import SETTLE_SECONDS
-from conclave.sdk.connectors.google.keys import ABANDONED_SECONDS
-from conclave.sdk.connectors.google.mounts import google_of
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.formats import NANOSECONDS
 

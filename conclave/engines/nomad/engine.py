@@ -13,6 +13,7 @@ from typing_extensions import override
 
 from conclave.engines.nomad import tokens
 from conclave.engines.nomad.tokens import NAME_BYTES_MAX, UNIQUE_CHARACTERS, Created, Token
+from conclave.providers.acl_client import BOOTSTRAP_PATH, Access, AclClient, bootstrap, checked_access
 from conclave.sdk import (
     MULTILINE,
     NOT_SECRET,
@@ -34,7 +35,6 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
-from conclave.sdk.connectors.acl_client import BOOTSTRAP_PATH, Access, AclClient, bootstrap, checked_access
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, shown_address
 

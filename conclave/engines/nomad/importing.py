@@ -4,7 +4,7 @@ from typing_extensions import override
 
 from conclave.engines.nomad.engine import ROLES, TARGET, LeaseTimes, Role, WriteAccess, changed_config
 from conclave.engines.nomad.tokens import Token
-from conclave.sdk.connectors.acl_client import checked_access
+from conclave.providers.acl_client import checked_access
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
 from conclave.sdk.importing.external import noting_rejection

@@ -10,7 +10,7 @@ from urllib.parse import quote, urlencode
 
 from msgspec import Struct
 
-from conclave.sdk.connectors.acl_client import AclClient, Id
+from conclave.providers.acl_client import AclClient, Id
 from conclave.sdk.crypto import new_base62
 
 NAME_BYTES_MAX: Final = 256

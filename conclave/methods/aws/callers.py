@@ -13,9 +13,9 @@ from msgspec import Struct
 from conclave.methods.aws.principals import Caller, principal_of
 from conclave.methods.aws.settings import Config
 from conclave.methods.aws.signed_requests import SignedRequest
+from conclave.providers.aws import GLOBAL_STS, AwsError, is_retryable, parse_reply, sts_endpoint
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
 from conclave.sdk.auth.provider_health import health_of
-from conclave.sdk.connectors.aws import GLOBAL_STS, AwsError, is_retryable, parse_reply, sts_endpoint
 from conclave.sdk.connectors.http_client import HttpClients, Reply
 from conclave.sdk.connectors.retries import ATTEMPTS_MAX, with_retries
 

@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 from conclave.methods.aws.principals import Caller, Principal, matches, may_match, principal_of
 from conclave.methods.aws.roles import Role
 from conclave.methods.aws.settings import ACCOUNT_ROLES, AccountRole, stored_config
+from conclave.providers.aws import AwsClient, AwsError, AwsSettings
 from conclave.sdk import InvalidRequest, MountContext, RequestError, Unavailable
 from conclave.sdk.auth.provider_health import health_of
-from conclave.sdk.connectors.aws import AwsClient, AwsError, AwsSettings
 from conclave.sdk.formats import NANOSECONDS
 
 CACHED_SECONDS: Final = 300

@@ -5,6 +5,7 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Struct, structs
 
+from conclave.providers.aws import AwsSettings, Key, RootKey, check_settings
 from conclave.sdk import (
     HIDDEN,
     NOT_SECRET,
@@ -24,7 +25,6 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.provider_health import health_of
-from conclave.sdk.connectors.aws import AwsSettings, Key, RootKey, check_settings
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import Seconds, clean_value
 

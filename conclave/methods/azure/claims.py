@@ -5,8 +5,8 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct, structs
 
+from conclave.providers.azure.resource_ids import check_id, is_guid, is_segment
 from conclave.sdk import InvalidRequest
-from conclave.sdk.connectors.azure.resource_ids import check_id, is_guid, is_segment
 from conclave.sdk.formats import clean_value
 from conclave.sdk.jwt import BadToken, Claims
 

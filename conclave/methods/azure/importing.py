@@ -6,9 +6,9 @@ from typing_extensions import override
 
 from conclave.methods.azure.method import Config
 from conclave.methods.azure.roles import BOUNDS, Role
+from conclave.providers.azure.importing import import_account
 from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.importing import ImportContext, Importer, Record, token_parameters
-from conclave.sdk.importing.azure import import_account
 
 _OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period", "num_uses")}
 

@@ -15,9 +15,9 @@ from typing import Final
 from msgspec import Struct, field
 
 from conclave.methods.azure.claims import USER_ASSIGNED, Identity, TokenLogin
+from conclave.providers.azure.resource_ids import check_id, is_below, is_same
+from conclave.providers.azure.session import Session
 from conclave.sdk import InvalidRequest, PermissionDenied
-from conclave.sdk.connectors.azure.resource_ids import check_id, is_below, is_same
-from conclave.sdk.connectors.azure.session import Session
 
 COMPUTE_VERSION: Final = "2024-07-01"
 IDENTITY_VERSION: Final = "2023-01-31"

@@ -8,6 +8,17 @@ from typing_extensions import override
 from conclave.methods.azure import machines
 from conclave.methods.azure.claims import Identity, TokenLogin, checked_login, identity_in
 from conclave.methods.azure.roles import NO_PRINCIPALS, Role, WriteRole, changed, described
+from conclave.providers.azure.account import (
+    ACCOUNT_PATH,
+    Account,
+    AccountFields,
+    account_of,
+    described_account,
+    node_variable,
+    write_account,
+)
+from conclave.providers.azure.rotation import finish_rotation, rotate_root
+from conclave.providers.azure.session import Retries, Session
 from conclave.sdk import (
     Context,
     Feature,
@@ -31,17 +42,6 @@ from conclave.sdk.auth.checks import check_current, check_origin, check_unchange
 from conclave.sdk.auth.identity_provider import KEY_SET, Provider, ProviderSettings
 from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_at_renewal, role_path
 from conclave.sdk.auth.provider_health import health_of
-from conclave.sdk.connectors.azure.account import (
-    ACCOUNT_PATH,
-    Account,
-    AccountFields,
-    account_of,
-    described_account,
-    node_variable,
-    write_account,
-)
-from conclave.sdk.connectors.azure.rotation import finish_rotation, rotate_root
-from conclave.sdk.connectors.azure.session import Retries, Session
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.formats import NANOSECONDS, SignedSeconds, clean_value
 from conclave.sdk.jwt import BadToken, Leeways, check_audience, check_times, read_token

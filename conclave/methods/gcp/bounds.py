@@ -12,9 +12,9 @@ from msgspec import Struct
 
 from conclave.methods.gcp.roles import ANY_ACCOUNT, GCE, Role
 from conclave.methods.gcp.tokens import Instance, Proof
+from conclave.providers.google.api import Google, Rejected, ServiceAccount, result
+from conclave.providers.google.credentials import account_name
 from conclave.sdk import InvalidRequest, Unavailable
-from conclave.sdk.connectors.google.api import Google, Rejected, ServiceAccount, result
-from conclave.sdk.connectors.google.credentials import account_name
 
 PAGES_MAX: Final = 20
 """Limit of the pages of one instance group, each of 500 instances."""

@@ -7,10 +7,10 @@ from typing_extensions import override
 
 from conclave.methods.gcp import roles, settings
 from conclave.methods.gcp.tokens import Instance, Proof
+from conclave.providers.google.importing import import_access
 from conclave.sdk.auth.named_roles import role_path
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.importing import ImportContext, ImportedLogin, Importer, Record, SourceLogin, token_parameters
-from conclave.sdk.importing.google import import_access
 
 _OLDER_FIELDS: Final = {name: name for name in ("policies", "ttl", "max_ttl", "period")}
 

@@ -13,6 +13,7 @@ from conclave.methods.gcp.bounds import admitted_account, ancestors
 from conclave.methods.gcp.roles import GCE, EditAccounts, EditLabels, Role, WriteRole
 from conclave.methods.gcp.settings import Config, WriteConfig
 from conclave.methods.gcp.tokens import Proof, proven
+from conclave.providers.google.mounts import GoogleMount, access_change, access_of, described_access, google_of
 from conclave.sdk import (
     Context,
     InvalidRequest,
@@ -31,7 +32,6 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
 from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_path
 from conclave.sdk.auth.provider_health import health_of
-from conclave.sdk.connectors.google.mounts import GoogleMount, access_change, access_of, described_access, google_of
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.formats import clean_value

@@ -6,11 +6,11 @@ from msgspec import Meta, Struct, structs
 
 from conclave.methods.gcp.roles import Role
 from conclave.methods.gcp.tokens import Instance
+from conclave.providers.google.api import ServiceAccount
+from conclave.providers.google.credentials import Credentials
+from conclave.providers.google.mounts import AccessFields
 from conclave.sdk import HIDDEN, InvalidRequest, common, ignored, keeps_omitted
 from conclave.sdk.auth.checks import overwritten
-from conclave.sdk.connectors.google.api import ServiceAccount
-from conclave.sdk.connectors.google.credentials import Credentials
-from conclave.sdk.connectors.google.mounts import AccessFields
 
 SERVICES: Final = ("api", "iam", "crm", "compute", "oauth2")
 IAM_METADATA: Final = ("project_id", "role", "service_account_id", "service_account_email")

@@ -14,9 +14,9 @@ import msgspec
 from msgspec import Meta, Struct
 
 from conclave.methods.gcp.roles import GCE, JWT_SECONDS_MAX, Role
+from conclave.providers.google.api import Access, Google
+from conclave.providers.google.credentials import ACCOUNT_ID
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
-from conclave.sdk.connectors.google.api import Access, Google
-from conclave.sdk.connectors.google.credentials import ACCOUNT_ID
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.jwt import (

@@ -23,8 +23,8 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from msgspec import Meta, Struct
 
 from conclave.methods.jwt.provider_config import CONFIG_BYTES_MAX, ProviderConfig
+from conclave.providers.google.credentials import CLOUD_SCOPE, default_token, library
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
-from conclave.sdk.connectors.google.credentials import CLOUD_SCOPE, default_token, library
 from conclave.sdk.connectors.http_client import HttpClients, Reply, check_address, rejected
 from conclave.sdk.formats import NANOSECONDS, TextError, clean_value, decode_text, read_file
 

@@ -1,4 +1,4 @@
-"""Clients of external systems (HTTP, LDAP, Kubernetes, AWS), their pool, and the names of accounts there.
+"""Clients of external systems (HTTP, LDAP, Kubernetes), their pool, and the names of accounts there.
 
 Start with `http_client.py`.
 """

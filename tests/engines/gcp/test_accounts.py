@@ -6,7 +6,7 @@ import json
 import pytest
 from cryptography.hazmat.primitives.serialization import pkcs12
 
-from conclave.sdk.connectors.google.credentials import read_credentials
+from conclave.providers.google.credentials import read_credentials
 from tests.clients import is_done, rejection
 from tests.engines.gcp.world import BACKUP, KEYS, NOTHING, ROLESET, SHOP, STATIC, bindings
 from tests.support.events import recorded
@@ -169,8 +169,8 @@ def test_bad_requests_change_nothing(world):
 
 def test_only_a_mount_outside_namespaces_uses_the_nodes_credentials(world, monkeypatch):
     world.google.tokens["of-the-node"] = ()
-    monkeypatch.setattr("conclave.sdk.connectors.google.api.library", lambda *_: None)
-    monkeypatch.setattr("conclave.sdk.connectors.google.api.default_token", lambda *_: "of-the-node")
+    monkeypatch.setattr("conclave.providers.google.api.library", lambda *_: None)
+    monkeypatch.setattr("conclave.providers.google.api.default_token", lambda *_: "of-the-node")
     config = {"credentials": "", "custom_endpoint": {"iam": f"{world.google.address}/iam"}}
     fields = {"service_account_email": BACKUP, "token_scopes": "email"}
     world.vault.write("sys/namespaces/team", {})

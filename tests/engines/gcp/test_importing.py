@@ -65,9 +65,7 @@ def test_accounts_leases_and_unfinished_removals_are_imported(monkeypatch):
     with vault_and_google(monkeypatch) as (vault, google):
         world, lease = World(vault, google), {"lease_id": "gcp/static-account/b/key/1"}
         # Vault stores no endpoints, and the removals start with the import.
-        monkeypatch.setattr(
-            "conclave.sdk.connectors.google.api.Access.address", lambda _, name: f"{google.address}/{name}"
-        )
+        monkeypatch.setattr("conclave.providers.google.api.Access.address", lambda _, name: f"{google.address}/{name}")
 
         assert vault.run(findings_of(vault.fake, source_records(google))) == {}
 

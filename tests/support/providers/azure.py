@@ -18,9 +18,9 @@ from urllib.parse import parse_qsl, urlencode
 
 import pytest
 
+from conclave.providers.azure import account, session
 from conclave.sdk.auth import identity_provider
 from conclave.sdk.connectors import retries
-from conclave.sdk.connectors.azure import account, session
 from tests.support.identity_provider import NOW, RSA, in_key_set, sign
 from tests.support.outside import outside_server
 

@@ -5,8 +5,8 @@ import itertools
 from contextlib import contextmanager
 from functools import cache
 
+from conclave.providers.google import credentials, keys
 from conclave.sdk.connectors import retries
-from conclave.sdk.connectors.google import credentials, keys
 from tests.clients import client
 from tests.support.providers.google_cloud import google_cloud, private_key
 

@@ -11,9 +11,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from conclave.sdk.connectors.aws.client import AwsClient
-from conclave.sdk.connectors.aws.replies import AwsError
-from conclave.sdk.connectors.aws.settings import KEY_TEXT, Key
+from conclave.providers.aws.client import AwsClient
+from conclave.providers.aws.replies import AwsError
+from conclave.providers.aws.settings import KEY_TEXT, Key
 
 KEYS_MAX: Final = 2
 """IAM's limit for one user."""

@@ -11,9 +11,9 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, structs
 from typing_extensions import override
 
-from conclave.sdk.connectors.google.api import Access, Google, ServiceAccount
-from conclave.sdk.connectors.google.credentials import CLOUD_SCOPE, Credentials, read_credentials
-from conclave.sdk.connectors.google.keys import Key, adopt, create_key, remove_key, retire
+from conclave.providers.google.api import Access, Google, ServiceAccount
+from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, read_credentials
+from conclave.providers.google.keys import Key, adopt, create_key, remove_key, retire
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.engine import CALL_SECONDS_MAX, Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable

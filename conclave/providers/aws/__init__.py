@@ -3,10 +3,10 @@
 Start with `client.py`. botocore is imported at the first call, in a thread.
 """
 
-from conclave.sdk.connectors.aws.client import AwsClient, Fields, session_key
-from conclave.sdk.connectors.aws.replies import AwsError, Result, is_retryable, parse_reply
-from conclave.sdk.connectors.aws.root_key import ROOT_TASK, RootKey
-from conclave.sdk.connectors.aws.settings import (
+from conclave.providers.aws.client import AwsClient, Fields, session_key
+from conclave.providers.aws.replies import AwsError, Result, is_retryable, parse_reply
+from conclave.providers.aws.root_key import ROOT_TASK, RootKey
+from conclave.providers.aws.settings import (
     GLOBAL_STS,
     AwsSettings,
     Endpoint,

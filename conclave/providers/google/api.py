@@ -21,7 +21,7 @@ from urllib.parse import quote, urlencode
 
 from msgspec import Meta, Struct
 
-from conclave.sdk.connectors.google.credentials import CLOUD_SCOPE, Credentials, default_token, library
+from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, default_token, library
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClients, Reply
 from conclave.sdk.connectors.retries import is_transient, with_retries
 from conclave.sdk.engine import MountContext

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from conclave.sdk.connectors.azure.resource_ids import check_guid
+from conclave.providers.azure.resource_ids import check_guid
 from conclave.sdk.connectors.http_client import check_address
 from conclave.sdk.engine import Context
 from conclave.sdk.errors import InvalidRequest

@@ -8,9 +8,7 @@ import pytest
 from botocore.loaders import Loader
 from msgspec.structs import replace
 
-from conclave.sdk import InvalidRequest, Unavailable
-from conclave.sdk.connectors import retries
-from conclave.sdk.connectors.aws import (
+from conclave.providers.aws import (
     AwsClient,
     AwsError,
     AwsSettings,
@@ -20,6 +18,8 @@ from conclave.sdk.connectors.aws import (
     parse_reply,
     sts_endpoint,
 )
+from conclave.sdk import InvalidRequest, Unavailable
+from conclave.sdk.connectors import retries
 from conclave.sdk.connectors.http_client import Reply
 from tests.support.providers.aws_front import Front, error, result
 

@@ -23,8 +23,8 @@ from urllib.parse import quote, urlencode
 from msgspec import Struct, field
 
 from conclave.formats.backoff import backoff_seconds
-from conclave.sdk.connectors.azure.account import Account
-from conclave.sdk.connectors.azure.tokens import Tokens
+from conclave.providers.azure.account import Account
+from conclave.providers.azure.tokens import Tokens
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClients, Reply
 from conclave.sdk.connectors.retries import is_throttled, is_transient, retry_after, with_retries
 from conclave.sdk.engine import MountContext

@@ -14,7 +14,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from conclave.sdk.connectors.azure.account import Account
+from conclave.providers.azure.account import Account
 from conclave.sdk.connectors.http_client import HttpClients, Reply
 from conclave.sdk.connectors.retries import is_transient, with_retries
 from conclave.sdk.engine import MountContext

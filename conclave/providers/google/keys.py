@@ -25,8 +25,8 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from msgspec import Struct, structs
 
-from conclave.sdk.connectors.google.api import SETTLE_SECONDS, TARGET, Google, Rejected, ServiceAccount, result
-from conclave.sdk.connectors.google.credentials import KEY_ID, Credentials, account_name
+from conclave.providers.google.api import SETTLE_SECONDS, TARGET, Google, Rejected, ServiceAccount, result
+from conclave.providers.google.credentials import KEY_ID, Credentials, account_name
 from conclave.sdk.engine import CALL_SECONDS_MAX, MountContext, Response, Step
 from conclave.sdk.errors import Unavailable
 from conclave.sdk.formats import NANOSECONDS

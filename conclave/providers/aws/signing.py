@@ -5,7 +5,7 @@ import logging
 import time
 from typing import Any, Final
 
-from conclave.sdk.connectors.aws.settings import KEY_TEXT, Endpoint, Key
+from conclave.providers.aws.settings import KEY_TEXT, Endpoint, Key
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 CHAIN_SECONDS_MAX: Final = 5.0

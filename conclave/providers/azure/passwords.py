@@ -10,8 +10,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from conclave.sdk.connectors.azure.resource_ids import Guid
-from conclave.sdk.connectors.azure.session import NotReplicated, Session, fault_of, is_missing
+from conclave.providers.azure.resource_ids import Guid
+from conclave.providers.azure.session import NotReplicated, Session, fault_of, is_missing
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.formats import NANOSECONDS, rfc3339

@@ -20,9 +20,9 @@ from contextlib import suppress
 from typing import Any, Final, TypeAlias
 from urllib.parse import quote, urlencode
 
-from conclave.sdk.connectors.aws.replies import AwsError, Result, error_code, is_deferred, is_retryable, parse_reply
-from conclave.sdk.connectors.aws.settings import KEY_TEXT, AwsSettings, Endpoint, Key, iam_endpoint, sts_endpoints
-from conclave.sdk.connectors.aws.signing import NodeCredentials, load_botocore, signed_headers
+from conclave.providers.aws.replies import AwsError, Result, error_code, is_deferred, is_retryable, parse_reply
+from conclave.providers.aws.settings import KEY_TEXT, AwsSettings, Endpoint, Key, iam_endpoint, sts_endpoints
+from conclave.providers.aws.signing import NodeCredentials, load_botocore, signed_headers
 from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients, Reply
 from conclave.sdk.connectors.retries import ATTEMPTS_MAX, with_retries
 from conclave.sdk.errors import InvalidRequest, Unavailable

@@ -15,17 +15,17 @@ from typing import Final
 
 from msgspec import Struct, structs
 
-from conclave.sdk.connectors.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, Account, account_of
-from conclave.sdk.connectors.azure.passwords import (
+from conclave.providers.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, Account, account_of
+from conclave.providers.azure.passwords import (
     Registration,
     add_password,
     passwords_of,
     remove_named_password,
     remove_password,
 )
-from conclave.sdk.connectors.azure.resource_ids import is_same
-from conclave.sdk.connectors.azure.session import REPLICATION_NS, NotReplicated, Session
-from conclave.sdk.connectors.azure.tokens import LoginRejected
+from conclave.providers.azure.resource_ids import is_same
+from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session
+from conclave.providers.azure.tokens import LoginRejected
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Context, MountContext, Response

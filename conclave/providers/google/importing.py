@@ -1,8 +1,8 @@
 """What the importers of the auth method and the engine `gcp` share."""
 
-from conclave.sdk.connectors.google.api import Access
-from conclave.sdk.connectors.google.credentials import read_credentials
-from conclave.sdk.connectors.google.mounts import ACCESS
+from conclave.providers.google.api import Access
+from conclave.providers.google.credentials import read_credentials
+from conclave.providers.google.mounts import ACCESS
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.importing.external import note_root_schedule
 from conclave.sdk.importing.importer import ImportContext

@@ -1,7 +1,7 @@
 """What the importers of the azure method and engine share: the account, with an unfinished rotation."""
 
-from conclave.sdk.connectors.azure.account import ACCOUNT_PATH, Account, checked
-from conclave.sdk.connectors.azure.rotation import Rotation, plan_rotation
+from conclave.providers.azure.account import ACCOUNT_PATH, Account, checked
+from conclave.providers.azure.rotation import Rotation, plan_rotation
 from conclave.sdk.importing.external import note_root_schedule
 from conclave.sdk.importing.importer import ImportContext
 from conclave.sdk.importing.record import Record

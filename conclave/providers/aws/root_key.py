@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from conclave.formats.durations import NANOSECONDS
-from conclave.sdk.connectors.aws.access_keys import (
+from conclave.providers.aws.access_keys import (
     RESUME_SECONDS,
     Intent,
     create_key,
@@ -26,9 +26,9 @@ from conclave.sdk.connectors.aws.access_keys import (
     list_keys,
     new_intent,
 )
-from conclave.sdk.connectors.aws.client import AwsClient
-from conclave.sdk.connectors.aws.replies import AwsError
-from conclave.sdk.connectors.aws.settings import AwsSettings, Key
+from conclave.providers.aws.client import AwsClient
+from conclave.providers.aws.replies import AwsError
+from conclave.providers.aws.settings import AwsSettings, Key
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable

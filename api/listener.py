@@ -25,7 +25,6 @@ from conclave.api.handler import Handler
 from conclave.api.listener_context import (
     HEAD_SECONDS_MAX,
     IDLE_SECONDS_MAX,
-    REQUEST_SECONDS_MAX,
     WRITE_SECONDS_MAX,
     ListenerContext,
     MetricsPage,
@@ -44,6 +43,7 @@ from conclave.api.sockets.listening import BACKLOG, UnixSocket, remove_socket, t
 from conclave.api.sockets.tls import TlsFiles, TlsSettings, new_context, read_files
 from conclave.cluster.health import Health
 from conclave.core.state.http_settings import HttpRules
+from conclave.sdk.messages import REQUEST_SECONDS_MAX
 from conclave.telemetry.metrics import Metrics
 
 log = logging.getLogger(__name__)
@@ -355,7 +355,8 @@ class _Listener:
 
     def _use_rules(self, settings: ListenerSettings) -> None:
         self._context.response_headers = headers_by_status(settings.response_headers)
-        self._context.handler = restricted(self._context.admission, settings.rules)
+        rules = structs.replace(settings.rules, request_seconds_max=self._context.request_seconds_max)
+        self._context.handler = restricted(self._context.admission, rules)
         self._context.has_open_metrics = self.settings.has_open_metrics and not settings.rules.disallows_metrics
 
     async def watch_files(self) -> None:

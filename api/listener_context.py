@@ -15,14 +15,13 @@ from conclave.api.protocol.head import Headers
 from conclave.api.protocol.translate import REQUEST_BYTES_MAX
 from conclave.core.state.http_settings import HttpRules, InFlight
 from conclave.sdk.errors import RequestError, Unavailable
+from conclave.sdk.messages import REQUEST_SECONDS_MAX
 from conclave.telemetry import prometheus
 from conclave.telemetry.metrics import Metrics
 
 if TYPE_CHECKING:
     from uvicorn.config import Config
 
-REQUEST_SECONDS_MAX: Final = 90
-"""The default time limit for a response, as in Vault."""
 HEAD_SECONDS_MAX: Final = 30
 """Time limit for the request line and headers."""
 WRITE_SECONDS_MAX: Final = 300

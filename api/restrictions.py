@@ -3,6 +3,7 @@
 * `metrics_only`: serves only sys/metrics; `disallow_metrics`: serves everything else
 * `disable_unauthed_…_endpoints`: requires a token for ceremonies, on nodes where another listener does not
 * `redact_…`: names the fields that `system/routes/redaction.py` hides
+* `max_request_duration`: the deadline of calls to external systems, unless it is the default
 
 The requests of a listener without restrictions go directly to the core.
 """
@@ -18,6 +19,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.core.routing.mounts import SYSTEM_PATH
 from conclave.sdk.engine import Request
 from conclave.sdk.errors import NotFound, PermissionDenied, RequestError
+from conclave.sdk.messages import REQUEST_SECONDS_MAX
 
 METRICS_PATH: Final = "sys/metrics"
 REKEY_PREFIX: Final = "sys/rekey"  # also sys/rekey-recovery-key/
@@ -31,6 +33,7 @@ class Rules(Struct, frozen=True):
     disallows_metrics: bool = False
     closed_prefixes: tuple[str, ...] = ()  # paths below these need a token here
     redacted: tuple[str, ...] = ()  # see `Request.redacted`
+    request_seconds_max: float = REQUEST_SECONDS_MAX
 
 
 class Restrictions(Handler):
@@ -46,6 +49,7 @@ class Restrictions(Handler):
         if rejection is not None:
             done(rejection)
             return
+        request.seconds_max = self._rules.request_seconds_max
         if request.path.startswith(SYSTEM_PATH):
             request.needs_token = request.path.startswith(self._rules.closed_prefixes)
             request.redacted = self._rules.redacted

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import settings
 
 from conclave.crypto import primitives
+from conclave.sdk.connectors import deadlines
 
 pytest_plugins = ["tests.support.selection"]
 
@@ -45,6 +46,18 @@ def cheap_password_hashes() -> Iterator[None]:
         patch.setattr(primitives, "PASSWORD_COST", primitives.PASSWORD_COST_MIN)
         patch.setattr("conclave.methods.userpass.method._NOBODYS_HASH", primitives.hash_password(os.urandom(16).hex()))
         yield
+
+
+@pytest.fixture
+def call_seconds(monkeypatch: pytest.MonkeyPatch):
+    """Return a function that shortens the time for the calls of each later request or job in this process."""
+    entered = deadlines._entered
+
+    def shorten(seconds):
+        monkeypatch.setattr(deadlines, "DEFAULT_SECONDS", seconds)
+        monkeypatch.setattr(deadlines, "_entered", lambda given, confirm: entered(min(given, seconds), confirm))
+
+    return shorten
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
-from ipaddress import ip_address, ip_network
 from urllib.parse import urlsplit
 
 from conclave.agent.config import Cert, Config
@@ -12,6 +11,7 @@ from conclave.agent.failover import Failover, Nodes
 from conclave.agent.options import Options
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.client.settings import Settings
+from conclave.formats import proxies
 from conclave.formats.text import variable
 
 log = logging.getLogger(__name__)
@@ -109,22 +109,12 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> str:
     if not address.startswith("https://"):
         return ""
     proxy = variable(environment, "BAO_PROXY_ADDR", "VAULT_PROXY_ADDR", "BAO_HTTP_PROXY", "VAULT_HTTP_PROXY")[1]
-    exceptions = f"localhost,127.0.0.0/8,::1,{variable(environment, 'NO_PROXY', 'no_proxy')[1]}".lower().split(",")
-    if not proxy and not any(_covers(each.strip(), address) for each in exceptions):
-        proxy = variable(environment, "HTTPS_PROXY", "https_proxy")[1]
+    proxy = proxy or proxies.proxy_for(address, environment)
     if proxy and "://" not in proxy:
         proxy = f"http://{proxy}"
     if proxy and not (proxy.startswith("http://") and _host(proxy)):
         raise AgentError("the address of the HTTP proxy is not a URL like http://proxy:3128")
     return proxy
-
-
-def _covers(exception: str, address: str) -> bool:
-    host = _host(address)
-    with suppress(ValueError):
-        return ip_address(host) in ip_network(exception, strict=False)
-    names = (f".{host}", f".{host}:{urlsplit(address).port or 443}")
-    return exception == "*" or (bool(exception) and any(name.endswith("." + exception.lstrip("*.")) for name in names))
 
 
 def _host(url: str) -> str:

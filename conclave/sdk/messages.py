@@ -10,6 +10,8 @@ from msgspec import UNSET, Struct, UnsetType, field
 
 from conclave.sdk.body_check import decode_object
 
+REQUEST_SECONDS_MAX: Final = 90
+"""Vault's default for `max_request_duration`. It is also the time limit of a job."""
 ALL_HEADERS: Final = ":all"
 """In a set of header names, stands for every header; no real one has such a name."""
 
@@ -75,6 +77,7 @@ class Request(Struct, omit_defaults=True):
     redacted: tuple[str, ...] = ()  # fields of status responses that its listener hides from clients without a token
     trace_parent: str = ""  # the span of the worker or standby that passes it on; older nodes ignore it
     stream: Stream | None = None
+    seconds_max: float = REQUEST_SECONDS_MAX  # its listener's `max_request_duration`; older nodes ignore it
 
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.

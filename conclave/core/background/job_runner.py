@@ -1,6 +1,6 @@
 """Runs the jobs of engines (`core/leases/jobs.py`) on the leader, and manages the resources that they need.
 
-* Each job is a task with a time limit of `CALL_SECONDS_MAX`. Their number is limited, in total and per mount.
+* Each job is a task with a time limit of `REQUEST_SECONDS_MAX`. Their number is limited, in total and per mount.
 * An unreachable system is tried again with one job at a time, within seconds. Its other jobs wait, without writes.
 * If a system rejects a job, that job is retried after 1, 2, 4 … seconds, at most ten minutes.
 * The entry that removes a job also records its result. If that entry is lost, the job is run again.
@@ -31,6 +31,7 @@ from conclave.core.leases.jobs import TABLE_JOBS, Job, JobKind, Jobs
 from conclave.core.leases.secret_leases import AREA_PENDING_LEASES
 from conclave.core.leases.store import LeaseRecord, leases_of
 from conclave.core.local_node import LocalNode
+from conclave.core.request.outcomes import LOST_IN_THE_MIDST
 from conclave.core.request.pacing import Throttle
 from conclave.core.request.pipeline import EXIT_CALLED, NO_RESPONSE
 from conclave.core.routing.locations import Location
@@ -42,9 +43,11 @@ from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.view import AREA_DISABLED_MOUNTS, AREA_MOUNTS, AREA_UNSEALED, StateView, area_id
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.redaction import redacted
+from conclave.sdk.connectors.deadlines import time_limit
 from conclave.sdk.connectors.resources import BlockingCalls, Copy, ResourcePool
-from conclave.sdk.engine import CALL_SECONDS_MAX, JobResult, MountInfo, Operation, Request, Resource, Response, Step
+from conclave.sdk.engine import JobResult, MountInfo, Operation, Request, Resource, Response, Step
 from conclave.sdk.errors import InvalidRequest, RequestError, Sealed, Unavailable
+from conclave.sdk.messages import REQUEST_SECONDS_MAX
 from conclave.sdk.registry import NotLoaded
 from conclave.storage.barrier.queues import queue_of, time_of
 from conclave.storage.errors import StorageError, TransactionClosed
@@ -137,7 +140,9 @@ class JobRunner:
         self._queues: dict[bytes, _Queue] = {}
         self._running: dict[str, asyncio.Task[str]] = {}  # by the path of the job
         self._running_by_mount: Counter[str] = Counter()
-        self._expected: dict[str, tuple[asyncio.Task[Any] | None, float]] = {}  # by lease: who has begun it, and when
+        self._expected: dict[
+            str, tuple[asyncio.Task[Any] | None, float]
+        ] = {}  # by lease: its request, and its deadline
         self._has_pending = True
         self._has_unused_resources = False  # a disabled mount may have open resources
         self._crowded: list[_Queue] = []  # queues with due jobs that could not start yet
@@ -199,9 +204,18 @@ class JobRunner:
 
     # -- for engines --
 
-    def expect(self, lease_id: str) -> None:
+    def expect(self, lease_id: str, seconds_max: float) -> None:
         """Register a pending lease of this task's request, until it calls `settle`."""
-        self._expected[lease_id] = asyncio.current_task(), self._node.store.monotonic_seconds()
+        self._expected[lease_id] = asyncio.current_task(), self._node.store.monotonic_seconds() + seconds_max
+
+    async def confirm(self, term: int) -> None:
+        """Raise `Unavailable` unless this node still leads that term."""
+        with contextlib.suppress(ClusterError):
+            if self._node.leading_term == term and not self._node.replica.has_read_lease():
+                await self._node.replica.read_barrier()
+            if self._node.leading_term == term:
+                return
+        raise Unavailable(LOST_IN_THE_MIDST)
 
     def settle(self, lease_ids: Collection[str], handed_out: str) -> None:
         """Finish the pending leases of a request; all but the one that the client got are rolled back."""
@@ -219,7 +233,7 @@ class JobRunner:
         with contextlib.suppress(TimeoutError, ClusterError, RequestError, StorageError):
             async with asyncio.timeout(seconds):
                 view = self._writing()
-                planned = secret_leases.roll_back_pending(view, map(secret_leases.last_part, lease_ids))
+                planned = secret_leases.roll_back_pending(view, map(secret_leases.last_part, lease_ids), has_ended=True)
                 await self._commit(view)
                 await asyncio.gather(*map(self.finish, planned))
 
@@ -230,8 +244,8 @@ class JobRunner:
             Unavailable: this process was frozen, and the next leader may have rolled back what the request is about to
                 create.
         """
-        task, latest = asyncio.current_task(), self._node.store.monotonic_seconds() - CALL_SECONDS_MAX
-        if any(began < latest for holder, began in self._expected.values() if holder is task):
+        task, now = asyncio.current_task(), self._node.store.monotonic_seconds()
+        if any(deadline < now for holder, deadline in self._expected.values() if holder is task):
             raise Unavailable(NO_RESPONSE)
         return self._resources.get(mount.uuid, name, settings, make)
 
@@ -418,7 +432,7 @@ class JobRunner:
     async def _do(self, job: Job, queue: _Queue) -> str:
         """Run a job; return the reason of a failure, or an empty string."""
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX):
+            async with time_limit(REQUEST_SECONDS_MAX, partial(self.confirm, self._term)):
                 await self._attempt(job)
         except SystemExit:
             return await self._failed(job, EXIT_CALLED)
@@ -500,9 +514,9 @@ class JobRunner:
             record = _record_of(job, view)
             assert record is not None, "a pending lease's job holds its record"
             is_wanted = Jobs(view).remove(job)  # else its revocation was forced
-            settles_ns = record.settles_ns
-            if job.attempts:  # The system was unreachable, and may run an earlier call only now.
-                settles_ns = view.now_ns + secret_leases.SETTLE_SECONDS * NANOSECONDS
+            settles_ns = secret_leases.settles_after(view.now_ns)
+            if not job.attempts:  # Otherwise the system was unreachable, and may run an earlier call only now.
+                settles_ns = min(settles_ns, record.settles_ns)
             if is_wanted and view.now_ns < settles_ns:  # An earlier call may still be in progress.
                 Jobs(view).plan(msgspec.structs.replace(job, due_ns=settles_ns, attempts=0, error=""))
         elif Jobs(view).at(job.path) == job:  # else it has planned itself again

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from msgspec import Struct
 
 from conclave.core.routing.locations import Location
-from conclave.sdk.engine import Declaration, Engine, MountInfo
+from conclave.sdk.engine import Declaration, Engine, MountInfo, Request
 from conclave.sdk.errors import RequestError
 from conclave.telemetry.metrics import Times
 
@@ -45,3 +45,11 @@ class Plan(Struct, frozen=True):
     may_leave: bool = False
     lacks_engine: bool = False
     is_loading: bool = False
+
+    def outside_seconds(self, request: Request) -> float:
+        """Return how long a request may wait for external systems; 0 if its operation calls none."""
+        if self.engine is None or self.declaration is None:
+            return 0
+        if self.engine.calls_outside or self.declaration.calls_outside:
+            return max(request.seconds_max, self.declaration.person_seconds)
+        return self.declaration.person_seconds

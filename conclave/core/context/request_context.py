@@ -68,8 +68,11 @@ WRITE_OUTSIDE_STEP: Final = (
 class LeaderServices(Protocol):
     """The leader's resources for engines that call external systems."""
 
-    def expect(self, lease_id: str) -> None:
+    def expect(self, lease_id: str, seconds_max: float) -> None:
         """Register a pending lease, until its request reports whether the client got it."""
+
+    async def confirm(self, term: int) -> None:
+        """Raise `Unavailable` unless this node still leads that term."""
 
     def resource(self, mount: MountInfo, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Implement `MountContext.resource` for a mount."""
@@ -339,10 +342,10 @@ class RequestContext(FeatureGates, MountContext):
         assert self.attempt is not None, "a lease is begun by an operation with writes=True"
         record = self._new_lease(data, LeaseOptions(ttl_seconds, max_ttl_seconds, is_renewable, target))
         self.attempt.lease_ids.append(record.id)
-        self.runtime.leader_services.expect(record.id)
+        self.runtime.leader_services.expect(record.id, self.request.seconds_max)
 
         def begin(step: MountContext) -> Response:
-            secret_leases.begin(core_context(step).view, record)
+            secret_leases.begin(core_context(step).view, record, self.request.seconds_max)
             return Response()
 
         await self.atomically(begin)

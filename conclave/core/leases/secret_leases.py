@@ -31,13 +31,13 @@ from conclave.core.tokens.ttl import Lifetime, lifetime
 from conclave.crypto.primitives import new_base62
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import CALL_SECONDS_MAX, HeldLease, Lease, MountInfo, TokenParameters
+from conclave.sdk.engine import HeldLease, Lease, MountInfo, TokenParameters
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.records import Records
 
 AREA_PENDING_LEASES: Final = "unborn-leases"
-SETTLE_SECONDS: Final = CALL_SECONDS_MAX + 2
-"""How long after its beginning the secret of a lease can still be created."""
+SETTLE_SECONDS: Final = 12
+"""How long after the end of its request the secret of a lease can still be created."""
 LAST_USE: Final = "a token with one use left cannot get credentials, because they would be revoked with it"
 LOST: Final = "the secret of this request was revoked, because its mount or the leader has changed; try again"
 
@@ -97,25 +97,32 @@ def new_lease(
         mount_uuid=mount.uuid,
         data=msgspec.msgpack.encode(data),
         target=options.target,
-        settles_ns=now_ns + SETTLE_SECONDS * NANOSECONDS,
     )
     return record, granted
 
 
-def begin(view: StateView, record: LeaseRecord) -> None:
-    """Store a lease before its secret is created.
+def begin(view: StateView, record: LeaseRecord, request_seconds: float) -> None:
+    """Store a lease before its secret is created, by a request with this time limit.
 
     Raises:
         TooManyRequests: its quota is full.
     """
     leases_of(view).quotas.check_capacity(record.path)
+    record = msgspec.structs.replace(record, settles_ns=settles_after(view.now_ns + int(request_seconds * NANOSECONDS)))
     if view.cipher is not None:
         record = msgspec.structs.replace(record, data=view.cipher.encrypt(record.id.encode(), record.data))
     view.root.area(AREA_PENDING_LEASES).put(last_part(record.id), record)
 
 
-def activate_lease(view: StateView, lease: Lease) -> None:
+def settles_after(ended_ns: int) -> int:
+    """Return when no call can be in progress any more, of a request that ends at this time."""
+    return ended_ns + SETTLE_SECONDS * NANOSECONDS
+
+
+def activate_lease(view: StateView, lease: Lease, token: TokenRecord | None) -> None:
     """Activate a lease, together with the response that contains it. The response may set an earlier expiry.
+
+    Otherwise the lifetime starts now, as in Vault: the client counts from the response, however long it has waited.
 
     Raises:
         Unavailable: it no longer exists.
@@ -129,6 +136,11 @@ def activate_lease(view: StateView, lease: Lease) -> None:
     if lease.expires_ns < record.expires_ns:
         seconds = max(0, lease.expires_ns - record.issued_ns) // NANOSECONDS
         record = msgspec.structs.replace(record, expires_ns=lease.expires_ns, ttl_seconds=seconds)
+    elif token is None or not token.is_batch:  # A lease must not outlive its batch token.
+        waited_ns = max(0, view.now_ns - record.issued_ns) // NANOSECONDS * NANOSECONDS
+        record = msgspec.structs.replace(
+            record, issued_ns=record.issued_ns + waited_ns, expires_ns=record.expires_ns + waited_ns
+        )
     register(view, opened(view, record))
 
 
@@ -235,12 +247,13 @@ def holds_leases(view: StateView, token: str) -> bool:
     return view.area(AREA_HELD).exists(f"{token}/")
 
 
-def roll_back_pending(view: StateView, names: Iterable[str]) -> list[Job]:
+def roll_back_pending(view: StateView, names: Iterable[str], *, has_ended: bool = False) -> list[Job]:
     """Schedule the rollback of pending leases that will never be returned; return the jobs.
 
     Args:
         view: in a transaction that writes.
         names: the last parts of the leases' ids; active leases are ignored.
+        has_ended: whether their request has just ended. That of a former leader may run until its deadline.
     """
     pending = view.root.area(AREA_PENDING_LEASES)
     planned: list[Job] = []
@@ -248,6 +261,8 @@ def roll_back_pending(view: StateView, names: Iterable[str]) -> list[Job]:
         record = pending.get(name, LeaseRecord)
         if record is not None:
             pending.delete(name)
+            if has_ended:
+                record = msgspec.structs.replace(record, settles_ns=settles_after(view.now_ns))
             data = msgspec.msgpack.encode(record)
             job = Job(JobKind.PENDING, record.id, record.mount_uuid, view.now_ns, record.target, data=data)
             Jobs(view).plan(job)

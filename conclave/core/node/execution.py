@@ -27,15 +27,15 @@ from conclave.core.context.attempts import Attempt
 from conclave.core.context.request_context import LeaderServices, RequestContext, Runtime, core_context
 from conclave.core.leases.secret_leases import activate_lease
 from conclave.core.local_node import Event, LocalNode
-from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME, Executor, Reply
+from conclave.core.node.forwarding import UNKNOWN_OUTCOME, Executor, Reply
 from conclave.core.node.response_cache import ResponseCache
 from conclave.core.node.runner import Runner
 from conclave.core.request import outcomes, wrapping
-from conclave.core.request.outcomes import Outcome
+from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.core.request.request_audit import RequestAudit
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.threads.pool import NODE, Requester, Threads
-from conclave.sdk.engine import CALL_SECONDS_MAX, Later, MountContext, Operation, Request, Response, Step
+from conclave.sdk.engine import Later, MountContext, Operation, Request, Response, Step
 from conclave.sdk.errors import RequestError, TooLarge, Unavailable
 from conclave.sdk.registry import NotLoaded
 from conclave.storage.errors import LimitExceeded, StorageError
@@ -269,7 +269,7 @@ class Execution(Executor, Runtime):
             if isinstance(outcome, RequestError):
                 self._jobs.emit_failure(attempt.failure_event)
             if attempt.lease_ids and isinstance(outcome, RequestError):
-                left_seconds = CALL_SECONDS_MAX - (self._node.store.monotonic_seconds() - began_seconds)
+                left_seconds = request.seconds_max - (self._node.store.monotonic_seconds() - began_seconds)
                 await self._jobs.roll_back(attempt.lease_ids, min(ROLLBACK_SECONDS_MAX, left_seconds))
         except asyncio.CancelledError:
             done(Reply.UNKNOWN)
@@ -410,7 +410,7 @@ def _handing_out(step: Step, attempt: Attempt) -> Step:
     def last(context: MountContext) -> Response:
         response = step(context)
         if response.lease is not None and response.lease.lease_id in attempt.lease_ids:
-            activate_lease(core_context(context).view, response.lease)
+            activate_lease(core_context(context).view, response.lease, core_context(context).token_record)
             attempt.handed_out = response.lease.lease_id
         return response
 

@@ -27,7 +27,7 @@ from conclave.cluster.errors import NotLeader, Unreachable
 from conclave.cluster.replica import Peers
 from conclave.core.request import outcomes
 from conclave.core.request.observer import Observer
-from conclave.core.request.outcomes import Outcome
+from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.state.state_machine import STORE_HOLD_SECONDS_MAX
 from conclave.sdk.engine import Request, Response
@@ -49,7 +49,6 @@ REMEMBERED_MAX: Final = 65_536
 
 NO_LEADER: Final = "local node not active but active cluster node not found"
 RESPONSE_TOO_LARGE: Final = "the response is too large to come through a standby; send the request to the active node"
-LOST_IN_THE_MIDST: Final = "leadership was lost during this request; check its effects before you repeat it"
 UNKNOWN_OUTCOME: Final = (
     "the outcome of this request is unknown: the cluster did not settle it in time; read before you repeat it"
 )
@@ -179,7 +178,7 @@ class Forwarder:
         *,
         retry_here: Callable[[], bool],
         response: Response | None = None,
-        person_seconds: float = 0,
+        extra_seconds: float = 0,
     ) -> Outcome | None:
         """Let the leader serve `request`.
 
@@ -187,7 +186,7 @@ class Forwarder:
             request: the client's request.
             response: this node's own response, if the leader only has to wrap it.
             retry_here: called before each attempt; True if this node has become the leader.
-            person_seconds: how much longer the leader may take to respond. The wait for a leader stays the same.
+            extra_seconds: how much longer the leader may take to respond. The wait for a leader stays the same.
 
         Returns:
             the outcome, or None if this node is the leader and nothing has happened yet: execute it here.
@@ -201,7 +200,7 @@ class Forwarder:
             raise TooLarge("http: request body too large")
         kind = RpcKind.EXECUTE if response is None else RpcKind.WRAP
         piece = b"" if response is None else outcomes.encode(response)
-        exchange = self._exchange(kind, request, piece, retry_here, person_seconds)
+        exchange = self._exchange(kind, request, piece, retry_here, extra_seconds)
         outcome = await (exchange if self.observer is None else self.observer.forward(request, exchange))
         return None if outcome is None else _for_client(outcome, request)
 
@@ -217,7 +216,7 @@ class Forwarder:
         request: Request | None,
         piece: bytes,
         retry_here: Callable[[], bool],
-        person_seconds: float,
+        extra_seconds: float,
     ) -> Outcome | None:
         request_id, after_index = uuid.uuid4().bytes, self._executor.applied_index
         deadline, store_deadline = self._now() + HOLD_SECONDS_MAX, self._now() + STORE_HOLD_SECONDS_MAX
@@ -235,7 +234,7 @@ class Forwarder:
                 if leads:
                     reply = await self._find(rpc)
                 else:
-                    seconds = min(RESPONSE_SECONDS_MAX, deadline - began) + person_seconds
+                    seconds = min(RESPONSE_SECONDS_MAX, deadline - began) + extra_seconds
                     reply = await self._call(rpc, timeout_seconds=seconds)
             except NotLeader:
                 await asyncio.sleep(RETRY_SECONDS)
@@ -245,9 +244,9 @@ class Forwarder:
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
             finally:
-                waited = min(person_seconds, self._now() - began)
-                person_seconds, deadline, store_deadline = (
-                    person_seconds - waited,
+                waited = min(extra_seconds, self._now() - began)
+                extra_seconds, deadline, store_deadline = (
+                    extra_seconds - waited,
                     deadline + waited,
                     store_deadline + waited,
                 )

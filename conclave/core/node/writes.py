@@ -126,8 +126,8 @@ class Writes:
                 self._check_leader_has(Feature.CEREMONY_TOKENS)
             if len(request.body) > FIELDS_BYTES_MAX and node.store.gate.is_open:
                 node.pipeline.reject_long(request, node.view(node.serving_keys(), node.store.reading()))
-            seconds = plan.declaration.person_seconds if plan.declaration is not None else 0
-            outcome = await self._forwarder.forward(request, retry_here=lambda: node.is_active, person_seconds=seconds)
+            seconds = plan.outside_seconds(request)
+            outcome = await self._forwarder.forward(request, retry_here=lambda: node.is_active, extra_seconds=seconds)
             if plan.declaration is not None and plan.declaration.applies_locally and isinstance(outcome, Response):
                 with suppress(NoQuorum, NotLeader):
                     await node.replica.read_barrier()

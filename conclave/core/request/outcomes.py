@@ -23,6 +23,7 @@ _KINDS: Final[dict[str, type[errors.RequestError]]] = {
     if isinstance(kind, type) and issubclass(kind, errors.RequestError)
 }
 
+LOST_IN_THE_MIDST: Final = "leadership was lost during this request; check its effects before you repeat it"
 VERSION: Final = 1
 
 

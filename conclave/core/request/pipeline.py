@@ -10,10 +10,10 @@ The steps run within one transaction and without waiting, so they see a single s
 the response then waits for: a commit, the read lease or a read barrier. The order of rejections is Vault's.
 """
 
-import asyncio
 import os
 import time
 from collections.abc import Coroutine, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from typing import Any, Final
 
@@ -33,7 +33,8 @@ from conclave.core.request.request_audit import Audit
 from conclave.core.routing.engines import Engines
 from conclave.core.state.view import Limits, StateView
 from conclave.core.tokens.store import TokenRecord
-from conclave.sdk.engine import CALL_SECONDS_MAX, Declaration, Engine, Later, Match, Request, Response, Step
+from conclave.sdk.connectors.deadlines import time_limit
+from conclave.sdk.engine import Declaration, Engine, Later, Match, Request, Response, Step
 from conclave.sdk.errors import InvalidCredentials, RequestError, TooLarge, Unavailable
 from conclave.sdk.fields.bodies import bounded, decode_fields, reject_long
 from conclave.sdk.fields.marks import check_marks
@@ -46,7 +47,7 @@ from conclave.telemetry.metrics import Metrics, Times
 SYSTEM_ENGINE: Final = "system"
 DEFAULT_LEASE_TTL_SECONDS: Final = 2_764_800
 """32 days: Vault's default for both lifetimes."""
-NO_RESPONSE: Final = f"the external system did not respond within {CALL_SECONDS_MAX} seconds"
+NO_RESPONSE: Final = "the external system did not respond in time"
 EXIT_CALLED: Final = "an engine has called sys.exit"
 """That would stop the event loop, so it becomes an ordinary failure."""
 
@@ -199,7 +200,7 @@ class Pipeline:
     ) -> Response:
         """Run a coroutine and its last step, whose response is recorded in the same entry, and wrapped on request."""
         try:
-            async with asyncio.timeout(_seconds_for(context)):
+            async with _time_limit(context):
                 response = await work
         except TimeoutError:
             raise Unavailable(NO_RESPONSE) from None
@@ -296,12 +297,17 @@ async def _timed(work: Coroutine[Any, Any, Response], times: Times | None, began
             times.observe((time.perf_counter() - began_seconds) * 1e3)
 
 
-def _seconds_for(context: RequestContext) -> float | None:
-    """Return the time limit of a handler before its last step; None for one that works without external systems."""
-    engine, declared = context.plan.engine, context.plan.declaration
-    if engine is None or not engine.calls_outside:
-        return None
-    return CALL_SECONDS_MAX + (declared.person_seconds if declared is not None else 0)
+def _time_limit(context: RequestContext) -> AbstractAsyncContextManager[None]:
+    """Limit a handler before its last step, if it works with external systems."""
+    seconds, attempt = context.plan.outside_seconds(context.request), context.attempt
+    if not seconds:
+        return nullcontext()
+
+    async def confirm() -> None:
+        if attempt is not None and attempt.has_committed:
+            await context.runtime.leader_services.confirm(attempt.term)
+
+    return time_limit(seconds, confirm)
 
 
 def _check_size(declared: Declaration, body: bytes) -> None:

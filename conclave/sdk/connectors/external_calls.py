@@ -12,6 +12,8 @@ from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 
 from msgspec import Struct
 
+from conclave.sdk.connectors.deadlines import confirm_leadership
+
 
 class ExternalCall(Struct):
     """One call. The caller sets `http_status` if it gets one."""
@@ -27,7 +29,12 @@ observers: list[Callable[[ExternalCall], AbstractContextManager[None]]] = []
 
 @asynccontextmanager
 async def external_call(system: str, operation: str) -> AsyncIterator[ExternalCall]:
-    """Mark the enclosed code as one call."""
+    """Mark the enclosed code as one call.
+
+    Raises:
+        Unavailable: this node no longer leads. Its call could undo what the next leader has done since.
+    """
+    await confirm_leadership()
     call = ExternalCall(system, operation)
     with observers[-1](call) if observers else nullcontext():
         yield call

@@ -5,12 +5,12 @@
 
 Rules it enforces:
 
-* A call times out after `CALL_SECONDS_MAX`, whatever the server does, and reads at most `REPLY_BYTES_MAX`.
+* A call ends by its request's deadline, whatever the server does, and reads at most `REPLY_BYTES_MAX`.
 * Compression is not requested. A body that is compressed anyway has the same limit while it is decompressed.
 * Certificates are checked, against the given authorities or the system's.
 * Redirects are not followed: credentials would go to an address that nobody configured.
 * Cookies are not kept: the calls of one client are made for different users.
-* Proxies of the environment are used, but not for this machine's own addresses, as Go's programs do it.
+* Proxies of the environment are used as Go's programs do it (`formats/proxies.py`).
 * Messages name address and cause, and never what was sent, or the login and the query of the address.
 """
 
@@ -32,7 +32,9 @@ from msgspec import Struct, structs
 from conclave.crypto.critical_extensions import tolerate
 from conclave.formats.client_tls import KeyPairError, Tls, https_context
 from conclave.formats.pem import authorities
+from conclave.formats.proxies import proxy_for
 from conclave.formats.redaction import redacted, shown_address
+from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 
@@ -42,7 +44,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 CALL_SECONDS_MAX: Final = 8.0
-"""Below `sdk.CALL_SECONDS_MAX`, so that the client gets the cause."""
+"""The limit for opening a connection."""
 REPLY_BYTES_MAX: Final = 4 * 1024 * 1024
 DROPPED_BYTES_MAX: Final = 64 * 1024
 """An unwanted body is read up to this size, so that its connection can be used again."""
@@ -60,7 +62,14 @@ _METHODS: Final = frozenset({"DELETE", "GET", "HEAD", "PATCH", "POST", "PUT"})
 _NOT_HTTP: Final = "the connection has ended without a valid HTTP response"
 _COMPRESSED: Final = frozenset({"gzip", "x-gzip", "deflate"})
 _GZIP_OR_ZLIB: Final = zlib.MAX_WBITS | 32
-_LOOPBACK: Final = ("all://localhost", "all://127.0.0.1", "all://[::1]")
+
+
+class NotSent(Unavailable):
+    """No connection could be opened, so the call had no effect."""
+
+
+class ConnectionLost(Unavailable):
+    """The connection broke before the response was complete. The call may have had its effect."""
 
 
 class HttpSettings(Struct, frozen=True):
@@ -181,7 +190,9 @@ class HttpClient:
             form: fields that are sent as a form instead.
 
         Raises:
-            Unavailable: the system cannot be reached, times out, or sends too much.
+            NotSent: the system cannot be reached, or the request has no time left.
+            ConnectionLost: `with_retries` can repeat the call.
+            Unavailable: the system times out, or sends too much.
         """
         client = await self._opened()
         import httpx  # noqa: PLC0415
@@ -191,11 +202,13 @@ class HttpClient:
             content = msgspec.json.encode(value)
             sent.setdefault("Content-Type", "application/json")
         tls = {"sni_hostname": self._settings.server_name or None}
+        if not (seconds := seconds_left()):
+            raise NotSent(f"the request has no time left to call {self._shown}")
         try:
             async with (
-                external_call("http", method if method in _METHODS else "other") as call,
-                asyncio.timeout(CALL_SECONDS_MAX),
+                asyncio.timeout(seconds),
                 self._places,
+                external_call("http", method if method in _METHODS else "other") as call,
                 client.stream(
                     method, self._address + path, content=content, data=form, headers=sent, extensions=tls
                 ) as reply,
@@ -203,8 +216,10 @@ class HttpClient:
                 call.http_status = reply.status_code
                 body = await (self._body(reply) if self._settings.keeps_body else _drop_body(reply))
                 return Reply(reply.status_code, reply.reason_phrase, body, dict(reply.headers))
+        except httpx.ConnectTimeout:
+            raise NotSent(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None
         except (TimeoutError, httpx.TimeoutException):
-            raise Unavailable(f"{self._shown} does not respond within {CALL_SECONDS_MAX:g} seconds") from None
+            raise Unavailable(f"{self._shown} does not respond within {seconds:.3g} seconds") from None
         except RuntimeError:
             if not client.is_closed:
                 raise
@@ -215,7 +230,7 @@ class HttpClient:
             raise Unavailable(f"{self._shown}: {_unsendable(sent)} has characters that HTTP does not allow") from None
         except (httpx.HTTPError, OSError, zlib.error) as error:
             is_hidden = isinstance(error, httpx.RemoteProtocolError) and not self._settings.keeps_body
-            raise Unavailable(f"{self._shown}: {_NOT_HTTP if is_hidden else cause_of(error)}") from None
+            raise _kind_of(error)(f"{self._shown}: {_NOT_HTTP if is_hidden else cause_of(error)}") from None
 
     async def _body(self, reply: "httpx.Response") -> bytes:
         """Read a body. The library would decompress each piece completely, whatever its size."""
@@ -281,6 +296,15 @@ async def _drop_body(reply: "httpx.Response") -> bytes:
     return b""
 
 
+def _kind_of(error: Exception) -> type[Unavailable]:
+    import httpx  # noqa: PLC0415
+
+    if isinstance(error, httpx.ConnectError | httpx.ProxyError):
+        is_cut = any(isinstance(each, ConnectionResetError | ssl.SSLEOFError) for each in _chain(error))
+        return ConnectionLost if is_cut else NotSent
+    return ConnectionLost if isinstance(error, httpx.NetworkError | httpx.RemoteProtocolError) else Unavailable
+
+
 def _unsendable(headers: Mapping[str, str]) -> str:
     """Name the part of a request that the library has rejected."""
     for name, value in headers.items():
@@ -304,14 +328,29 @@ def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
         verify=_tls_context(settings)
         if settings.address.lower().startswith("https:")
         else False,  # reading them takes long
-        timeout=httpx.Timeout(CALL_SECONDS_MAX),
+        timeout=httpx.Timeout(None, connect=CALL_SECONDS_MAX),
         limits=httpx.Limits(max_connections=CONNECTIONS_MAX, max_keepalive_connections=4),
         follow_redirects=False,
         cookies=CookieJar(DefaultCookiePolicy(allowed_domains=())),
         headers={"Accept-Encoding": "identity"},
-        mounts=dict.fromkeys(_LOOPBACK),
-        trust_env=settings.uses_proxy,
+        proxy=_proxy(settings.address) if settings.uses_proxy else None,
+        trust_env=False,
     )
+
+
+def _proxy(address: str) -> "httpx.Proxy | None":
+    from urllib.request import getproxies_environment  # noqa: PLC0415
+
+    import httpx  # noqa: PLC0415
+
+    fallback = getproxies_environment().get("all", "")  # Go ignores ALL_PROXY, but releases use it.
+    url = proxy_for(address, {"http_proxy": fallback, "https_proxy": fallback, **os.environ})
+    if url.startswith("socks") and importlib.util.find_spec("socksio") is None:
+        raise NotSent("the SOCKS proxy in the server's environment needs the Python package socksio")
+    try:
+        return httpx.Proxy(url) if url else None
+    except (ValueError, httpx.InvalidURL):  # Their messages quote the URL, which may have a password.
+        raise NotSent("the proxy in the server's environment is not a URL like http://proxy:3128") from None
 
 
 def check_address(address: str, name: str) -> str:

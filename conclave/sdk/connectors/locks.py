@@ -3,19 +3,17 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Final, TypeVar
+from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from msgspec import Struct
 
+from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.resources import Lasting
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import Unavailable
 
 T = TypeVar("T")
-
-LOCK_SECONDS_MAX: Final = 1.5
-"""How long a request waits for a lock: with one external call, it still finishes within `CALL_SECONDS_MAX`."""
 
 
 class _NoSettings(Struct, frozen=True):
@@ -38,13 +36,15 @@ async def locked(
 ) -> AsyncIterator[None]:
     """Lock these accounts against other changes: the last secret that is set must be the one that is stored.
 
+    Requests get a lock in the order of their arrival. `ctx` still shows the state and time from before the wait.
+
     Raises:
-        Unavailable: that takes longer than `seconds_max`, by default `LOCK_SECONDS_MAX`; the message names `subject`.
+        Unavailable: that takes longer than `seconds_max`, or than the request's deadline; the message names `subject`.
     """
     held = ctx.resource("locks", _NoSettings(), _Locks)
     async with AsyncExitStack() as stack:
         try:
-            async with asyncio.timeout(seconds_max or LOCK_SECONDS_MAX):
+            async with asyncio.timeout(seconds_max or seconds_left()):
                 for name in sorted(set(names)):
                     await stack.enter_async_context(held.locks.setdefault(name, asyncio.Lock()))
         except TimeoutError:

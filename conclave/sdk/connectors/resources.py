@@ -12,10 +12,12 @@ import threading
 from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine
+from contextvars import copy_context
 from typing import Any, Final, NamedTuple, TypeVar
 
 from msgspec import Struct
 
+from conclave.sdk.connectors.deadlines import confirm_leadership
 from conclave.sdk.engine import Resource
 
 S = TypeVar("S", bound=Struct)
@@ -86,7 +88,9 @@ class ResourcePool:
         if opened is not None:
             self._close(opened)
         elif len(self._opened) > OPEN_MAX:
-            self._close(self._opened.popitem(last=False)[1])
+            closable = (other for other, each in self._opened.items() if not isinstance(each.resource, Lasting))
+            if (oldest := next(closable, key)) != key:
+                self._close(self._opened.pop(oldest))
         return resource
 
     def copy_of(self, mount_uuid: str, name: str) -> Copy | None:
@@ -140,6 +144,11 @@ class BlockingCalls:
         """Run a call; return its result or raise its exception."""
         places = self._places.setdefault(mount_uuid, asyncio.Semaphore(CALLS_MAX))
         await places.acquire()
+        try:
+            await confirm_leadership()  # The wait may have been long.
+        except BaseException:
+            places.release()
+            raise
         loop = asyncio.get_running_loop()
         response: asyncio.Future[T] = loop.create_future()
 
@@ -156,7 +165,7 @@ class BlockingCalls:
             else:
                 _tell(loop, settle, lambda: response.set_result(result))
 
-        threading.Thread(target=run, name="outside", daemon=True).start()
+        threading.Thread(target=copy_context().run, args=(run,), name="outside", daemon=True).start()
         return await response
 
 

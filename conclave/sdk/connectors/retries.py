@@ -1,16 +1,17 @@
 """Retries of calls to an HTTP API that throttles its clients or fails for a moment.
 
-    reply = await with_retries(lambda: client.call("GET", "/user"))
+    reply = await with_retries(lambda: client.call("GET", "/user"), is_idempotent=True)
 
 Rules it enforces:
 
 * A call is never repeated earlier than the provider asks for (`Retry-After`, RFC 9110, section 10.2.3).
 * Without such a header, the pauses double, with jitter.
-* If a pause would exceed the time limit, the last response is returned at once, so that the client gets the cause.
-* A call that raises is not repeated: it has timed out, or the provider is down.
+* If a pause would exceed the request's deadline, the last response is returned at once, so that the client gets the cause.
+* After a broken connection, only an idempotent call is repeated. A provider that is down is reported at once.
 """
 
 import asyncio
+import math
 import random
 import time
 from collections.abc import Awaitable, Callable
@@ -18,12 +19,15 @@ from email.utils import mktime_tz, parsedate_tz
 from typing import Final
 
 from conclave.formats.backoff import backoff_seconds
-from conclave.sdk.connectors.http_client import Reply
+from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.http_client import ConnectionLost, NotSent, Reply
+from conclave.sdk.errors import Unavailable
 
 ATTEMPTS_MAX: Final = 4
+UNTIL_DEADLINE: Final = 40
+"""As `attempts_max`, for conflicts and for changes that a provider has not propagated yet. They last four minutes."""
 FIRST_PAUSE_SECONDS: Final = 0.2
-RETRY_SECONDS_MAX: Final = 5.0
-"""No attempt starts later than this after the first; half of `sdk.CALL_SECONDS_MAX`."""
+PAUSE_SECONDS_MAX: Final = 8.0
 _TRANSIENT: Final = frozenset({429, 500, 502, 503, 504})
 
 
@@ -51,13 +55,19 @@ def reset_after(reply: Reply, header: str) -> float:
     return _seconds_until(reply, float(text) if text.isascii() and text.isdigit() else 0.0)
 
 
+def attempts_for(max_retries: int) -> int:
+    """Return `attempts_max` for the setting `max_retries`, where a negative value stands for the default."""
+    return ATTEMPTS_MAX if max_retries < 0 else max_retries + 1
+
+
 async def with_retries(
     call: Callable[[], Awaitable[Reply]],
     *,
     when: Callable[[Reply], bool] = is_transient,
     pause: Callable[[Reply], float] = retry_after,
     attempts_max: int = ATTEMPTS_MAX,
-    seconds_max: float = RETRY_SECONDS_MAX,
+    seconds_max: float = math.inf,
+    is_idempotent: bool = False,
 ) -> Reply:
     """Repeat a call while it fails temporarily, and return the last response, whatever its status is.
 
@@ -67,19 +77,46 @@ async def with_retries(
         pause: the seconds that the provider asks for in a response.
         attempts_max: the limit of calls.
         seconds_max: no call starts later than this after the first.
+        is_idempotent: whether to repeat it after a broken connection.
+
+    Raises:
+        NotSent: the first call was not sent.
+        Unavailable: the last call has failed.
     """
-    deadline = time.monotonic() + seconds_max
-    reply = await call()
-    for failures in range(1, attempts_max):
-        if not when(reply):
-            break
-        # With less jitter, six attempts would rarely fit into `RETRY_SECONDS_MAX`.
-        seconds = max(pause(reply), backoff_seconds(failures, FIRST_PAUSE_SECONDS, jitter=0) * random.uniform(0.5, 1))
-        if time.monotonic() + seconds > deadline:
-            break
+    backoff = Backoff(attempts_max, seconds_max)
+    while True:
+        try:
+            reply = await call()
+        except NotSent as error:
+            if backoff.failures:  # An earlier call may have had an effect.
+                raise Unavailable(*error.messages) from None
+            raise
+        except ConnectionLost:
+            if not (is_idempotent and await backoff.pause()):
+                raise
+        else:
+            if not (when(reply) and await backoff.pause(pause(reply))):
+                return reply
+
+
+class Backoff:
+    """The pauses between the attempts of one call, in any protocol. The arguments are those of `with_retries`."""
+
+    def __init__(self, attempts_max: int = ATTEMPTS_MAX, seconds_max: float = math.inf) -> None:
+        self.failures = 0
+        self._attempts_max = attempts_max
+        self._ends_at = time.monotonic() + min(seconds_max, seconds_left())
+
+    async def pause(self, seconds_min: float = 0.0) -> bool:
+        """Wait after a failed attempt. Return False at once if no attempt or no time is left."""
+        self.failures += 1
+        longest = backoff_seconds(self.failures, FIRST_PAUSE_SECONDS, PAUSE_SECONDS_MAX, jitter=0)
+        # Clients that were throttled together get the same `Retry-After`, and must not return together.
+        seconds = max(seconds_min, longest / 2) + random.uniform(0, longest / 2)
+        if self.failures >= self._attempts_max or time.monotonic() + seconds >= self._ends_at:
+            return False
         await asyncio.sleep(seconds)
-        reply = await call()
-    return reply
+        return True
 
 
 def _seconds_until(reply: Reply, epoch_seconds: float) -> float:

@@ -41,7 +41,7 @@ class Engine:
     """The names of writing handlers that a worker or a standby may execute. They must have no effect outside their
     transaction, because they run a second time on the leader if a record that they have read changes before the commit."""
     calls_outside: ClassVar[bool] = False
-    """Whether it works with external systems. Its coroutines then have a time limit of `CALL_SECONDS_MAX`. If a mount with
+    """Whether it works with external systems. Its coroutines then end by the request's deadline. If a mount with
     pending work in such a system is disabled, its records are kept until that is done."""
     has_roles: ClassVar[bool] = False
     """Whether its logins have roles, which quotas can name. It then implements `login_role` and sets `Login.role`."""

@@ -17,7 +17,7 @@ from conclave.sdk.jwt import PublicKey
 from conclave.sdk.messages import Lease, Request
 
 CALL_SECONDS_MAX: Final = 10
-"""Time limit for an engine that calls external systems: slightly less than a standby waits for the leader."""
+"""A timeout for a library that takes only a fixed one. The limit of a request or job is `seconds_left`."""
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)

@@ -37,9 +37,11 @@ class Declaration(Struct, frozen=True):
     body_bytes_max: int = 0  # limit of the body's size; 0: depends on the fields
     audited_in_clear: tuple[str, ...] = ()  # fields of the response that audit devices do not hash
     summary: str = ""
-    person_seconds: int = 0  # how long it may wait for a person, in addition to the time limit of its calls
+    person_seconds: int = 0  # how long it may wait for a person
     counts_uses: bool = False
     invalidated_by: tuple[str, ...] = ()
+
+    calls_outside: bool = False
 
 
 _DECLARATIONS: Final = "__conclave_operations__"
@@ -69,6 +71,7 @@ def operation(
     body_bytes_max: int = 0,
     audited_in_clear: tuple[str, ...] = (),
     person_seconds: int = 0,
+    calls_outside: bool = False,
     counts_uses: bool = False,
     invalidated_by: tuple[str, ...] = (),
 ) -> Callable[[Handler], Handler]:
@@ -101,8 +104,8 @@ def operation(
         body_bytes_max: the limit of the body's size. A standby rejects larger ones instead of forwarding them.
         audited_in_clear: the fields of its response, or of an error's `data`, that audit devices do not hash, in addition to
             the mount's `audit_non_hmac_response_keys`. They must never contain a secret.
-        person_seconds: how long a login may wait for a person, who confirms it on a phone. The time limit of the
-            coroutine and the wait of a standby grow by it. Such an operation cannot begin a lease.
+        person_seconds: how long a login may wait for a person. The time limit of its coroutine is at least this long.
+        calls_outside: whether it waits for an external system, although its engine lacks `Engine.calls_outside`.
         counts_uses: whether this local operation accepts a token with a use limit. It then runs on the leader first.
         invalidated_by: the types of the events that outdate its response. A proxy that may get them all can cache it.
 
@@ -143,6 +146,7 @@ def operation(
                 audited_in_clear=audited_in_clear,
                 summary=summary,
                 person_seconds=person_seconds,
+                calls_outside=calls_outside,
                 counts_uses=counts_uses,
                 invalidated_by=invalidated_by,
             )

@@ -29,7 +29,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value
 from conclave.formats.timestamps import rfc3339
-from conclave.sdk.engine import CALL_SECONDS_MAX, Engine, Later, Response, Step, operation
+from conclave.sdk.engine import Engine, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable, unsupported_path
 from conclave.sdk.listing import Page, list_names
 from conclave.sdk.registry import NotLoaded
@@ -37,6 +37,8 @@ from conclave.system.lifecycle import Lifecycle
 
 IRREVOCABLE_MAX: Final = 10_000
 """Limit of the irrevocable leases that are listed and counted."""
+PREFIX_SECONDS_MAX: Final = 45.0
+"""How long a revocation by prefix delays its response. Vault's clients give up after a minute."""
 FORCE_SECONDS_MAX: Final = 5
 """How long a forced revocation tries to revoke the secrets before it forgets their leases."""
 
@@ -87,14 +89,14 @@ class LeaseOperations(Engine):
         """List the leases and prefixes directly below a prefix."""
         return list_names(ctx.view.area(AREA_LEASES), prefix, body)
 
-    @operation("leases/renew", update=RenewLease)
-    @operation("renew", update=RenewLease)
+    @operation("leases/renew", update=RenewLease, calls_outside=True)
+    @operation("renew", update=RenewLease, calls_outside=True)
     async def renew_lease(self, ctx: RequestContext, body: RenewLease) -> Step:
         """Renew a lease."""
         return await self._renew(ctx, _required(body.lease_id), body.increment)
 
-    @operation("leases/renew/{url_lease_id...}", update=RenewLease)
-    @operation("renew/{url_lease_id...}", update=RenewLease)
+    @operation("leases/renew/{url_lease_id...}", update=RenewLease, calls_outside=True)
+    @operation("renew/{url_lease_id...}", update=RenewLease, calls_outside=True)
     async def renew_named_lease(self, ctx: RequestContext, url_lease_id: str, body: RenewLease) -> Step:
         """Renew the lease in the path."""
         return await self._renew(ctx, _required(body.lease_id or url_lease_id), body.increment)
@@ -105,9 +107,8 @@ class LeaseOperations(Engine):
         context = self.lifecycle.vault.jobs.context_of(lease.mount_uuid, ctx.view)
         held = secret_leases.as_held(lease, increment_seconds)
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX):
-                renewed = await context.engine.extend_lease(context, held)
-        except (TimeoutError, OSError) as error:
+            renewed = await context.engine.extend_lease(context, held)
+        except OSError as error:
             raise Unavailable(str(error) or NO_RESPONSE) from None
 
         def keep(step: RequestContext) -> Response:
@@ -116,14 +117,14 @@ class LeaseOperations(Engine):
 
         return keep  # type: ignore[return-value]  # built-in engines get a larger context
 
-    @operation("leases/revoke", update=RevokeLease)
-    @operation("revoke", update=RevokeLease)
+    @operation("leases/revoke", update=RevokeLease, calls_outside=True)
+    @operation("revoke", update=RevokeLease, calls_outside=True)
     def revoke_lease(self, ctx: RequestContext, body: RevokeLease) -> Response | Later:
         """Revoke a lease."""
         return self._revoke(ctx, _required(body.lease_id), is_awaited=body.sync)
 
-    @operation("leases/revoke/{url_lease_id...}", update=RevokeLease)
-    @operation("revoke/{url_lease_id...}", update=RevokeLease)
+    @operation("leases/revoke/{url_lease_id...}", update=RevokeLease, calls_outside=True)
+    @operation("revoke/{url_lease_id...}", update=RevokeLease, calls_outside=True)
     def revoke_named_lease(self, ctx: RequestContext, url_lease_id: str, body: RevokeLease) -> Response | Later:
         """Revoke the lease in the path."""
         return self._revoke(ctx, _required(body.lease_id or url_lease_id), is_awaited=body.sync)
@@ -150,8 +151,8 @@ class LeaseOperations(Engine):
             raise _not_revoked(ctx, error)
         return Response()
 
-    @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
-    @operation("revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True)
+    @operation("leases/revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
+    @operation("revoke-prefix/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
     def revoke_prefix(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix."""
         if not prefix.strip("/"):
@@ -160,7 +161,7 @@ class LeaseOperations(Engine):
             revoke_prefix(ctx.view, prefix)
             return Response()
         if body.sync:
-            return self._revoke_all_now(ctx, prefix, CALL_SECONDS_MAX)
+            return self._revoke_all_now(ctx, prefix, min(PREFIX_SECONDS_MAX, ctx.request.seconds_max / 2))
         revoke_prefix(ctx.view, prefix)
         return Response(status=202)
 
@@ -180,8 +181,8 @@ class LeaseOperations(Engine):
             raise _not_revoked(ctx, error, f'failed to revoke "{lease_id}" ({len(failed)} / {count}): ')
         return Response()
 
-    @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
-    @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True)
+    @operation("leases/revoke-force/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
+    @operation("revoke-force/{prefix...}", update=RevokePrefix, sudo=True, calls_outside=True)
     def force_revocation(self, ctx: RequestContext, prefix: str, body: RevokePrefix) -> Response | Later:
         """Revoke all leases below a prefix, even if their engines cannot revoke the secrets."""
         del body

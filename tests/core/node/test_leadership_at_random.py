@@ -12,8 +12,8 @@ from typing import Any, Final
 import pytest
 
 from conclave.core.node import forwarding
-from conclave.core.node.forwarding import LOST_IN_THE_MIDST, NO_LEADER, UNKNOWN_OUTCOME
-from conclave.core.request.outcomes import Outcome
+from conclave.core.node.forwarding import NO_LEADER, UNKNOWN_OUTCOME
+from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.core.state.state_machine import SETTLE_SECONDS_MAX
 from conclave.sdk.engine import Context, Engine, Operation, Response, Step, operation
 from conclave.sdk.errors import Unavailable

@@ -12,9 +12,9 @@ import pytest
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.node.execution import RESPONSE_LOST
-from conclave.core.node.forwarding import LOST_IN_THE_MIDST, VERSION, LeaderReply, Reply, RpcKind, RpcRequest
+from conclave.core.node.forwarding import VERSION, LeaderReply, Reply, RpcKind, RpcRequest
 from conclave.core.request import outcomes
-from conclave.core.request.outcomes import Outcome
+from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.core.request.wrapping import is_wrappable
 from conclave.core.state.state_machine import SETTLE_SECONDS_MAX
 from conclave.crypto.primitives import PASSWORD_COST_MIN

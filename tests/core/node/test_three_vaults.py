@@ -15,9 +15,8 @@ import pytest
 from conclave.cluster.membership.records import Identity
 from conclave.cluster.node.node import Node, NodeSettings
 from conclave.cluster.transport.tls import Local
-from conclave.core.node.forwarding import LOST_IN_THE_MIDST
 from conclave.core.node.vault import Vault
-from conclave.core.request.outcomes import Outcome
+from conclave.core.request.outcomes import LOST_IN_THE_MIDST, Outcome
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from conclave.core.node.forwarding import LOST_IN_THE_MIDST, UNKNOWN_OUTCOME
+from conclave.core.node.forwarding import UNKNOWN_OUTCOME
+from conclave.core.request.outcomes import LOST_IN_THE_MIDST
 from tests.e2e.upgrade.released import ask, cluster_in, packs, unpacked
 from tests.e2e.upgrade.test_upgrade import let_lead, restore
 from tests.support.harness import Cluster, Node, wait_until

@@ -1,0 +1,56 @@
+"""Which HTTP proxy the environment names for a URL. Source: the documentation of Go's package `httpproxy`.
+
+Loopback addresses never use a proxy. `NO_PROXY` is a list with commas, whose invalid entries are ignored:
+
+    *                              everything
+    example.com                    that name and its subdomains
+    .example.com, *.example.com    only its subdomains
+    10.0.0.0/8, fd00::/8           addresses in that range; names are not resolved
+    10.1.2.3:8500, [fd00::1]:443   an address or a name with a port: only that port
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from urllib.parse import urlsplit
+
+
+def proxy_for(url: str, environment: Mapping[str, str]) -> str:
+    """Return the URL of the proxy, which is not checked; "" for a direct connection, and for an invalid `url`."""
+    try:
+        parts = urlsplit(url)
+        host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
+    except ValueError:
+        return ""
+    proxy = _variable(environment, f"{parts.scheme}_proxy")
+    exceptions = f"127.0.0.0/8,::1,{_variable(environment, 'no_proxy')}".lower().split(",")
+    if not proxy or host == "localhost" or any(_covers(each.strip(), host, port) for each in exceptions):
+        return ""
+    return proxy if "://" in proxy else f"http://{proxy}"
+
+
+def _variable(environment: Mapping[str, str], name: str) -> str:
+    return (environment.get(name.upper()) or environment.get(name, "")).strip()
+
+
+def _covers(exception: str, host: str, port: int) -> bool:
+    if exception == "*":
+        return True
+    if exception.startswith("[") or exception.count(":") == 1:
+        exception = exception.removesuffix(f":{port}")
+    if (address := _address(host)) is not None:
+        with suppress(ValueError):
+            return address in ip_network(exception.strip("[]"), strict=False)
+        return False
+    with suppress(UnicodeError):
+        domain, name = exception.lstrip("*.").encode("idna"), host.encode("idna")
+        return bool(domain) and (name.endswith(b"." + domain) or (name == domain and exception[0] not in "*."))
+    return False
+
+
+def _address(host: str) -> IPv4Address | IPv6Address | None:
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return None
+    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address

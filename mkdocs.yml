@@ -88,6 +88,7 @@ nav:
               - Cluster members: guides/operate/members.md
               - Use all cores: guides/operate/workers.md
               - Clocks: guides/operate/clocks.md
+              - External systems: guides/operate/external-systems.md
               - Quotas: guides/operate/quotas.md
               - Move from Vault or OpenBao: guides/operate/migration.md
           - Storage:

@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
-from msgspec import structs
-
 from conclave.core.background.job_runner import JobRunner
 from conclave.core.leases import secret_leases
 from conclave.core.leases.jobs import Job, Jobs
@@ -74,8 +72,8 @@ def late_orders_are_not_thought_of() -> AbstractContextManager[None]:
     """What a dead leader was about to make is undone once, though its order may still be under way."""
     begin = secret_leases.begin
 
-    def hasty(view: StateView, record: LeaseRecord) -> None:
-        begin(view, structs.replace(record, settles_ns=0))
+    def hasty(view: StateView, record: LeaseRecord, _request_seconds: float) -> None:
+        begin(view, record, -secret_leases.SETTLE_SECONDS)
 
     return replaced(secret_leases, "begin", hasty)
 

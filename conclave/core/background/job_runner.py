@@ -13,9 +13,10 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from functools import partial
+from operator import countOf
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -62,6 +63,8 @@ RUNNING_MAX: Final = 64
 """Limit of simultaneous jobs."""
 MOUNT_RUNNING_MAX: Final = 16
 """The same, per mount."""
+SLOW_SECONDS: Final = 1.0
+"""After this time, a job counts only for its own queue, so that a slow system does not delay the others."""
 UNREACHABLE_SECONDS: Final = (1, 2, 4, 5)
 """Pauses after the first, second … failure to reach a system; the last value is repeated."""
 SLEEP_SECONDS_MAX: Final = 60.0
@@ -139,7 +142,7 @@ class JobRunner:
         self._unsubscribe: list[Callable[[], None]] = []
         self._queues: dict[bytes, _Queue] = {}
         self._running: dict[str, asyncio.Task[str]] = {}  # by the path of the job
-        self._running_by_mount: Counter[str] = Counter()
+        self._counted: dict[str, str] = {}  # the mounts of those that are not slow, likewise
         self._expected: dict[
             str, tuple[asyncio.Task[Any] | None, float]
         ] = {}  # by lease: its request, and its deadline
@@ -176,7 +179,7 @@ class JobRunner:
             if task is not None:
                 task.cancel()
         self._task = None
-        self._queues, self._running, self._running_by_mount = {}, {}, Counter()
+        self._queues, self._running, self._counted = {}, {}, {}
         self._expected = {}
         self._has_pending = True
         self._crowded = []
@@ -340,12 +343,12 @@ class JobRunner:
         share = self._throttle.share(MOUNT_RUNNING_MAX, now_ns)
         jobs: Jobs | None = None
         for queue_id, queue in list(self._queues.items()):
-            if queue.next_ns > now_ns or len(self._running) >= RUNNING_MAX:
+            if queue.next_ns > now_ns or len(self._counted) >= RUNNING_MAX:
                 continue
             jobs = jobs or Jobs(self._view())
             self._begin_in(queue_id, queue, jobs, now_ns, share)
         next_ns = min((queue.next_ns for queue in self._queues.values()), default=now_ns + 2**62)
-        if len(self._running) >= RUNNING_MAX:
+        if len(self._counted) >= RUNNING_MAX:
             return SLEEP_SECONDS_MAX  # the end of a job wakes it
         return min(SLEEP_SECONDS_MAX, max(0.0, (next_ns - now_ns) / NANOSECONDS))
 
@@ -366,8 +369,8 @@ class JobRunner:
         while queue.ready:
             job = jobs.at(queue.ready[0])
             if job is not None and job.due_ns <= now_ns and job.path not in self._running:
-                is_full = self._running_by_mount[job.mount_uuid] >= MOUNT_RUNNING_MAX
-                if is_full or queue.running >= running_max or len(self._running) >= RUNNING_MAX:
+                is_full = countOf(self._counted.values(), job.mount_uuid) >= MOUNT_RUNNING_MAX
+                if is_full or queue.running >= running_max or len(self._counted) >= RUNNING_MAX:
                     self._crowded.append(queue)
                     return
                 if not share:  # the others start after the waiting reads
@@ -382,19 +385,25 @@ class JobRunner:
     def _begin(self, job: Job, queue: _Queue) -> asyncio.Task[str]:
         task = self._node.spawn(self._do(job, queue))
         self._running[job.path] = task
-        self._running_by_mount[job.mount_uuid] += 1
+        self._counted[job.path] = job.mount_uuid
         queue.running += 1
 
-        def ended(_: object) -> None:
+        def make_room() -> None:
             if self._running.get(job.path) is task:
-                del self._running[job.path]
-                self._running_by_mount[job.mount_uuid] -= 1
-                queue.running -= 1
+                self._counted.pop(job.path, None)
                 for each in (queue, *self._crowded):
                     each.due_ns = 0
                 self._crowded.clear()
                 self._wake.set()
 
+        def ended(_: object) -> None:
+            timer.cancel()
+            make_room()
+            if self._running.get(job.path) is task:
+                del self._running[job.path]
+                queue.running -= 1
+
+        timer = asyncio.get_running_loop().call_later(SLOW_SECONDS, make_room)
         task.add_done_callback(ended)
         return task
 

@@ -37,6 +37,11 @@ def seconds_left() -> float:
     return DEFAULT_SECONDS if deadline is None else max(0.0, deadline.ends_at - time.monotonic())
 
 
+def has_deadline() -> bool:
+    """Tell whether the current task must end by a deadline."""
+    return _open_deadline() is not None
+
+
 @contextmanager
 def within(seconds: float) -> Iterator[None]:
     """Give the enclosed calls at most this time together, for example to leave some for a second address."""

@@ -300,7 +300,9 @@ def _kind_of(error: Exception) -> type[Unavailable]:
     import httpx  # noqa: PLC0415
 
     if isinstance(error, httpx.ConnectError | httpx.ProxyError):
-        is_cut = any(isinstance(each, ConnectionResetError | ssl.SSLEOFError) for each in _chain(error))
+        is_cut = any(
+            isinstance(each, ConnectionResetError | ssl.SSLEOFError | ssl.SSLZeroReturnError) for each in _chain(error)
+        )
         return ConnectionLost if is_cut else NotSent
     return ConnectionLost if isinstance(error, httpx.NetworkError | httpx.RemoteProtocolError) else Unavailable
 

@@ -1,7 +1,8 @@
 """Open resources of engines (connections to external systems), and their blocking calls, on the leader.
 
 Resources (connection pools, HTTP clients) are identified by a mount and a name. They are opened at their first use, and
-closed when their settings change, when their mount is disabled, and when this node loses leadership.
+closed when their settings change, when their mount is disabled, and when this node loses leadership. After a change of
+settings, the requests and jobs that use the old resource finish first.
 
 A blocking call has a thread of its own. Threads cannot be stopped: a hanging call keeps using its mount's quota.
 """
@@ -17,7 +18,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from msgspec import Struct
 
-from conclave.sdk.connectors.deadlines import confirm_leadership
+from conclave.sdk.connectors.deadlines import confirm_leadership, has_deadline
 from conclave.sdk.engine import Resource
 
 S = TypeVar("S", bound=Struct)
@@ -62,6 +63,7 @@ class Lasting:
 class _Opened(NamedTuple):
     settings: Struct
     resource: Resource
+    users: set[asyncio.Task[Any]]
 
 
 class ResourcePool:
@@ -78,20 +80,23 @@ class ResourcePool:
     def get(self, mount_uuid: str, name: str, settings: S, make: Callable[[S], R]) -> R:
         """Return the open resource with this name and these settings, or open it."""
         key = (mount_uuid, name)
-        opened = self._opened.get(key)
-        if opened is not None and opened.settings == settings:
-            self._opened.move_to_end(key)
-            return opened.resource  # type: ignore[return-value]  # `make` created it from the same settings
-        resource = make(settings)
-        self._opened[key] = _Opened(settings, resource)
+        opened = old = self._opened.get(key)
+        if opened is None or opened.settings != settings:
+            opened = self._opened[key] = _Opened(settings, make(settings), set())
+            if old := old or self._evicted(key):
+                self._spawn(_closed_when_unused(old))
         self._opened.move_to_end(key)
-        if opened is not None:
-            self._close(opened)
-        elif len(self._opened) > OPEN_MAX:
-            closable = (other for other, each in self._opened.items() if not isinstance(each.resource, Lasting))
-            if (oldest := next(closable, key)) != key:
-                self._close(self._opened.pop(oldest))
-        return resource
+        if has_deadline() and (task := asyncio.current_task()) and task not in opened.users:
+            opened.users.add(task)
+            task.add_done_callback(opened.users.discard)
+        return opened.resource  # type: ignore[return-value]  # `make` created it from the same settings
+
+    def _evicted(self, newest: tuple[str, str]) -> _Opened | None:
+        if len(self._opened) > OPEN_MAX:
+            for key, opened in self._opened.items():
+                if key != newest and not (isinstance(opened.resource, Lasting) and opened.users):
+                    return self._opened.pop(key)
+        return None
 
     def copy_of(self, mount_uuid: str, name: str) -> Copy | None:
         """Return the substitute for an open resource, if it has one."""
@@ -123,6 +128,14 @@ class ResourcePool:
 
     def _close(self, opened: _Opened) -> None:
         self._spawn(_closed(opened.resource))
+
+
+async def _closed_when_unused(opened: _Opened) -> None:
+    try:
+        if opened.users:
+            await asyncio.wait(opened.users)
+    finally:
+        await _closed(opened.resource)
 
 
 async def _closed(resource: Resource) -> None:

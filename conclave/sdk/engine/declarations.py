@@ -40,7 +40,6 @@ class Declaration(Struct, frozen=True):
     person_seconds: int = 0  # how long it may wait for a person
     counts_uses: bool = False
     invalidated_by: tuple[str, ...] = ()
-
     calls_outside: bool = False
 
 

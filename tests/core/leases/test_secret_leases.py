@@ -460,7 +460,7 @@ def test_an_account_that_is_not_handed_out_is_removed(world: World) -> None:
 def test_a_revocation_by_prefix_that_takes_long_goes_on_behind_the_response(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("conclave.system.routes.leases.CALL_SECONDS_MAX", 0.01)
+    monkeypatch.setattr("conclave.system.routes.leases.PREFIX_SECONDS_MAX", 0.01)
     world.credentials()
     world.outside.gates["delete"] = asyncio.Event()
 

@@ -10,8 +10,9 @@ from conclave.core.background.job_runner import NOT_WRITTEN
 from conclave.core.leases.secret_leases import SETTLE_SECONDS
 from conclave.core.request.outcomes import Outcome
 from conclave.core.request.pipeline import NO_RESPONSE
-from conclave.sdk.engine import CALL_SECONDS_MAX, Operation, Response
+from conclave.sdk.engine import Operation, Response
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.messages import REQUEST_SECONDS_MAX
 from tests.clients import rejection
 from tests.core.node.test_forwarding import Pair
 from tests.support.accounts import Accounts, Outside
@@ -116,7 +117,7 @@ async def test_a_node_that_was_frozen_for_long_gives_no_orders() -> None:
         asking = pair.leader.start(request_for(Operation.READ, "outside/creds/app", token=pair.leader.root))
         await until(lambda: bool(leader.waiting))
 
-        pair.leader.clock.advance(CALL_SECONDS_MAX + 1)
+        pair.leader.clock.advance(REQUEST_SECONDS_MAX + 1)
         leader.holds = False
         leader.commit(len(leader.waiting))
 

@@ -1,5 +1,6 @@
 """Calls to external systems have limits on time and size, and report the cause of a failure."""
 
+import asyncio
 import gzip
 import threading
 import tracemalloc
@@ -65,9 +66,45 @@ async def test_proxies_of_the_environment_are_not_used_for_this_machine(monkeypa
         assert (await call(server.address)).is_success
 
 
+@pytest.mark.usefixtures("loopback_only")
 @on_loop
-async def test_a_server_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_client, "CALL_SECONDS_MAX", 0.05)
+async def test_a_proxy_gets_the_calls_that_no_proxy_does_not_cover(monkeypatch):
+    with outside_server(lambda _: (200, None)) as proxy:
+        monkeypatch.setenv("HTTP_PROXY", proxy.address)
+        monkeypatch.setenv("NO_PROXY", "fd00::/8,[::1],10.0.0.0/8")
+
+        assert (await call("http://consul.invalid")).is_success
+
+
+@pytest.mark.usefixtures("loopback_only")
+@on_loop
+async def test_an_invalid_proxy_is_named_without_its_password(monkeypatch):
+    monkeypatch.setenv("HTTP_PROXY", "ftp://ada:hunter2@127.0.0.1")
+
+    with pytest.raises(http_client.NotSent, match=r"^the proxy in the server's environment is not a URL like \S+$"):
+        await call("http://consul.invalid")
+
+
+@pytest.mark.parametrize("sent", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf"])
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@on_loop
+async def test_a_broken_connection_differs_from_a_refused_one(scheme, sent):
+    async def cut(reader, writer):
+        await reader.read(9999)
+        writer.write(sent if scheme == "http" else b"")
+        writer.close()
+
+    async with await asyncio.start_server(cut, "127.0.0.1") as server:
+        address = f"{scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        with pytest.raises(http_client.ConnectionLost):
+            await call(address)
+    with pytest.raises(http_client.NotSent):
+        await call(address)
+
+
+@on_loop
+async def test_a_server_that_does_not_answer_is_given_up(call_seconds) -> None:
+    call_seconds(0.05)
     gate = threading.Event()
 
     def slow(_: Asked) -> HttpResponse:

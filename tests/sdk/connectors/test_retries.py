@@ -5,8 +5,10 @@ from unittest.mock import AsyncMock
 import pytest
 
 from conclave.sdk.connectors import retries
-from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply
+from conclave.sdk.connectors.deadlines import time_limit
+from conclave.sdk.connectors.http_client import ConnectionLost, HttpClient, HttpSettings, NotSent, Reply
 from conclave.sdk.connectors.retries import is_throttled, reset_after, retry_after, with_retries
+from conclave.sdk.errors import Unavailable
 from tests.support.fakes import on_loop
 from tests.support.outside import outside_server
 
@@ -39,6 +41,36 @@ async def test_the_last_response_is_returned(statuses, options, calls):
     reply = await with_retries(call, **options)
 
     assert (reply.status, left) == (statuses[calls - 1], statuses[calls:])
+
+
+@pytest.mark.parametrize(
+    ("errors", "options", "calls", "raised"),
+    [
+        ([ConnectionLost], {}, 1, ConnectionLost),
+        ([ConnectionLost] * 9, {"is_idempotent": True, "attempts_max": retries.attempts_for(6)}, 7, ConnectionLost),
+        ([NotSent], {"is_idempotent": True}, 1, NotSent),
+        ([ConnectionLost, NotSent], {"is_idempotent": True}, 2, Unavailable),
+    ],
+)
+@on_loop
+async def test_only_an_idempotent_call_is_repeated_after_a_broken_connection(errors, options, calls, raised):
+    call = AsyncMock(side_effect=errors)
+
+    with pytest.raises(Unavailable) as caught:
+        await with_retries(call, **options)
+
+    assert (caught.type, call.await_count) == (raised, calls)
+
+
+@on_loop
+async def test_a_long_pause_is_kept_if_the_request_has_time_for_it(monkeypatch):
+    monkeypatch.setattr(retries, "asyncio", loop := AsyncMock())
+    replies = [Reply(429, "", b"", {"retry-after": "60"}), Reply(200, "", b"")]
+
+    async with time_limit(90):
+        assert (await with_retries(AsyncMock(side_effect=replies))).is_success
+
+    loop.sleep.assert_awaited_once_with(60)
 
 
 @on_loop

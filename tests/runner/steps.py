@@ -82,6 +82,12 @@ SUITES = {
     "providers": Step(
         "moto, Consul, Nomad and MongoDB, beside Vault", _suite("providers"), _PROVIDERS, is_isolated=True
     ),
+    "contract": Step(
+        "faults at each call to an external system",
+        _pytest("suite", "--suite=contract --timeout=300 --dist loadfile tests/contract", CORES),
+        "default consul nomad mongod rabbitmq-server kube-apiserver",
+        is_isolated=True,
+    ),
     "acme": Step(
         "real ACME clients",
         """unshare --mount sh -ec 'mount --bind "$0" /etc/resolv.conf; exec "$@"' tests/e2e/acme/resolv.conf """

@@ -22,6 +22,21 @@ MARGIN_SECONDS: Final = 2.0
 """Calls end this long before their request, at most by a fifth of its time, so that the client gets the cause."""
 
 
+class Clock:
+    """The time of deadlines and of the pauses between calls. The contract test has one that skips the pauses."""
+
+    def now(self) -> float:
+        """Return monotonic seconds."""
+        return time.monotonic()
+
+    async def sleep(self, seconds: float) -> None:
+        """Pause the current task."""
+        await asyncio.sleep(seconds)
+
+
+clock: ContextVar[Clock] = ContextVar("clock", default=Clock())  # noqa: B039  # it has no state
+
+
 class _Deadline(Struct):
     ends_at: float
     confirm: Callable[[], Awaitable[None]] | None
@@ -34,7 +49,7 @@ _current: ContextVar[_Deadline | None] = ContextVar("deadline", default=None)
 def seconds_left() -> float:
     """Return how long a call, a pause or the wait for a lock may take from now on; 0 if the time is over."""
     deadline = _open_deadline()
-    return DEFAULT_SECONDS if deadline is None else max(0.0, deadline.ends_at - time.monotonic())
+    return DEFAULT_SECONDS if deadline is None else max(0.0, deadline.ends_at - clock.get().now())
 
 
 def has_deadline() -> bool:
@@ -73,7 +88,7 @@ async def confirm_leadership() -> None:
 
 @contextmanager
 def _entered(seconds: float, confirm: Callable[[], Awaitable[None]] | None) -> Iterator[None]:
-    deadline, outer = _Deadline(time.monotonic() + seconds, confirm), _current.get()
+    deadline, outer = _Deadline(clock.get().now() + seconds, confirm), _current.get()
     _current.set(deadline)
     try:
         yield

@@ -10,7 +10,6 @@ Rules it enforces:
 * After a broken connection, only an idempotent call is repeated. A provider that is down is reported at once.
 """
 
-import asyncio
 import math
 import random
 import time
@@ -19,7 +18,7 @@ from email.utils import mktime_tz, parsedate_tz
 from typing import Final
 
 from conclave.formats.backoff import backoff_seconds
-from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.deadlines import clock, seconds_left
 from conclave.sdk.connectors.http_client import ConnectionLost, NotSent, Reply
 from conclave.sdk.errors import Unavailable
 
@@ -105,7 +104,7 @@ class Backoff:
     def __init__(self, attempts_max: int = ATTEMPTS_MAX, seconds_max: float = math.inf) -> None:
         self.failures = 0
         self._attempts_max = attempts_max
-        self._ends_at = time.monotonic() + min(seconds_max, seconds_left())
+        self._ends_at = clock.get().now() + min(seconds_max, seconds_left())
 
     async def pause(self, seconds_min: float = 0.0) -> bool:
         """Wait after a failed attempt. Return False at once if no attempt or no time is left."""
@@ -113,9 +112,9 @@ class Backoff:
         longest = backoff_seconds(self.failures, FIRST_PAUSE_SECONDS, PAUSE_SECONDS_MAX, jitter=0)
         # Clients that were throttled together get the same `Retry-After`, and must not return together.
         seconds = max(seconds_min, longest / 2) + random.uniform(0, longest / 2)
-        if self.failures >= self._attempts_max or time.monotonic() + seconds >= self._ends_at:
+        if self.failures >= self._attempts_max or clock.get().now() + seconds >= self._ends_at:
             return False
-        await asyncio.sleep(seconds)
+        await clock.get().sleep(seconds)
         return True
 
 

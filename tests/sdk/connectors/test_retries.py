@@ -64,24 +64,24 @@ async def test_only_an_idempotent_call_is_repeated_after_a_broken_connection(err
 
 @on_loop
 async def test_a_long_pause_is_kept_if_the_request_has_time_for_it(monkeypatch):
-    monkeypatch.setattr(retries, "asyncio", loop := AsyncMock())
+    monkeypatch.setattr("conclave.sdk.connectors.deadlines.Clock.sleep", sleep := AsyncMock())
     replies = [Reply(429, "", b"", {"retry-after": "60"}), Reply(200, "", b"")]
 
     async with time_limit(90):
         assert (await with_retries(AsyncMock(side_effect=replies))).is_success
 
-    loop.sleep.assert_awaited_once_with(60)
+    sleep.assert_awaited_once_with(60)
 
 
 @on_loop
 async def test_jitter_takes_up_to_half_of_a_pause(monkeypatch):
     monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 1.0)
     monkeypatch.setattr("random.uniform", min)
-    monkeypatch.setattr(retries, "asyncio", loop := AsyncMock())
+    monkeypatch.setattr("conclave.sdk.connectors.deadlines.Clock.sleep", sleep := AsyncMock())
 
     await with_retries(AsyncMock(return_value=Reply(503, "", b"")), seconds_max=600)
 
-    assert [each.args[0] for each in loop.sleep.await_args_list] == [0.5, 1, 2]
+    assert [each.args[0] for each in sleep.await_args_list] == [0.5, 1, 2]
 
 
 @on_loop

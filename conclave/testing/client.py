@@ -83,6 +83,9 @@ class Client:
         return self.with_token(response.auth.client_token)
 
     def _request(self, method: bytes, path: str, *, query: Fields = None, fields: Fields = None) -> Response:
+        return with_plain_data(self._send(self._new_request(method, path, query, fields)))
+
+    def _new_request(self, method: bytes, path: str, query: Fields, fields: Fields) -> Request:
         content_type = MERGE_PATCH if method == b"PATCH" else ""
         request = request_of(
             method,
@@ -93,9 +96,13 @@ class Client:
             remote=REMOTE,
         )
         take_body(request, b"" if fields is None else msgspec.json.encode(dict(fields)))
-        response = self._send(request)
-        data = None if response.data is None else msgspec.json.decode(outcomes.json_text(response.data))
-        return structs.replace(response, data=data)
+        return request
+
+
+def with_plain_data(response: Response) -> Response:
+    """Return a response whose data is what a client would decode."""
+    data = None if response.data is None else msgspec.json.decode(outcomes.json_text(response.data))
+    return structs.replace(response, data=data)
 
 
 def _query_text(value: object) -> str:

@@ -37,9 +37,10 @@ class Driver:
 
     def catch_up(self) -> None:
         """Do all background work that is due by the node's clock, and wait for it, also in external systems."""
-        self.run(self._catch_up())
+        self.run(self.due_work())
 
-    async def _catch_up(self) -> None:
+    async def due_work(self) -> None:
+        """Do the same as a coroutine."""
         vault, replica = self.fake.vault, self.fake.replica
         index = None
         while vault.is_active and index != replica.index:  # An expired lease becomes a job, which may cause more work.

@@ -45,6 +45,7 @@ class FakeReplica:
         self.is_overloaded = False
         self.has_quorum = True
         self.index = 0
+        self.log: list[tuple[int, int, bytes]] | None = None  # A list gets index, term and data of committed entries.
         self._entries = EntryQueue()
         self._positions: list[LogPosition] = []  # of `_entries`
         self._waiting: list[tuple[int, int, bytes]] = []
@@ -116,7 +117,15 @@ class FakeReplica:
         self.follow()
         self.lose()
 
+    def replay(self, log: Sequence[tuple[int, int, bytes]]) -> None:
+        """Apply the log of another node to this new one."""
+        for index, term, data in log:
+            self.term = term
+            self._apply(index, term, data)
+
     def _apply(self, index: int, term: int, data: bytes) -> None:
+        if self.log is not None:
+            self.log.append((index, term, data))
         for replica in self.network.values():
             assert replica.machine is not None
             if replica.machine.applied[0] == index - 1:

@@ -54,12 +54,13 @@ class Server(Client):
         self._recorder: Recorder | None = None
         with ExitStack() as stack:
             stack.enter_context(added(engines, methods, databases or {}, plugins))
-            runner = stack.enter_context(asyncio.Runner(loop_factory=asyncio.new_event_loop))
+            runner = stack.enter_context(asyncio.Runner(loop_factory=self._new_loop))
             fake = runner.run(self._new_node(time.time_ns() if now_ns is None else now_ns))
-            stack.callback(lambda: runner.run(fake.stop()))
+            driver = Driver(fake, runner.get_loop())
+            stack.callback(lambda: runner.run(driver.fake.stop()))
             runner.run(fake.initialize())
             runner.run(fake.unseal())
-            self._driver: Driver | None = Driver(fake, runner.get_loop())
+            self._driver: Driver | None = driver
             self._stack = stack.pop_all()
         super().__init__(self._respond, fake.root)
 
@@ -121,6 +122,9 @@ class Server(Client):
         if self._driver is None:
             raise RuntimeError("this server is closed")
         return self._driver
+
+    def _new_loop(self) -> asyncio.AbstractEventLoop:
+        return asyncio.new_event_loop()
 
     async def _new_node(self, now_ns: int) -> FakeVault:
         failures = self._failures

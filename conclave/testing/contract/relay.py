@@ -1,0 +1,186 @@
+"""Relays between a server and its external systems, which count the calls and can hold one of them.
+
+In HTTP, a call is a request. In any other protocol, it is what a client sends before the system responds. A call has had
+its effect when the first bytes of the response arrive.
+"""
+
+import asyncio
+import re
+import ssl
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from msgspec import Struct
+
+from conclave.sdk.connectors.http_client import Reply
+
+READ_BYTES_MAX: Final = 1024 * 1024
+SHOWN_BYTES_MAX: Final = 120
+_CONTENT_LENGTH: Final = re.compile(rb"\r\ncontent-length: *(\d+)", re.IGNORECASE)
+
+
+class Route(Struct, frozen=True):
+    """An external system; see `ContractServer.relay`."""
+
+    host: str
+    port: int
+    is_http: bool
+    throttled: Callable[[bytes], Reply]
+    ignores: Callable[[bytes], object]
+    system_tls: ssl.SSLContext | None
+
+
+class Call:
+    """One call on its connection.
+
+    Attributes:
+        sent_at: when the system got it, in monotonic seconds; 0 unless the system is working on it.
+        is_over: its response was passed on, or its connection has ended.
+    """
+
+    def __init__(self, data: bytes, route: Route, client: asyncio.StreamWriter, system: asyncio.StreamWriter) -> None:
+        self.data, self.route = data, route
+        self._client, self._system = client, system
+        self.released = asyncio.Event()
+        self.sent_at = 0.0
+        self.is_over = False
+
+    def __str__(self) -> str:
+        text = re.sub(rb"(?s) HTTP/1.1\r\n.*?\r\n\r\n", b" ", self.data, count=1)
+        return re.sub(rb"[^!-~]+", b" ", text)[:SHOWN_BYTES_MAX].decode().strip()
+
+    def cut(self) -> None:
+        """Break both halves of its connection."""
+        self.cut_client()
+        self._system.transport.abort()
+        self.is_over = True
+        self.released.set()
+
+    def cut_client(self) -> None:
+        """Break the client's half only, so that the call can still reach the system."""
+        self._client.transport.abort()
+
+    def throttle(self) -> None:
+        """Respond in place of the system."""
+        reply = self.route.throttled(self.data)
+        headers = {**reply.headers, "content-length": len(reply.body), "connection": "close"}
+        lines = [f"HTTP/1.1 {reply.status} {reply.reason}", *(f"{name}: {value}" for name, value in headers.items())]
+        self._client.write("\r\n".join(lines).encode() + b"\r\n\r\n" + reply.body)
+        self.is_over = True
+        self.released.set()
+
+
+class Relays:
+    """The relays of one server. They run on its event loop.
+
+    Attributes:
+        calls: those since `hold`, in their order.
+        held: the call that `hold` has asked for, once it is there.
+        is_down: whether new connections are broken at once.
+    """
+
+    def __init__(self) -> None:
+        self.calls: list[Call] = []
+        self.held: Call | None = None
+        self.is_down = False
+        self._wanted = 0, False
+        self._listeners: list[asyncio.Server] = []
+        self._connections: set[asyncio.Task[None]] = set()
+        self._writers: list[asyncio.StreamWriter] = []
+
+    async def listen(self, route: Route, tls: ssl.SSLContext | None) -> int:
+        """Start a relay, and return its port on loopback."""
+        self._listeners.append(await asyncio.start_server(partial(self._accept, route), "127.0.0.1", 0, ssl=tls))
+        return int(self._listeners[-1].sockets[0].getsockname()[1])
+
+    def hold(self, number: int, *, is_after_effect: bool = False) -> None:
+        """Count calls from 1, and hold that with this number, or its response, until it is released; 0 for none."""
+        self.calls, self.held, self._wanted = [], None, (number, is_after_effect)
+
+    def busy_seconds(self) -> float:
+        """Return for how long a system has been working on a call; 0 if none is."""
+        return max((time.monotonic() - call.sent_at for call in self.calls if call.sent_at), default=0)
+
+    async def go_down(self) -> None:
+        """Break all connections, and later ones while `is_down`."""
+        self.is_down = True
+        for task in self._connections:
+            task.cancel()
+        while self._writers:
+            self._writers.pop().transport.abort()
+        await asyncio.gather(*self._connections, return_exceptions=True)
+
+    async def aclose(self) -> None:
+        """Stop all relays."""
+        await self.go_down()
+        for listener in self._listeners:
+            listener.close()
+
+    def _accept(self, route: Route, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        if self.is_down:
+            client.transport.abort()
+        else:
+            self._writers.append(client)
+            self._connections.add(asyncio.create_task(self._serve(route, requests, client)))
+
+    async def _serve(self, route: Route, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        calls: list[Call] = []
+        try:
+            responses, system = await asyncio.open_connection(route.host, route.port, ssl=route.system_tls)
+            self._writers.append(system)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._pass_responses(responses, client, calls))
+                while data := await _next_message(requests, is_http=route.is_http):
+                    await self._pass_request(Call(data, route, client, system), system, calls)
+                while calls and calls[-1].sent_at:  # noqa: ASYNC110  # A system may cancel the call of a lost client.
+                    await asyncio.sleep(0.001)
+                system.transport.abort()
+        finally:
+            client.close()
+            for call in calls:
+                call.sent_at, call.is_over = 0, True
+
+    async def _pass_request(self, call: Call, system: asyncio.StreamWriter, calls: list[Call]) -> None:
+        is_continuation = calls and calls[-1].sent_at
+        if not (is_continuation or call.route.ignores(call.data)):
+            calls.append(call)
+            self.calls.append(call)
+            await self._wait_if_wanted(call, is_after_effect=False)
+            if call.is_over or system.is_closing():
+                return
+            call.sent_at = time.monotonic()
+        if not system.is_closing():
+            system.write(call.data)
+
+    async def _pass_responses(
+        self, responses: asyncio.StreamReader, client: asyncio.StreamWriter, calls: list[Call]
+    ) -> None:
+        while data := await _next_message(responses):
+            if calls and (call := calls[-1]).sent_at:
+                call.sent_at = 0
+                await self._wait_if_wanted(call, is_after_effect=True)
+                call.is_over = True
+            if not client.is_closing():
+                client.write(data)
+        client.close()
+        for call in calls:
+            call.sent_at, call.is_over = 0, True
+
+    async def _wait_if_wanted(self, call: Call, *, is_after_effect: bool) -> None:
+        if call in self.calls and self._wanted == (self.calls.index(call) + 1, is_after_effect):
+            self.held = call
+            await call.released.wait()
+
+
+async def _next_message(reader: asyncio.StreamReader, *, is_http: bool = False) -> bytes:
+    """Return an HTTP request, or whatever has arrived; nothing at the end of the connection."""
+    with suppress(OSError, asyncio.IncompleteReadError):
+        if not is_http:
+            return await reader.read(READ_BYTES_MAX)
+        head = await reader.readuntil(b"\r\n\r\n")
+        length = _CONTENT_LENGTH.search(head)
+        return head + await reader.readexactly(int(length[1]) if length else 0)
+    return b""

@@ -1,0 +1,275 @@
+"""Runs an action once for each of its calls and each fault, on a new server, and checks the contract.
+
+* A read never returns a credential that does not log in: not during the fault, and not after it.
+* An HTTP call that is slow, or throttled once, does not fail its request.
+* After `settle_seconds`, all paths work again, and the credential of each lease logs in.
+* After the revocation of the leases that clients got, the system is as it was before.
+"""
+
+import asyncio
+import copy
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
+from enum import StrEnum
+from typing import Any, Final
+
+from conclave.core.request.outcomes import Outcome
+from conclave.sdk.connectors.deadlines import MARGIN_SECONDS
+from conclave.sdk.engine import Response
+from conclave.sdk.errors import InvalidRequest, RequestError
+from conclave.sdk.messages import REQUEST_SECONDS_MAX
+from conclave.testing.client import with_plain_data
+from conclave.testing.contract.declaration import Action, Contract
+from conclave.testing.contract.relay import Call
+from conclave.testing.contract.server import POLL_SECONDS, TrialServer
+
+DELAY_SECONDS: Final = 20
+LATE_SECONDS: Final = 3
+"""A late call has its effect this long after its request has ended."""
+IDLE_POLLS: Final = 25
+"""Work that makes no call during this many polls is taken to wait for a lock."""
+BLOCKED_SECONDS: Final = 0.5
+"""A call that takes this long is taken to wait for the transaction of the held call."""
+
+
+class Fault(StrEnum):
+    """What happens to one call. "Before" and "after" refer to its effect in the system."""
+
+    THROTTLE = "throttle"
+    DELAY = "delay"
+    CUT_BEFORE = "cut before"
+    CUT_AFTER = "cut after"
+    LATE = "late"
+    KILL_BEFORE = "kill before"
+    KILL_AFTER = "kill after"
+    OVERLAP_BEFORE = "overlap before"
+    OVERLAP_AFTER = "overlap after"
+
+
+_AFTER_EFFECT: Final = {Fault.DELAY, Fault.CUT_AFTER, Fault.KILL_AFTER, Fault.OVERLAP_AFTER}
+_OVERLAPS: Final = {Fault.OVERLAP_BEFORE, Fault.OVERLAP_AFTER}
+_SAME_FOR_READS: Final = {Fault.CUT_AFTER, Fault.KILL_AFTER, Fault.OVERLAP_BEFORE}
+"""For a call without an effect, these add nothing to their counterparts."""
+
+
+def check_contract(
+    contract: Contract, action: Action, *, faults: Collection[str] = (), calls: Collection[int] = (), **server: Any
+) -> None:
+    """Run an action with each fault at each of its calls.
+
+    Args:
+        contract: the engine and its system.
+        action: the request.
+        faults: only these, by their names in a failure's message.
+        calls: only at these, counted from 1.
+        server: arguments of `Server`, such as `engines`.
+
+    Raises:
+        AssertionError: the contract is broken. The message names action, fault and call.
+    """
+    chosen = [Fault(name) for name in faults] or list(Fault)
+
+    def run(title: str, fault: Fault | None = None, number: int = 0, rival: Action = action) -> list[Call]:
+        try:
+            with TrialServer(**server) as vault:
+                return _Trial(contract, vault, action, rival).run(fault, number)
+        except (AssertionError, RequestError) as error:
+            raise AssertionError(f"{action}, {title}: {error}") from error
+
+    made = run("no fault")
+    _require(made, f"{action} makes no call through a relay")
+    for number, call in enumerate(made, 1):
+        for fault, rival in _cases(action, call, chosen) if number in calls or not calls else ():
+            name = f'"{fault}" with {rival}' if fault in _OVERLAPS else f'"{fault}"'
+            run(f"{name} at call {number} of {len(made)} ({call})", fault, number, rival)
+
+
+def _cases(action: Action, call: Call, faults: list[Fault]) -> Iterator[tuple[Fault, Action]]:
+    skipped = {Fault.THROTTLE} if not call.route.is_http else _SAME_FOR_READS if call.data[:4] == b"GET " else set()
+    for fault in faults:
+        if fault not in skipped:
+            yield from ((fault, rival) for rival in (action, *(action.overlaps if fault in _OVERLAPS else ())))
+
+
+class _Trial:
+    """One action with one fault. `rival` is the action that overlaps with it."""
+
+    def __init__(self, contract: Contract, vault: TrialServer, action: Action, rival: Action) -> None:
+        self._contract, self._vault, self._action, self._rival = contract, vault, action, rival
+        self._relays = vault.relays
+        self._deleted = {*action.deletes, *rival.deletes}
+        self._issued: dict[str, tuple[str, Any]] = {}  # path and data, by lease
+        self._lease_ids: dict[str, str] = {}  # by `Action.lease_of`
+        self._tasks: list[asyncio.Task[Any]] = []
+
+    def run(self, fault: Fault | None, number: int) -> list[Call]:
+        """Return the calls of the action."""
+        contract, vault = self._contract, self._vault
+        contract.reset()
+        before = copy.deepcopy(dict(contract.inventory()))
+        self._set_up()
+        self._relays.hold(number, is_after_effect=fault in _AFTER_EFFECT)
+        vault.run(self._perform(fault))
+        calls = self._relays.calls
+        if self._relays.held:  # Nobody has waited for this call, so it came after the action.
+            self._relays.held.released.set()
+        self._relays.hold(0)
+        for seconds in _steps(contract.settle_seconds):
+            vault.run(self._check_reads())
+            vault.advance(seconds)
+        self._check_credentials()
+        for lease_id in self._issued:
+            vault.write("sys/leases/revoke", {"lease_id": lease_id, "sync": True})
+        contract.tear_down(vault)
+        for seconds in _steps(contract.settle_seconds):
+            vault.advance(seconds)
+        _compare(before, contract.inventory())
+        return calls
+
+    def _set_up(self) -> None:
+        self._contract.set_up(self._vault)
+        actions = self._action, self._rival
+        for prepare in dict.fromkeys(each.prepare for each in actions if each.prepare):
+            prepare(self._vault)
+        for path in dict.fromkeys(each.lease_of for each in actions if each.lease_of):
+            outcome = self._vault.run(self._send(self._contract.fetch(path)))
+            if isinstance(outcome, RequestError) or outcome.lease is None:
+                raise AssertionError(f"{path} returns no lease: {outcome}")
+            self._lease_ids[path] = outcome.lease.lease_id
+        self._vault.advance(0)
+
+    # -- the fault --
+
+    async def _perform(self, fault: Fault | None) -> None:
+        acting = self._start(self._act(self._action))
+        try:
+            await _until(lambda: acting.done() or self._relays.held)
+            if fault and (call := self._relays.held):
+                await self._inject(fault, call, acting)
+            await asyncio.gather(*self._tasks)
+        finally:
+            await self._cancel()
+        is_harmless = fault in {Fault.THROTTLE, Fault.DELAY} and self._relays.held and self._relays.held.route.is_http
+        if (fault is None or is_harmless) and not self._action.is_rejected:
+            _require(isinstance(acting.result(), Response), f"the request fails: {acting.result()}")
+
+    async def _inject(self, fault: Fault, call: Call, acting: asyncio.Task[Any]) -> None:
+        match fault:
+            case Fault.THROTTLE:
+                call.throttle()
+            case Fault.CUT_BEFORE | Fault.CUT_AFTER:
+                call.cut()
+            case Fault.KILL_BEFORE | Fault.KILL_AFTER:
+                await self._cancel()
+                await self._vault.kill()
+            case Fault.OVERLAP_BEFORE | Fault.OVERLAP_AFTER:
+                await self._run_until_blocked(self._send(self._rival))
+            case Fault.DELAY:
+                await self._run_until_blocked(self._check_reads())
+                self._vault.jump(DELAY_SECONDS)
+                await self._run_until_blocked(self._vault.due_work())
+            case Fault.LATE:
+                self._vault.jump(REQUEST_SECONDS_MAX - MARGIN_SECONDS)
+                await asyncio.sleep(POLL_SECONDS)
+                call.cut_client()  # The time limit of a socket in a thread does not notice the jump.
+                repairing = self._start(self._repair_after(acting))
+                await _until(lambda: repairing.done() or self._relays.busy_seconds() > BLOCKED_SECONDS)
+                call.released.set()
+                await _until(lambda: call.is_over or self._relays.busy_seconds() > DELAY_SECONDS)
+        call.released.set()
+
+    async def _repair_after(self, acting: asyncio.Task[Any]) -> None:
+        await acting
+        await self._vault.due_work(LATE_SECONDS)
+        await self._check_reads()
+
+    async def _run_until_blocked(self, work: Coroutine[Any, Any, object]) -> None:
+        task, idle_polls = self._start(work), 0
+        while not task.done() and idle_polls < IDLE_POLLS and self._relays.busy_seconds() < BLOCKED_SECONDS:
+            count = len(self._relays.calls)
+            await asyncio.sleep(POLL_SECONDS)
+            idle_polls = 0 if self._relays.busy_seconds() or count != len(self._relays.calls) else idle_polls + 1
+
+    def _start(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[Any]:
+        self._tasks.append(asyncio.create_task(work))
+        return self._tasks[-1]
+
+    async def _cancel(self) -> None:
+        tasks, self._tasks = self._tasks, []
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    # -- requests --
+
+    async def _act(self, action: Action) -> Outcome:
+        outcome = await self._send(action)
+        await self._vault.due_work()
+        return outcome
+
+    async def _send(self, action: Action) -> Outcome:
+        if action.after_seconds:
+            await self._vault.due_work(action.after_seconds)
+        if not action.method:
+            return Response()
+        fields = action.fields
+        if action.lease_of:
+            fields = {**(fields or {}), "lease_id": self._lease_ids[action.lease_of]}
+        outcome = await self._vault.outcome(action.method, action.path, fields)
+        if isinstance(outcome, RequestError):
+            return outcome
+        _require(not action.is_rejected, "the request succeeds, but must be rejected")
+        response = with_plain_data(outcome)
+        if response.lease and response.lease.lease_id:
+            self._issued.setdefault(response.lease.lease_id, (action.path, response.data))
+        return response
+
+    # -- checks --
+
+    async def _check_reads(self) -> None:
+        for path in self._contract.static_paths:
+            await self._check_read(path, may_fail=True)
+
+    async def _check_read(self, path: str, *, may_fail: bool) -> None:
+        outcome = await self._send(self._contract.fetch(path))
+        if isinstance(outcome, RequestError):
+            _require(may_fail, f"{path} still fails: {outcome}")
+        else:
+            _require(self._contract.logs_in(path, outcome.data), f"{path} returns a credential that does not log in")
+
+    def _check_credentials(self) -> None:
+        for lease_id, (path, data) in self._issued.items():
+            if path not in self._deleted and self._has_lease(lease_id):
+                _require(self._contract.logs_in(path, data), f"a credential of {path} has a lease, but does not log in")
+        for path in (*self._contract.static_paths, *self._contract.dynamic_paths):
+            self._vault.run(self._check_read(path, may_fail=path in self._deleted))
+
+    def _has_lease(self, lease_id: str) -> bool:
+        try:
+            return bool(self._vault.write("sys/leases/lookup", {"lease_id": lease_id}).data["ttl"] > 0)
+        except InvalidRequest:
+            return False
+
+
+def _compare(before: Mapping[str, object], after: Mapping[str, object]) -> None:
+    problems = [f"{name} is left without a lease" for name in after if name not in before]
+    for name, value in before.items():
+        if name not in after:
+            problems.append(f"{name} existed before, and was deleted")
+        elif after[name] != value:
+            problems.append(f"{name} has changed from {value!r} to {after[name]!r}")
+    _require(not problems, "; ".join(problems))
+
+
+def _steps(seconds: float) -> list[float]:
+    """Divide a time into growing steps, because a job may schedule another one."""
+    return [seconds * share for share in (0.01, 0.04, 0.25, 0.7)]
+
+
+async def _until(condition: Callable[[], object]) -> None:
+    while not condition():  # noqa: ASYNC110  # Some conditions depend on the time.
+        await asyncio.sleep(POLL_SECONDS)
+
+
+def _require(condition: object, problem: str) -> None:
+    if not condition:
+        raise AssertionError(problem)

@@ -1,0 +1,1 @@
+"""The contract test of each engine and auth method that changes an external system."""

@@ -1,0 +1,360 @@
+"""The rotation of a credential in an external system. No credential is lost, whichever call or node fails.
+
+`Rotation` has the lock, the task and the events. `PasswordRotation` adds the steps for a secret that we choose:
+
+1. The next password is stored beside the current one, with a task that resumes the rotation.
+2. The external system sets it. If that is rejected or not sent, the next password is discarded.
+3. The next password replaces the current one.
+
+If step 2 is unconfirmed, either password may be valid, and reads fail until one of these applies:
+
+* The next password logs in, or setting it again succeeds. A delayed first call then changes nothing.
+* It cannot be set, no call can be under way any more, and the current password logs in. The current one stays.
+* It is rejected, as by a password history, and neither password logs in from here. A third one is set.
+"""
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
+from typing import ClassVar, Final
+
+from msgspec import Struct
+
+from conclave.sdk.connectors.deadlines import seconds_left, within
+from conclave.sdk.connectors.http_client import NotSent
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.resources import Lasting
+from conclave.sdk.engine import Context, Later, MountContext, Response
+from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
+from conclave.sdk.formats import NANOSECONDS
+
+RESUME_SECONDS: Final = 3
+"""When the task of an unfinished rotation is due. It waits for the lock if the request is still running."""
+SETTLE_SECONDS: Final = 10
+"""How long after its failure an unconfirmed call is expected to take effect, at most."""
+PROBE_PAUSE_SECONDS: Final = 1800
+"""The pause after neither password has logged in, because more failed logins could lock the account."""
+READ_SECONDS_MAX: Final = 2.0
+"""How long a read waits for a rotation to finish."""
+UNKNOWN: Final = "a change of the password is not confirmed yet, so the valid password is unknown; try again"
+_POLL_SECONDS: Final = 0.02
+_CALL_SHARE: Final = 0.75
+"""Of the remaining time, so that a call without a response leaves time to find out its effect."""
+_FAILURES: Final = (RequestError, OSError)
+
+
+class Rotation:
+    """The lock, task and events of one credential. Use it directly if the provider chooses the secret.
+
+    Args:
+        task: the name of the task that resumes it, and of the lock.
+        event: the type of the event of a success; that of a failure ends in "-fail". Empty: no events.
+        path: the API path in the events.
+        metadata: of the events.
+        target: the external system, as for `MountContext.schedule`.
+        subject: the credential's name in messages.
+    """
+
+    def __init__(  # noqa: PLR0913  # Half of them are optional keywords.
+        self,
+        task: str,
+        event: str,
+        path: str,
+        *,
+        metadata: Mapping[str, str] | None = None,
+        target: str = "",
+        subject: str = "the password",
+    ) -> None:
+        self.task, self.event, self.path = task, event, path
+        self.metadata, self.target, self.subject = metadata or {}, target, subject
+
+    @asynccontextmanager
+    async def lock(self, ctx: MountContext) -> AsyncIterator[None]:
+        """Exclude other rotations, writes and deletions of the credential. Read its record only after that."""
+        async with locked(ctx, [self.task], self.subject):
+            yield
+
+    def resume_later(self, step: MountContext, seconds: int = RESUME_SECONDS, *, is_cleanup: bool = False) -> None:
+        """Schedule the task, in the step that stores an unfinished rotation."""
+        step.schedule(self.task, step.now_ns + seconds * NANOSECONDS, target=self.target, is_cleanup=is_cleanup)
+
+    def emit_on_failure(self, ctx: MountContext) -> None:
+        """Have the event of a failure emitted if this request or task fails from now on."""
+        if self.event:
+            ctx.emit_on_failure(f"{self.event}-fail", self.path, **self.metadata)
+
+    def emit(self, step: MountContext, *, has_failed: bool = False) -> None:
+        """Emit the event, in the step that switches to the new credential or gives it up."""
+        if self.event:
+            step.emit(f"{self.event}-fail" if has_failed else self.event, self.path, **self.metadata)
+
+
+class Passwords(Struct, frozen=True):
+    """The stored passwords of an account. `current` is empty if it was never known, `next` between rotations."""
+
+    current: str = ""
+    next: str = ""
+
+    def __repr__(self) -> str:
+        return "Passwords()"
+
+
+class _Unconfirmed(Struct):
+    """The leader's notes on an account with an unconfirmed call. A new leader assumes that the call has just failed."""
+
+    settles_ns: int
+    next_probe_ns: int = 0
+    is_repeated: bool = False
+
+
+class _NoSettings(Struct, frozen=True):
+    """The notes need no settings."""
+
+
+class _Notes(dict[str, _Unconfirmed], Lasting):
+    """The notes of a mount, by task."""
+
+    async def aclose(self) -> None:
+        """Nothing is open."""
+
+
+class _StillUnknown(Unavailable):
+    """The system responds, but it is not known yet which password is valid."""
+
+
+class PasswordRotation(Rotation, ABC):
+    """The rotation of one account's password. An engine implements the abstract methods."""
+
+    is_root: ClassVar[bool] = False
+    """Whether the mount logs in with this account. It must then try both stored passwords."""
+
+    # -- what an engine supplies --
+
+    @abstractmethod
+    def load(self, ctx: Context) -> Passwords:
+        """Return the stored passwords; empty ones if the record is gone."""
+
+    @abstractmethod
+    def generate(self, step: MountContext) -> str:
+        """Return a new password."""
+
+    @abstractmethod
+    def store_next(self, step: MountContext, password: str) -> None:
+        """Store the next password. An empty one discards it: the account is unchanged."""
+
+    @abstractmethod
+    def commit(self, step: MountContext) -> None:
+        """Store the next password as the current one, and an empty next one."""
+
+    @abstractmethod
+    async def set_password(self, ctx: MountContext, password: str) -> None:
+        """Send the change once, within `seconds_left()`. After any error but these two, its outcome is unknown.
+
+        Raises:
+            InvalidRequest: the system has rejected it, and the password is unchanged.
+            NotSent: it was not sent.
+        """
+
+    @abstractmethod
+    async def logs_in(self, ctx: MountContext, password: str) -> bool:
+        """Tell whether a new login proves that the account has this password.
+
+        Raises:
+            Unavailable: the system is unreachable.
+        """
+
+    async def prepare(self, ctx: MountContext) -> None:
+        """Raise if a rotation cannot begin. Connect here, so that reads do not wait for an unreachable system."""
+
+    def due_ns(self, ctx: Context) -> int | None:
+        """Return the time of the next regular rotation, if there is one."""
+        del ctx
+        return None
+
+    # -- what an engine calls --
+
+    async def rotate(self, ctx: MountContext) -> None:
+        """Change the password, or finish an unfinished change.
+
+        Raises:
+            InvalidRequest, NotSent: the current password stays.
+            Unavailable: if a next password is stored, the task continues.
+        """
+        async with self.lock(ctx):
+            await self.rotate_locked(ctx)
+
+    async def rotate_locked(self, ctx: MountContext) -> None:
+        """Do the same as `rotate`, for a caller that holds the lock."""
+        self.emit_on_failure(ctx)
+        if not self.load(ctx).next:
+            await self._await_earlier_calls(ctx)
+            await self.prepare(ctx)
+            password = await ctx.atomically(self._begin)
+            try:
+                await self._send(ctx, password)
+            except (InvalidRequest, NotSent):
+                await self._replace_next(ctx, password, "")
+                raise
+            except _FAILURES:
+                pass
+            else:
+                await self._finish(ctx, password)
+                return
+        await self._resolve(ctx)
+
+    async def run_task(self, ctx: MountContext) -> None:
+        """Finish an unfinished rotation, or run one that is due; for `Engine.run_task`."""
+
+        def has_work(step: MountContext) -> bool:
+            due_ns = self.due_ns(step)
+            if self.load(step).next or (due_ns is not None and due_ns <= step.now_ns):
+                return True
+            self.schedule(step)
+            return False
+
+        async with self.lock(ctx):
+            if await ctx.atomically(has_work):
+                try:
+                    await self.rotate_locked(ctx)
+                except _StillUnknown as error:  # `Unavailable` would pause all jobs of the target.
+                    raise InternalError(*error.messages) from None
+
+    def schedule(self, step: MountContext) -> None:
+        """Schedule or cancel the task, in a step that has written or deleted the record."""
+        if self.load(step).next:
+            self.resume_later(step)
+        elif (due_ns := self.due_ns(step)) is not None:
+            step.schedule(self.task, due_ns, target=self.target)
+        else:
+            step.unschedule(self.task)
+
+    def read(self, ctx: Context, respond: Callable[[], Response]) -> Response | Later:
+        """Call `respond` once the stored password is known to be valid; on any node. It must read the record itself.
+
+        Raises:
+            Unavailable: that takes longer than `READ_SECONDS_MAX`.
+        """
+        return self._read_later(ctx, respond) if self.load(ctx).next else respond()
+
+    async def _read_later(self, ctx: Context, respond: Callable[[], Response]) -> Response:
+        before = self.load(ctx)
+        for _ in range(int(min(READ_SECONDS_MAX, seconds_left()) / _POLL_SECONDS)):
+            await asyncio.sleep(_POLL_SECONDS)
+            found = self.load(ctx)
+            # A password that was committed during this read was valid then, even if the next rotation has begun.
+            if not found.next or found.current != before.current:
+                return respond()
+        raise Unavailable(UNKNOWN)
+
+    # -- an unconfirmed change --
+
+    async def _resolve(self, ctx: MountContext) -> None:
+        stored, now_ns = await ctx.atomically(lambda step: (self.load(step), step.now_ns))
+        if not stored.next:
+            raise self._replaced()
+        notes = _notes(ctx).setdefault(self.task, _Unconfirmed(now_ns + SETTLE_SECONDS * NANOSECONDS))
+        is_settled = notes.settles_ns <= now_ns
+        valid = await self._probe(ctx, stored, notes, now_ns)
+        if valid == stored.next:
+            if not notes.is_repeated:  # The only call has arrived.
+                del _notes(ctx)[self.task]
+            await self._finish(ctx, stored.next)
+            return
+        notes.is_repeated = True
+        try:
+            await self._send(ctx, stored.next)
+        except (InvalidRequest, NotSent) as error:  # This says nothing about the earlier call.
+            if is_settled and valid:
+                await self._replace_next(ctx, stored.next, "")
+                raise
+            if isinstance(error, NotSent):
+                raise Unavailable(f"{UNKNOWN}: {error}") from None
+            if not is_settled or self.is_root:
+                raise _StillUnknown(f"{UNKNOWN}: {error}") from None
+            await self._set_another(ctx, stored.next)
+        else:
+            await self._finish(ctx, stored.next)
+
+    async def _probe(self, ctx: MountContext, stored: Passwords, notes: _Unconfirmed, now_ns: int) -> str | None:
+        """Return the password that logs in. The next one is first: Active Directory accepts the previous one, too."""
+        if self.is_root or notes.next_probe_ns <= now_ns:
+            with suppress(*_FAILURES), within(seconds_left() * _CALL_SHARE):
+                for password in filter(None, (stored.next, stored.current)):
+                    if await self.logs_in(ctx, password):
+                        return password
+                notes.next_probe_ns = now_ns + PROBE_PAUSE_SECONDS * NANOSECONDS
+        return None
+
+    async def _set_another(self, ctx: MountContext, unconfirmed: str) -> None:
+        password = await ctx.atomically(self.generate)
+        await self._replace_next(ctx, unconfirmed, password)
+        try:
+            await self._send(ctx, password)
+        except (InvalidRequest, NotSent) as error:
+            await self._replace_next(ctx, password, unconfirmed)
+            raise _StillUnknown(f"{UNKNOWN}: {error}") from None
+        await self._finish(ctx, password)
+
+    async def _await_earlier_calls(self, ctx: MountContext) -> None:
+        """Wait while a delayed call of the last rotation could overwrite a newer password."""
+        if notes := _notes(ctx).get(self.task):
+            seconds = (notes.settles_ns - await _now_ns(ctx)) / NANOSECONDS
+            if seconds > seconds_left() * _CALL_SHARE:
+                raise _StillUnknown("a call of the last rotation may still be under way; try again")
+            await asyncio.sleep(max(0, seconds))
+            _notes(ctx).pop(self.task, None)
+
+    # -- the steps --
+
+    def _begin(self, step: MountContext) -> str:
+        password = self.generate(step)
+        self.store_next(step, password)
+        self.resume_later(step)
+        return password
+
+    async def _send(self, ctx: MountContext, password: str) -> None:
+        # If this is cancelled, the account has no notes, as on a new leader.
+        all_notes = _notes(ctx)
+        notes = all_notes.pop(self.task, None)
+        try:
+            with within(seconds_left() * _CALL_SHARE):
+                await self.set_password(ctx, password)
+        except _FAILURES as error:
+            if notes is not None:
+                if not isinstance(error, (InvalidRequest, NotSent)):
+                    notes.settles_ns = await _now_ns(ctx) + SETTLE_SECONDS * NANOSECONDS
+                all_notes[self.task] = notes
+            raise
+        if notes is not None:
+            all_notes[self.task] = notes
+
+    async def _finish(self, ctx: MountContext, password: str) -> None:
+        def finish(step: MountContext) -> None:
+            self.commit(step)
+            self.emit(step)
+
+        await self._change(ctx, password, finish)
+
+    async def _replace_next(self, ctx: MountContext, expected: str, password: str) -> None:
+        await self._change(ctx, expected, lambda step: self.store_next(step, password))
+
+    async def _change(self, ctx: MountContext, expected: str, change: Callable[[MountContext], None]) -> None:
+        def run(step: MountContext) -> None:
+            if self.load(step).next != expected:
+                raise self._replaced()
+            change(step)
+            self.schedule(step)
+
+        await ctx.atomically(run)
+
+    def _replaced(self) -> Unavailable:
+        return Unavailable(f"{self.subject} was replaced or deleted during its rotation")
+
+
+def _notes(ctx: MountContext) -> _Notes:
+    return ctx.resource("unconfirmed-rotations", _NoSettings(), lambda _: _Notes())
+
+
+async def _now_ns(ctx: MountContext) -> int:
+    return await ctx.atomically(lambda step: step.now_ns)

@@ -13,7 +13,6 @@ If step 2 is unconfirmed, either password may be valid, and reads fail until one
 * It is rejected, as by a password history, and neither password logs in from here. A third one is set.
 """
 
-import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -21,7 +20,7 @@ from typing import ClassVar, Final
 
 from msgspec import Struct
 
-from conclave.sdk.connectors.deadlines import seconds_left, within
+from conclave.sdk.connectors.deadlines import clock, seconds_left, within
 from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.connectors.resources import Lasting
@@ -56,7 +55,7 @@ class Rotation:
         subject: the credential's name in messages.
     """
 
-    def __init__(  # noqa: PLR0913  # Half of them are optional keywords.
+    def __init__(
         self,
         task: str,
         event: str,
@@ -216,7 +215,8 @@ class PasswordRotation(Rotation, ABC):
         async with self.lock(ctx):
             if await ctx.atomically(has_work):
                 try:
-                    await self.rotate_locked(ctx)
+                    with within(seconds_left() * _CALL_SHARE):  # A request that waits for the lock has time left.
+                        await self.rotate_locked(ctx)
                 except _StillUnknown as error:  # `Unavailable` would pause all jobs of the target.
                     raise InternalError(*error.messages) from None
 
@@ -240,7 +240,7 @@ class PasswordRotation(Rotation, ABC):
     async def _read_later(self, ctx: Context, respond: Callable[[], Response]) -> Response:
         before = self.load(ctx)
         for _ in range(int(min(READ_SECONDS_MAX, seconds_left()) / _POLL_SECONDS)):
-            await asyncio.sleep(_POLL_SECONDS)
+            await clock.get().sleep(_POLL_SECONDS)
             found = self.load(ctx)
             # A password that was committed during this read was valid then, even if the next rotation has begun.
             if not found.next or found.current != before.current:
@@ -302,7 +302,7 @@ class PasswordRotation(Rotation, ABC):
             seconds = (notes.settles_ns - await _now_ns(ctx)) / NANOSECONDS
             if seconds > seconds_left() * _CALL_SHARE:
                 raise _StillUnknown("a call of the last rotation may still be under way; try again")
-            await asyncio.sleep(max(0, seconds))
+            await clock.get().sleep(max(0, seconds))
             _notes(ctx).pop(self.task, None)
 
     # -- the steps --

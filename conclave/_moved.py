@@ -1,8 +1,9 @@
 """Keeps the imports working that the manuals of releases document for engines. Nothing in this tree uses them."""
 
 import sys
+from collections.abc import Sequence
 from importlib import import_module
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
 
 MODULES = {
@@ -60,7 +61,7 @@ MODULES = {
     "conclave.x509_repair": "conclave.formats.x509.repair",
 }
 """The current module for each documented one."""
-NAMES = {
+NAMES: dict[str, dict[str, object]] = {
     "conclave.core.bodies": {"decode_object": "conclave.sdk.body_check:decode_object", "refuse_long": "reject_long"},
     "conclave.core.contract": {"Ending": "JobResult", "Open": "Resource"},
     "conclave.core.directory": {"DirectoryRefusal": "DirectoryRejection"},
@@ -86,15 +87,20 @@ NAMES = {
     "conclave.core.root_rotation": {"refuse_schedule": "reject_schedule"},
     "conclave.core.turns": {"in_turns": "cooperatively"},
     "conclave.methods.patterns": {"any_in_turns": "any_cooperatively", "TURN_SECONDS": "STEP_SECONDS"},
+    "conclave.sdk.connectors.locks": {"LOCK_SECONDS_MAX": 1.5},
+    "conclave.sdk.connectors.retries": {"RETRY_SECONDS_MAX": 5.0},
 }
-"""The current name of each renamed member, with its module if that is another one."""
+"""The current name of each renamed member, with its module if that is another one; or an obsolete constant's value."""
 
 
 class Finder:
     """An import finder and loader that returns the current module itself, so that classes keep their identity."""
 
-    def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
-        """Claim a documented name, or a name below a documented package."""
+    def find_spec(self, name: str, path: Sequence[str] | None = None, _target: object = None) -> ModuleSpec | None:
+        """Claim a documented name, a name below a documented package, or a module with renamed members."""
+        if name in _OLD_NAMES and (spec := PathFinder.find_spec(name, path)) and spec.origin:
+            spec.loader = _Loader(name, spec.origin)
+            return spec
         return ModuleSpec(name, self) if _current_name(name) else None  # type: ignore[arg-type]  # importlib.abc is slow to import
 
     def create_module(self, _spec: ModuleSpec) -> None:
@@ -102,11 +108,24 @@ class Finder:
 
     def exec_module(self, module: ModuleType) -> None:
         """Replace the placeholder; `import` returns the entry of `sys.modules`."""
-        current = import_module(_current_name(module.__name__))
-        for old, new in NAMES.get(module.__name__, {}).items():
-            place, _, name = new.rpartition(":")
-            setattr(current, old, getattr(import_module(place) if place else current, name))
-        sys.modules[module.__name__] = current
+        sys.modules[module.__name__] = import_module(_current_name(module.__name__))
+
+
+class _Loader(SourceFileLoader):
+    """Loads a module that resolves its old names when they are used (PEP 562)."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        vars(module)["__getattr__"] = self._renamed
+
+    def _renamed(self, old: str) -> object:
+        new = _OLD_NAMES[self.name].get(old)
+        if new is None:
+            raise AttributeError(f"module {self.name!r} has no attribute {old!r}")
+        if not isinstance(new, str):
+            return new
+        place, _, name = new.rpartition(":")
+        return getattr(import_module(place or self.name), name)
 
 
 def read_object(text: str, as_type: type) -> object:
@@ -138,4 +157,10 @@ def needed_features(fields: object) -> list[tuple[str, object]]:
 
 def _current_name(name: str) -> str:
     package, _, child = name.rpartition(".")
-    return f"{MODULES[package]}.{child}" if package in MODULES else MODULES.get(name, "")
+    return MODULES.get(name) or (f"{MODULES[package]}.{child}" if package in MODULES else "")
+
+
+_OLD_NAMES: dict[str, dict[str, object]] = {}
+"""`NAMES`, by the current module."""
+for _module, _names in NAMES.items():
+    _OLD_NAMES.setdefault(_current_name(_module) or _module, {}).update(_names)

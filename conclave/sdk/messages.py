@@ -79,6 +79,11 @@ class Request(Struct, omit_defaults=True):
     stream: Stream | None = None
     seconds_max: float = REQUEST_SECONDS_MAX  # its listener's `max_request_duration`; older nodes ignore it
 
+    @property
+    def is_forwarding_refused(self) -> bool:
+        """The name of `is_forwarding_rejected` in the first two releases."""
+        return self.is_forwarding_rejected
+
     def parameters(self) -> dict[str, Any]:
         """Return the fields as plain values: those of the body, where numbers keep their type, or of a read's query.
 

@@ -13,8 +13,8 @@ from tests.support.source import PACKAGE, source_files
         (r"\.__(class|bases)__ = |MethodType|method-assign", set()),  # mypy rejects a plain assignment to a method
         (r"(import|from) (pickle|marshal|shelve)\b", {"workers/ipc/config_sync.py"}),  # from its own main process
         (
-            r"\bsetattr\((?!sys,|\w+, [A-Z\"])",  # with a computed name; these files set only data and aliases
-            {"_moved.py", "core/state/http_settings.py", "engines/identity/records.py"},
+            r"\bsetattr\((?!sys,|\w+, [A-Z\"])",  # with a computed name; these files set only data
+            {"core/state/http_settings.py", "engines/identity/records.py"},
         ),
     ],
 )

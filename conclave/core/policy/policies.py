@@ -23,6 +23,7 @@ import re
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from functools import cached_property, lru_cache
+from operator import attrgetter
 from typing import Final, NoReturn, TypeAlias
 from urllib.parse import quote, unquote
 
@@ -122,6 +123,10 @@ Scalar: TypeAlias = str | int | float | bool
 """A value that a rule compares with a parameter."""
 
 
+_ENDS_NS: Final = property(attrgetter("expires_ns"))
+"""The name of that field in release 0.1.1."""
+
+
 class Rule(Struct, frozen=True):
     """The content of one `path` block."""
 
@@ -136,6 +141,7 @@ class Rule(Struct, frozen=True):
     line: int = 0  # the first line of its block in the document
     has_newer_words: bool = False  # which programs before `Feature.VAULT_POLICIES` reject
     event_types: frozenset[str] = frozenset()  # patterns of the events that `subscribe` grants
+    ends_ns = _ENDS_NS
 
     @property
     def is_plain(self) -> bool:
@@ -155,6 +161,7 @@ class Policy(Struct, frozen=True, eq=False, dict=True):
     name: str
     rules: tuple[Rule, ...]
     expires_ns: int = 0  # its expiry; 0: none
+    ends_ns = _ENDS_NS
 
     @cached_property
     def templates(self) -> tuple[str, ...]:
@@ -171,6 +178,7 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     modified_ns: int
     cas_required: bool = False
     expires_ns: int = 0  # its expiry; 0: none
+    ends_ns = _ENDS_NS
 
     @cached_property
     def parsed(self) -> Policy:

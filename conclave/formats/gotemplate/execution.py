@@ -38,7 +38,7 @@ class Template:
     bodies: Mapping[str, nodes.Body]
     functions: Mapping[str, Declared]
     is_strict: bool
-    budget: Budget
+    budget: Budget = SERVER_BUDGET
 
     @classmethod
     def parse(

@@ -62,8 +62,8 @@ class TokenFields(Struct):
     bound_cidrs: Annotated[list[str] | None, Meta(description="The older name of token_bound_cidrs."), HIDDEN] = None
 
 
-def merged(before: TokenParameters, sent: TokenFields) -> TokenParameters:
-    """Return the parameters after a write.
+def merged(before: TokenParameters, sent: TokenFields, *, is_upgraded: bool = True) -> TokenParameters:  # noqa: ARG001
+    """Return the parameters after a write. Methods for release 0.1.1 pass `is_upgraded`; the fields' marks check that.
 
     Raises:
         InvalidRequest: a field is invalid, or contradicts another.

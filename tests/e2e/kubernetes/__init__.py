@@ -1,1 +1,1 @@
-"""Tests with a real control plane, for `make test-kubernetes`. `conclave-0.1.0.tgz` is the chart of commit c90a1c8."""
+"""Tests with a real control plane, for `make test-kubernetes`. The archives are the charts of c90a1c8 and 98a0df56."""

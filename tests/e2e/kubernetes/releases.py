@@ -7,7 +7,8 @@ from typing import Any
 from tests.e2e.chart.rendering import CHART
 from tests.e2e.kubernetes.control_plane import ControlPlane
 
-RELEASED_CHART = Path(__file__).parent / "conclave-0.1.0.tgz"
+RELEASED_CHARTS = sorted(Path(__file__).parent.glob("conclave-*.tgz"))
+RELEASED_CHART = RELEASED_CHARTS[0]
 CHARTS = {"released": RELEASED_CHART, "present": CHART}
 
 

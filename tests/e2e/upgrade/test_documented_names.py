@@ -1,4 +1,4 @@
-"""Engines written for a release keep working: each name of each module that its manual documents can be imported."""
+"""Engines written for a release keep working with the old names. `test_interfaces.py` checks that none is missing."""
 
 import ast
 import importlib
@@ -22,32 +22,6 @@ def program(tmp_path_factory):
     directory = tmp_path_factory.mktemp("release")
     unpacked(HERE / "format-6.tar.xz", directory)
     return directory / PROGRAM
-
-
-def public_names(file):
-    names = set()
-    for node in ast.parse(file.read_text(encoding="utf-8")).body:
-        match node:
-            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
-                names.add(name)
-            case ast.AnnAssign(target=ast.Name(id=name)):
-                names.add(name)
-    return {name for name in names if not name.startswith("_")}
-
-
-def test_every_public_name_of_a_documented_module_still_exists(program):
-    files = {module: program / f"{module.replace('.', '/')}.py" for module in _moved.MODULES}
-    released = {module: public_names(file) for module, file in files.items() if file.exists()}
-
-    missing = [
-        f"{module}.{name}"
-        for module, names in released.items()
-        for name in names
-        if not hasattr(importlib.import_module(module), name)
-    ]
-
-    assert "conclave.core.contract" in released
-    assert missing == []
 
 
 def test_the_source_of_a_released_engine_runs_unchanged(program, monkeypatch):
@@ -92,3 +66,11 @@ def test_the_documented_functions_of_marks_still_work() -> None:
     assert (idle.idle_warnings(Fields()), marks.needed_features(Fields())) == ([], [])
     assert idle.idle_warnings(Fields(local=True)) == ["'local' has no effect: no reason"]
     assert marks.needed_features(Fields(size=2)) == [("size", sdk.Feature.VAULT_FIELDS)]
+
+
+def test_renamed_members_have_the_values_of_the_new_ones() -> None:
+    stored = importlib.import_module("conclave.core.policies").StoredPolicy(
+        "p", 'path "a" { expiration = 2 }', 1, 1, expires_ns=7
+    )
+
+    assert (stored.ends_ns, stored.parsed.ends_ns, stored.parsed.rules[0].ends_ns) == (7, 7, 2 * 10**9)

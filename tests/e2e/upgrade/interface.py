@@ -1,0 +1,146 @@
+"""Records the stable interfaces of the program that Python imports as `conclave`: this version, or any release.
+
+`python interface.py MODULE…` prints a recording as JSON. The places of declarations are listed newest first.
+"""
+
+import ast
+import dis
+import inspect
+import json
+import pkgutil
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from importlib import import_module
+from typing import Any, get_args, get_origin
+
+from msgspec import Struct, structs
+
+
+def routes() -> Iterator[str]:
+    """Yield each operation, with its fields and with the rights that it does not need."""
+    mounts = {
+        "sys": _first("system.routes.whole:System", "system.routes:System", "core.system:System"),
+        **_first("engines:REGISTRY"),
+        **{f"auth/{name}": method for name, method in _first("methods:REGISTRY").items()},
+    }
+    for mount, engine in mounts.items():
+        for each in engine.declarations():
+            route = f"{each.operation.name} {mount}/" + re.sub(r"\{.*?\}", "*", each.pattern)
+            access = {
+                "without a token": not each.authenticated,
+                "without sudo": not each.sudo,
+                "sealed": each.while_sealed,
+                "with slashes": "...}" in each.pattern,
+            }
+            yield route
+            yield from (f"{route} ({name})" for name, holds in access.items() if holds)
+            yield from _keys(route, each.fields)
+
+
+def flags() -> Iterator[str]:
+    """Yield each command, with the names and environment variables of its flags."""
+    load = _first("cli.registry:load", "cli.main:load")
+    commands = {name: load(name).flags for name in _first("cli.registry:REGISTRY", "cli:REGISTRY")}
+    for command, declared in {**commands, "*": _first("cli.command:HTTP_FLAGS")}.items():
+        yield command
+        for flag in declared:
+            value = "" if flag.kind.name == "BOOLEAN" else "="
+            yield from (f"{command} -{name}{value}" for name in (flag.name, *flag.aliases))
+            if flag.variable:
+                yield f"{command} ${flag.variable}"
+
+
+def configuration() -> Iterator[str]:
+    """Yield the keys of the server and the agent, and the server's environment variables."""
+    yield from _keys("server", _first("config.schema:ServerConfig", "config:ServerConfig"))
+    yield from _first("config.schema:ENVIRONMENT", "config:ENVIRONMENT")
+    with suppress(LookupError):  # The first release has neither seals nor an agent.
+        yield from _keys("agent", _first("agent.config:Config"))
+        blocks = {**_first("config.seals:SEALS", "config_seals:SEALS"), **_first("agent.config:METHODS")}
+        for label, kind in blocks.items():
+            yield from _keys(label, kind)
+
+
+def metrics() -> Iterator[str]:
+    """Yield the name and the type of each metric."""
+    module = _first("telemetry.metrics:", "core.metrics:")
+    kind_of = _first("telemetry.prometheus:kind_of", "api.exposition:kind_of")
+    for each in module.Metrics():
+        yield f"{each.name} {module.prometheus_name(each.name)} {kind_of(each)}"
+
+
+NAMED = {each.__name__: each for each in (routes, flags, configuration, metrics)}
+
+
+def python_names(module_name: str) -> Iterator[str]:
+    """Yield the public names that a module defines or exports, and the members of its classes, as `module:Class.member`."""
+    module = import_module(module_name)
+    names = set(getattr(module, "__all__", ()))
+    for node in ast.parse(inspect.getsource(module)).body:
+        match node:
+            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
+                names.add(name)
+            case ast.AnnAssign(target=ast.Name(id=name)):
+                names.add(name)
+    for name in sorted(name for name in names if not name.startswith("_")):
+        yield f"{module_name}:{name}"
+        yield from (f"{module_name}:{name}.{member}" for member in sorted(_members(getattr(module, name))))
+
+
+def signature(name: str) -> dict[str, Any] | None:
+    """Return how to call the object with this name; None for a value.
+
+    Raises:
+        AttributeError, ImportError: it does not exist.
+    """
+    owner, _, member = name.rpartition(".")
+    if ":" in owner and member in _members(kind := pkgutil.resolve_name(owner)):
+        found = getattr(kind, member, None)
+    else:
+        found = pkgutil.resolve_name(name)
+    try:
+        parameters = [each for each in inspect.signature(found).parameters.values() if each.name not in {"self", "_"}]
+    except (TypeError, ValueError):
+        return None
+    return {
+        "is_async": inspect.iscoroutinefunction(found),
+        "parameters": [(each.name, each.kind.name, each.default is each.empty) for each in parameters],
+    }
+
+
+def _members(kind: Any) -> set[str]:
+    """Return the public members of a class, also those that it only annotates or that its constructor sets."""
+    names: set[str] = set()
+    for each in kind.__mro__ if inspect.isclass(kind) else ():
+        if str(each.__module__).startswith("conclave."):
+            names |= {*vars(each), *inspect.get_annotations(each)}
+            for constructor in filter(inspect.isfunction, map(vars(each).get, ("__init__", "__post_init__"))):
+                names |= {step.argval for step in dis.get_instructions(constructor) if step.opname == "STORE_ATTR"}
+    return {name for name in names if not name.startswith("_")}
+
+
+def _keys(place: str, kind: Any) -> Iterator[str]:
+    """Yield the keys of a type and of the types within it, and say which ones may be left out."""
+    if get_origin(kind) is None and inspect.isclass(kind) and issubclass(kind, Struct):
+        for field in structs.fields(kind):
+            key = f"{place} {field.encode_name}"
+            yield from [key] if field.required else [key, f"{key} (optional)"]
+            yield from _keys(key, field.type)
+    else:
+        for inner in get_args(kind):
+            yield from _keys(place, inner)
+
+
+def _first(*places: str) -> Any:
+    for place in places:
+        with suppress(ImportError, AttributeError):
+            return pkgutil.resolve_name(f"conclave.{place}")
+    raise LookupError(places)
+
+
+if __name__ == "__main__":
+    python = {name: signature(name) for module in sys.argv[1:] for name in python_names(module)}
+    recording = {kind: sorted(set(names())) for kind, names in NAMED.items()}
+    json.dump({**recording, "python": python, "program": import_module("conclave").__file__}, sys.stdout)

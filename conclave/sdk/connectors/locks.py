@@ -36,7 +36,7 @@ async def locked(
 ) -> AsyncIterator[None]:
     """Lock these accounts against other changes: the last secret that is set must be the one that is stored.
 
-    Requests get a lock in the order of their arrival. `ctx` still shows the state and time from before the wait.
+    Requests get a lock in the order of their arrival. `ctx.now_ns` is still the time before the wait.
 
     Raises:
         Unavailable: that takes longer than `seconds_max`, or than the request's deadline; the message names `subject`.

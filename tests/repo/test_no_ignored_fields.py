@@ -67,7 +67,7 @@ class Fields(Struct):
 
 def test_a_field_without_effect_is_named_only_if_it_is_set() -> None:
     warnings: list[str] = []
-    ctx: Any = SimpleNamespace(warn=warnings.append)
+    ctx: Any = SimpleNamespace(advise=warnings.append)
 
     check_marks(ctx, Fields("x"))
     check_marks(ctx, Fields("x", other=True))

@@ -152,6 +152,8 @@ class FakeContext(FeatureGates, Times):
     def warn(self, text: str) -> None:
         self.warnings.append(text)
 
+    advise = warn
+
     async def in_thread(self, work: Callable[[], T]) -> T:
         return work()
 

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from typing_extensions import override
 
-from conclave.core.context.request_context import Runtime
+from conclave.core.context.request_context import Advice, Runtime
 from conclave.sdk.engine import Context, MountContext, MountInfo, Request, Storage
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.feature_gates import FeatureGates
@@ -52,6 +52,10 @@ class NodeContext(FeatureGates, Context):
     @override
     def warn(self, text: str) -> None:
         self.warnings.append(text)
+
+    @override
+    def advise(self, text: str) -> None:
+        self.warnings.append(Advice(text))
 
     @override
     def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:

@@ -112,6 +112,12 @@ class Runtime(Protocol):
         """
 
 
+class Advice(str):
+    """A warning from `ctx.advise`."""
+
+    __slots__ = ()
+
+
 class RequestContext(FeatureGates, MountContext):
     """The context of an engine within one transaction, for a request or a job.
 
@@ -242,6 +248,10 @@ class RequestContext(FeatureGates, MountContext):
     @override
     def warn(self, text: str) -> None:
         self.warnings.append(text)
+
+    @override
+    def advise(self, text: str) -> None:
+        self.warnings.append(Advice(text))
 
     @override
     def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:

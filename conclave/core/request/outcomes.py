@@ -47,6 +47,7 @@ class _Wire(Struct, array_like=True, omit_defaults=True):
     headers: dict[str, str] = {}
     retry_after_seconds: int = 1
     mount_type: str = ""
+    has_only_advice: bool = False
 
 
 def encode(outcome: Outcome) -> bytes:
@@ -84,6 +85,7 @@ def encode(outcome: Outcome) -> bytes:
             content_type=outcome.content_type,
             headers=dict(outcome.headers),
             mount_type=outcome.mount_type,
+            has_only_advice=outcome.has_only_advice,
         )
     )
 
@@ -121,6 +123,7 @@ def decode(encoded: bytes) -> Outcome:
         content_type=wire.content_type,
         headers=wire.headers,
         mount_type=wire.mount_type,
+        has_only_advice=wire.has_only_advice,
     )
 
 

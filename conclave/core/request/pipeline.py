@@ -22,7 +22,7 @@ from conclave.core.context.caches import Caches
 from conclave.core.context.caller import gets_events
 from conclave.core.context.node_context import NodeContext
 from conclave.core.context.plans import Plan
-from conclave.core.context.request_context import RequestContext, Runtime
+from conclave.core.context.request_context import Advice, RequestContext, Runtime
 from conclave.core.login.lockout import Lockouts, claimed_name, is_stored
 from conclave.core.login.mfa import is_enforced
 from conclave.core.request.authorization import Authorizer, NeedsLeader
@@ -331,7 +331,7 @@ def call_handler(
     body, unknown = decode_fields(declaration.fields, request)
     unknown = [name for name in unknown if name not in arguments]  # some clients repeat the path's fields in the body
     if unknown:
-        context.warn(f"Endpoint ignored these unrecognized parameters: [{' '.join(unknown)}]")
+        context.advise(f"Endpoint ignored these unrecognized parameters: [{' '.join(unknown)}]")
     check_marks(context, body)
     return handler(context, **arguments, body=body)  # type: ignore[no-any-return]  # as above
 
@@ -344,5 +344,6 @@ async def _response_of(work: Coroutine[Any, Any, Response | Step], warnings: lis
 
 def _warned(response: Response, warnings: list[str]) -> Response:
     if warnings:
-        response.warnings = [*response.warnings, *warnings]
+        response.has_only_advice = not response.warnings and all(isinstance(each, Advice) for each in warnings)
+        response.warnings = [*response.warnings, *map(str, warnings)]
     return response

@@ -103,7 +103,10 @@ class Context(Times, Protocol):
         """Return this many bytes from the system's random source."""
 
     def warn(self, text: str) -> None:
-        """Add a warning to the response."""
+        """Add a warning to the response. An empty response then has a body, and the status 200."""
+
+    def advise(self, text: str) -> None:
+        """Add a warning that Vault does not give. An empty response keeps the status 204, and has it in a header."""
 
     def emit(self, event_type: str, path: str, /, **metadata: str | int) -> None:
         """Record an event, which subscribers get once this atomic step is committed. Like a put, it is a write.

@@ -30,6 +30,7 @@ class Response(Struct):
     headers: Mapping[str, str] = {}  # additional headers by name; for engines, only those that the mount allows
     mount_type: str = ""  # of the mount that handled the request; the pipeline sets it
     is_cacheable: bool = False  # by the proxy that has asked; the pipeline sets it, and it is not forwarded
+    has_only_advice: bool = False  # all warnings are from `ctx.advise`; the pipeline sets it
 
 
 Later: TypeAlias = Coroutine[Any, Any, "Response"]

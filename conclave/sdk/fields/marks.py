@@ -109,7 +109,7 @@ def check_marks(ctx: Context, fields: Struct) -> None:
     for field, mark in marked_fields(type(fields), NEEDS, IGNORED):
         value = getattr(fields, field.name)
         if value and isinstance(mark, str):
-            ctx.warn(f"'{field.encode_name}' has no effect: {mark}")
+            ctx.advise(f"'{field.encode_name}' has no effect: {mark}")
         elif value and value != field.default:
             ctx.require(mark, f"'{field.encode_name}'")
 

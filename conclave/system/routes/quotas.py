@@ -263,7 +263,7 @@ def _checked_path(ctx: RequestContext, body: RateLimitWrite | LeaseQuotaWrite) -
     if mount is None:
         raise InvalidRequest(f'invalid mount path "{path}"')
     if body.inheritable:
-        ctx.warn("'inheritable' has no effect: only the quota of a namespace is inherited")
+        ctx.advise("'inheritable' has no effect: only the quota of a namespace is inherited")
     return namespace.path + within if within == mount.path else path
 
 

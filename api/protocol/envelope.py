@@ -5,6 +5,7 @@ escaped as Go does, other characters go out as they are, a newline ends each JSO
 undecoded. Pure: no clock, no socket. Source: features measured on a real server; Vault's API documentation.
 """
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final
@@ -43,6 +44,12 @@ CONSTANT_HEADERS: Final = (
     (b"strict-transport-security", b"max-age=31536000; includeSubDomains"),
 )
 """On every response."""
+
+WARNINGS_HEADER: Final = b"x-conclave-warnings"
+"""Has the warnings of a response that has no body in Vault, because clients such as hvac rely on the status 204."""
+WARNINGS_BYTES_MAX: Final = 2048
+"""By default, nginx takes 4 KiB of headers."""
+WARNING_CHARACTERS_MAX: Final = 512
 
 BODILESS: Final = frozenset({204, 304})
 """Statuses whose responses have no body, and no Content-Length either."""
@@ -85,6 +92,8 @@ def respond(request: Request, outcome: Outcome) -> HttpResponse:
     if outcome.is_bare:
         return HttpResponse(outcome.status or 200, _bare(outcome.data), headers=headers)
     if _is_empty(outcome):
+        if outcome.warnings:
+            headers = (*headers, (WARNINGS_HEADER, _advice(outcome.warnings)))
         return HttpResponse(outcome.status or 204, headers=headers)
     return HttpResponse(outcome.status or 200, _envelope(request, outcome), headers=headers)
 
@@ -174,8 +183,19 @@ def _is_empty(outcome: Response) -> bool:
         and outcome.auth is None
         and outcome.lease is None
         and outcome.wrap_info is None
-        and not outcome.warnings
+        and (not outcome.warnings or outcome.has_only_advice)
     )
+
+
+def _advice(warnings: Sequence[str]) -> bytes:
+    """Return the first warnings as a JSON array in printable ASCII."""
+    shown: list[str] = []
+    for warning in warnings:
+        text = redacted(warning)[:WARNING_CHARACTERS_MAX]
+        if len(json.dumps([*shown, text])) > WARNINGS_BYTES_MAX:
+            return json.dumps([*shown, f"{len(warnings) - len(shown)} warnings are not shown"]).encode()
+        shown.append(text)
+    return json.dumps(shown).encode()
 
 
 def _bare(data: Any) -> bytes:

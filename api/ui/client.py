@@ -242,7 +242,7 @@ class ApiClient:
 def _reply(request: Request, response: Response) -> Reply:
     if response.raw is not None or response.download is not None:
         return Reply(raw=response.raw, download=response.download, status=response.status or 200)
-    sent = envelope.respond(request, response)
+    sent = envelope.respond(request, msgspec.structs.replace(response, has_only_advice=False))
     fields = decode_json(sent.body) if sent.body else {}
     if response.is_bare:
         return Reply(fields or {}, status=sent.status)

@@ -208,7 +208,9 @@ class Client:
         return self._transport.request(sent, _REDIRECTS, lambda _: False, keeps_alive=self._keeps_alive)
 
     def _checked(self, sent: HttpRequest, reply: Reply) -> HttpReply:
-        response = HttpReply(reply.status, reply.body, sent.method, sent.url)
+        warnings = "" if reply.body else reply.header("x-conclave-warnings")
+        body = b'{"warnings":%b}' % warnings.encode() if warnings else reply.body
+        response = HttpReply(reply.status, body, sent.method, sent.url)
         if reply.status >= 400:
             raise rejection(response, self.settings.namespace)
         return response

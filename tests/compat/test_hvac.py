@@ -1,5 +1,7 @@
 """hvac, the Python client of Vault, drives a cluster of three real nodes unmodified."""
 
+import json
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -7,7 +9,7 @@ import hvac
 import pytest
 from hvac.exceptions import Forbidden, InvalidPath, InvalidRequest
 
-from tests.support.harness import Cluster, started, wait_until
+from tests.support.harness import Cluster, conclave, environment, started, wait_until
 
 pytestmark = pytest.mark.servers
 
@@ -235,3 +237,32 @@ def test_an_audit_device_tells_the_hash_of_a_value(client: hvac.Client, tmp_path
     assert hashed.startswith("hmac-sha256:")
     assert "told/" in client.sys.list_enabled_audit_devices()["data"]
     client.sys.disable_audit_device("told")
+
+
+def test_advice_leaves_the_status_204(client: hvac.Client) -> None:
+    responses = {
+        "'local' has no effect": client.sys.enable_secrets_engine("ssh", local=True),
+        "has key_type=otp": client.secrets.ssh.create_role("a", key_type="otp", default_user="u", ttl="1h"),
+        "parameters: [größe\r\n]": client.write_data("auth/token/roles/a", data={"größe\r\n": 1}),
+        "not shown": client.write_data("auth/token/roles/a", data={"ö" * 5000: 1}),
+    }
+
+    for advice, response in responses.items():
+        assert response.status_code == 204
+        assert advice in " ".join(json.loads(response.headers["X-Conclave-Warnings"]))
+
+
+def test_advice_joins_a_warning_that_vault_gives_too(client: hvac.Client) -> None:
+    response = client.write_data("auth/token/roles/b", data={"token_explicit_max_ttl": "9999h", "typo": 1})
+
+    assert len(response["warnings"]) == 2
+
+
+def test_the_command_line_shows_advice(cluster: Cluster, tmp_path: Path) -> None:
+    variables = environment(tmp_path, VAULT_ADDR=cluster.leader().address, VAULT_TOKEN=cluster.token)
+
+    command = conclave("write", "auth/token/roles/c", "typo=1")
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=True)
+
+    assert "[typo]" in done.stderr
+    assert done.stdout.startswith("Success!")

@@ -155,7 +155,7 @@ class RoleOperations(Engine):
         role, defaults = checked_role(Role(**asdict(body))), asdict(Role())
         for field, value in asdict(role).items():
             if value and value != defaults[field] and not _applies(field, role):
-                ctx.warn(f"'{field}' has no effect: the role has key_type={role.key_type}")
+                ctx.advise(f"'{field}' has no effect: the role has key_type={role.key_type}")
         ctx.storage.put(f"roles/{name}", role)
         return Response()
 

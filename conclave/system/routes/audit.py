@@ -119,7 +119,7 @@ class AuditOperations(Engine):
 
         def put(step: Context) -> Response:
             if ignored:
-                step.warn(f"options without effect: {', '.join(ignored)}")
+                step.advise(f"options without effect: {', '.join(ignored)}")
             _table(core_context(step)).put(device)
             if run is not None and (checkpoint := run.checkpoint(step.wall_ns)):
                 _checkpoints(core_context(step)).advance(checkpoint)

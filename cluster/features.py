@@ -57,6 +57,7 @@ class Feature(Enum):
     STATE_DIGESTS = 6, "comparing the members' states"
     STATE_REPAIR = 6, "repairing a member's state"
     STORED_LOCKOUTS = 6, "lockouts that survive a failover"
+    AZURE_CLEANUP = 6, "removing Azure role assignments after their lease"
     TIME_RESET = 6, "resetting the cluster's time"
 
     def __init__(self, version: int, subject: str) -> None:

@@ -8,6 +8,7 @@ import pytest
 from botocore.loaders import Loader
 from msgspec.structs import replace
 
+from conclave.client.cloud_logins.aws import sts_host
 from conclave.providers.aws import (
     AwsClient,
     AwsError,
@@ -16,8 +17,10 @@ from conclave.providers.aws import (
     check_settings,
     iam_endpoint,
     parse_reply,
+    signing,
     sts_endpoint,
 )
+from conclave.providers.aws.settings import region_in
 from conclave.sdk import InvalidRequest, Unavailable
 from conclave.sdk.connectors import retries
 from conclave.sdk.connectors.http_client import Reply
@@ -174,6 +177,8 @@ def test_default_endpoints_are_those_that_botocore_lists():
     for partition in Loader().load_data("endpoints")["partitions"]:
         region = next(iter(partition["regions"]))
         assert sts_endpoint(region) == (f"https://sts.{region}.{partition['dnsSuffix']}", region)
+        assert sts_host(region) == f"sts.{region}.{partition['dnsSuffix']}"
+        assert region_in(partition["partition"]) in partition["regions"]
         iam = partition["services"].get("iam", {})
         if listed := iam.get("endpoints", {}).get(iam.get("partitionEndpoint")):
             expected = f"https://{listed['hostname']}", listed["credentialScope"]["region"]
@@ -196,3 +201,29 @@ def test_default_endpoints_are_those_that_botocore_lists():
 def test_invalid_settings_are_named(fields):
     with pytest.raises(InvalidRequest, match=next(iter(fields))):
         check_settings(AwsSettings(**fields))
+
+
+def test_the_pseudo_regions_of_sts_have_their_endpoints():
+    assert sts_endpoint("aws-global") == ("https://sts.amazonaws.com", "us-east-1")
+    assert sts_endpoint("us-east-2-fips") == ("https://sts-fips.us-east-2.amazonaws.com", "us-east-2")
+
+
+def test_a_session_is_requested_again_after_a_broken_connection(front):
+    front.answer("AssumeRole", 200, SESSION)
+    front.cut()
+
+    assert run(front, lambda client: client.sts("AssumeRole")).text("Credentials/AccessKeyId") == "ASIA1"
+
+
+def test_the_nodes_last_key_is_used_while_its_source_fails(front, monkeypatch):
+    results = iter([signing.Key("AKIANODE", "secret"), "it is down"])
+    monkeypatch.setattr(signing.NodeCredentials, "_look_up", lambda _: next(results))
+    monkeypatch.setattr(signing, "CACHED_SECONDS", 0)
+
+    async def twice(client):
+        for _ in range(2):
+            await client.iam("GetUser")
+
+    run(front, twice, access_key="", secret_key="")
+
+    assert [call["key"] for call in front.calls] == ["AKIANODE"] * 2

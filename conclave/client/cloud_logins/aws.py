@@ -132,9 +132,13 @@ class AwsLogin(CloudLogin, frozen=True):
 
 def sts_host(region: str) -> str:
     """Return the host for which a request is signed."""
+    from botocore.loaders import Loader
+
     if region == GLOBAL_REGION:
         return "sts.amazonaws.com"
-    return f"sts.{region}.amazonaws.com" + (".cn" if region.startswith("cn-") else "")
+    partitions = Loader().load_data("partitions")["partitions"]
+    domains = (each["outputs"]["dnsSuffix"] for each in partitions if re.match(each["regionRegex"], region))
+    return f"sts.{region}.{next(domains, 'amazonaws.com')}"
 
 
 def _keys_of(environment: Mapping[str, str]) -> tuple[str, str, str]:

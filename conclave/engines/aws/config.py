@@ -22,6 +22,7 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
+from conclave.sdk.connectors.http_client import HttpClients
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import Seconds, format_duration
 
@@ -197,8 +198,10 @@ def configured(ctx: Context) -> Config:
 
 
 def client_of(ctx: MountContext) -> AwsClient:
-    """Return the mount's client. Call it before the first `await`, while the context has the latest configuration."""
-    return ctx.resource("aws", _settings(ctx), AwsClient)
+    """Return the client with the mount's current key. Calls of an earlier client go on after a rotation."""
+    settings = _settings(ctx)
+    connections = ctx.resource("connections", settings.with_key(Key("", "")), lambda _: HttpClients())
+    return ctx.resource("aws", settings, lambda _: AwsClient(settings, connections))
 
 
 def lease_times(ctx: Context) -> LeaseTimes:

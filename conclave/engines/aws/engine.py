@@ -40,10 +40,11 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
     exists = exists_in(setting="config/root")
 
     @override
-    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
+    async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         """Delete an IAM user. STS cannot revoke a session."""
         held: users.User | Session = msgspec.msgpack.decode(lease.data, type=users.User | Session)
-        return await users.revoke(ctx, held) if isinstance(held, users.User) else None
+        if isinstance(held, users.User):
+            await users.revoke(ctx, held)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -52,12 +53,14 @@ class Aws(ConfigOperations, RoleOperations, static_roles.StaticRoleOperations):
         return ctx.renewed(lease, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds)
 
     @override
-    async def run_task(self, ctx: MountContext, task: str) -> Step | None:
+    async def run_task(self, ctx: MountContext, task: str) -> None:
         """Rotate a key that is due, or clean up after an interrupted change. A task is named like its record."""
         if task.startswith(users.CLAIMS):
-            return await users.clean_up(ctx, task)
-        await (ROOT_KEY.resume(ctx) if task == ROOT_TASK else static_roles.run_task(ctx, task))
-        return None
+            await users.clean_up(ctx, task)
+        elif task == ROOT_TASK:
+            await ROOT_KEY.resume(ctx)
+        else:
+            await static_roles.run_task(ctx, task)
 
 
 async def _issue(ctx: MountContext, name: str, body: Issue, *, is_sts: bool) -> Step:

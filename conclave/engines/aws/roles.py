@@ -38,11 +38,10 @@ _STS_TYPES: Final = (ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN)
 _USER_PATH: Final = re.compile(r"/([!-\x7f]{0,510}/)?")
 _IAM_ARN: Final = re.compile(r"arn:[^:]+:iam:[^:]*:[^:]*:(policy|role)/.+")
 _USED_BY: Final = {
-    "iam_tags": (IAM_USER,),
     "iam_groups": (IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN),
     "mfa_serial_number": (SESSION_TOKEN,),
 }
-"""Vault accepts these fields for other types, too."""
+"""Vault accepts these fields for other types, too. They look like restrictions there, so they give a warning."""
 
 
 class Role(Struct, frozen=True, array_like=True):

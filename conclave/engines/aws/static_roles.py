@@ -16,11 +16,11 @@ from conclave.providers.aws.access_keys import (
     KEYS_MAX,
     RESUME_SECONDS,
     Intent,
-    create_key,
+    create_recorded,
     delete_key,
     delete_unrecorded,
+    is_postponed,
     list_keys,
-    new_intent,
 )
 from conclave.providers.aws.root_key import TARGET
 from conclave.sdk import (
@@ -31,16 +31,19 @@ from conclave.sdk import (
     MountContext,
     NotFound,
     Response,
+    Unavailable,
     common,
     hints,
     keeps_omitted,
     operation,
     or_not_found,
 )
+from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339
+from conclave.sdk.rotation import Rotation
 
 _DIRECTORY: Final = "static-role"
 PERIOD_SECONDS_MIN: Final = 60
@@ -57,6 +60,7 @@ class StaticRole(Struct, frozen=True, array_like=True):
     Attributes:
         user_id: IAM's id of the user; another user with the same name has another id.
         previous_id: of the role's key before `key`.
+        is_deleting: whether its key may have been deleted. The key is not served, and the task finishes the deletion.
     """
 
     username: str = ""
@@ -68,6 +72,7 @@ class StaticRole(Struct, frozen=True, array_like=True):
     key: Key | None = None
     previous_id: str = ""
     due_ns: int = 0
+    is_deleting: bool = False
 
     @property
     def owner_path(self) -> str:
@@ -122,12 +127,15 @@ class StaticRoleOperations(Engine):
     @operation("static-roles/{name}", update=WriteStaticRole)
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
         """Create a static role and its first key, or change it. If the user has two keys, the older one is deleted."""
-        client = client_of(ctx)
-        async with locked(ctx, [STATIC_ROLES.path(name)], _SUBJECT):
+        configured(ctx)
+        async with _rotation(name).lock(ctx):
             role = _changed(await latest(ctx, STATIC_ROLES.path(name), StaticRole), body)
-            role = replace(role, user_id=await _user_id(client, role))
+            role = replace(role, user_id=await _user_id(client_of(ctx), role))
+            if role.is_deleting:
+                await _delete(ctx, name, role)
+                role = replace(role, key=None, previous_id="", is_deleting=False)
             if role.key is None:
-                await _rotate(ctx, client, name, role)
+                await _rotate(ctx, name, role)
             else:
                 due_ns = min(role.due_ns, ctx.now_ns + role.rotation_period * NANOSECONDS)
                 await ctx.atomically(lambda step: save(step, name, replace(role, due_ns=due_ns)))
@@ -143,16 +151,10 @@ class StaticRoleOperations(Engine):
     @hints(destroys="The role's access keys stop working.")
     async def delete_static_role(self, ctx: MountContext, name: str) -> Response:
         """Delete a static role and its keys; the IAM user stays."""
-        if not ctx.storage.exists(STATIC_ROLES.path(name)):
-            return Response()
-        client = client_of(ctx)
-        async with locked(ctx, [STATIC_ROLES.path(name)], _SUBJECT):
-            role = await latest(ctx, STATIC_ROLES.path(name), StaticRole)
-            if role is None or role.key is None:
-                return Response()
-            for key_id in filter(None, (role.previous_id, role.key.access_key)):
-                await delete_key(role.acting(client), role.username, key_id)
-            return await ctx.atomically(lambda step: _forget(step, STATIC_ROLES.path(name), role.owner_path))
+        async with _rotation(name).lock(ctx):
+            if role := await latest(ctx, STATIC_ROLES.path(name), StaticRole):
+                await _delete(ctx, name, role)
+        return Response()
 
     list_static_roles = STATIC_ROLES.lister("List the static roles.")
 
@@ -163,6 +165,8 @@ class StaticRoleOperations(Engine):
         role = STATIC_ROLES.get(ctx, name)
         if role is None or role.key is None:
             raise NotFound
+        if role.is_deleting:
+            raise Unavailable("the static role is being deleted, so its key may not be valid")
         ctx.note_use(REPORTED_STATIC_ROLES, name)
         return Response(
             {
@@ -174,22 +178,26 @@ class StaticRoleOperations(Engine):
 
 
 async def run_task(ctx: MountContext, path: str) -> None:
-    """Rotate the key of the role at this path if it is due, or clean up after the attempt there."""
-    client = client_of(ctx)
-    async with locked(ctx, [path], _SUBJECT):
-        if path.startswith(_ATTEMPTS):
-            await _settle(ctx, client, path)
-            await ctx.atomically(lambda step: _forget(step, path))
-            return
-        name, role = path.removeprefix(f"{_DIRECTORY}/"), await latest(ctx, path, StaticRole)
+    """Rotate the key of the role at this path if it is due, or finish its deletion, or clean up after the attempt there."""
+    if path.startswith(_ATTEMPTS):
+        async with locked(ctx, [path], _SUBJECT):
+            if not await is_postponed(ctx, path):
+                await _settle(ctx, path)
+                await ctx.atomically(lambda step: _forget(step, path))
+        return
+    name = path.removeprefix(f"{_DIRECTORY}/")
+    async with _rotation(name).lock(ctx):
+        role = await latest(ctx, path, StaticRole)
         if role is None:
             return
-        if role.due_ns > ctx.now_ns:
+        if role.is_deleting:
+            await _delete(ctx, name, role)
+        elif role.due_ns > ctx.now_ns:
             await ctx.atomically(lambda step: save(step, name, role))
-            return
-        ctx.emit_on_failure("aws/rotate-fail", f"static-creds/{name}", name=name)
-        await _user_id(client, role)
-        await _rotate(ctx, client, name, role)
+        else:
+            _rotation(name).emit_on_failure(ctx)
+            await _user_id(client_of(ctx), role)
+            await _rotate(ctx, name, role)
 
 
 def save(ctx: MountContext, name: str, role: StaticRole) -> None:
@@ -248,54 +256,83 @@ async def _user_id(client: AwsClient, role: StaticRole) -> str:
     return user_id
 
 
-async def _rotate(ctx: MountContext, mount_client: AwsClient, name: str, role: StaticRole) -> None:
+def _rotation(name: str) -> Rotation:
+    task, path = STATIC_ROLES.path(name), f"static-creds/{name}"
+    return Rotation(task, "aws/rotate", path, metadata={"name": name}, target=TARGET, subject=_SUBJECT)
+
+
+async def _rotate(ctx: MountContext, name: str, role: StaticRole) -> None:
     """Give a role a new key, and store it."""
-    client, path = role.acting(mount_client), role.attempt_path
-    current_id = role.key.access_key if role.key else ""
+    path, current_id = role.attempt_path, role.key.access_key if role.key else ""
     async with locked(ctx, [path], _SUBJECT):
         await ctx.atomically(lambda step: check_free(step, name, role))
-        is_first = not await _settle(ctx, mount_client, path)
-        known_ids = list(await list_keys(client, role.username))
-        if configured(ctx).access_key in known_ids:
+        earlier = await _settle(ctx, path)  # Its key may still appear.
+        client = role.acting(client_of(ctx))
+        listed = list(await list_keys(client, role.username))
+        if configured(ctx).access_key in listed:
             raise InvalidRequest("a static role cannot manage the mount's own user; use config/rotate-root")
-        outdated = [each for each in known_ids if each == role.previous_id]
-        if not outdated and len(known_ids) >= KEYS_MAX:
-            outdated = [each for each in known_ids if each != current_id][:1]
-        for key_id in outdated:
-            await delete_key(client, role.username, key_id)
-        attempt = Attempt(replace(role, key=None), new_intent(role.username, [current_id, *known_ids]))
-        await ctx.atomically(lambda step: _begin(step, attempt))
-        try:
-            key = await create_key(client, role.username, retry_on=("LimitExceeded",) if outdated else ())
-        except AwsError:
-            if is_first:  # Otherwise the key of the earlier attempt may still appear.
-                await ctx.atomically(lambda step: _forget(step, path))
-            raise
+        if outdated := _outdated(listed, current_id, role.previous_id):
+            await delete_key(client, role.username, outdated)
+
+        async def record(intent: Intent | None) -> None:
+            attempt = Attempt(replace(role, key=None), intent) if intent else earlier
+            await ctx.atomically(lambda step: _begin(step, attempt) if attempt else _forget(step, path))
+
+        known_ids = [current_id, *listed] if current_id else listed
+        key = await create_recorded(client, role.username, known_ids, record, outdated)
 
         def commit(step: MountContext) -> None:
             _forget(step, path)
-            step.emit("aws/rotate", f"static-creds/{name}", name=name)
+            _rotation(name).emit(step)
             due_ns = step.now_ns + role.rotation_period * NANOSECONDS
             save(step, name, replace(role, key=key, previous_id=current_id, due_ns=due_ns))
 
         await ctx.atomically(commit)
 
 
-async def _settle(ctx: MountContext, client: AwsClient, path: str) -> bool:
-    """Delete the key of an unfinished attempt; return whether there is such an attempt."""
+def _outdated(listed: list[str], current_id: str, previous_id: str) -> str:
+    """Return the key that must go before the next is created: the role's previous one, or else as in Vault the oldest."""
+    if previous_id in listed:
+        return previous_id
+    return next(each for each in listed if each != current_id) if len(listed) >= KEYS_MAX else ""
+
+
+async def _delete(ctx: MountContext, name: str, role: StaticRole) -> None:
+    """Delete a role with its keys. If IAM has certainly kept the current key, the role stays."""
+    assert role.key is not None, "a stored role has a key"
+    client, path = role.acting(client_of(ctx)), STATIC_ROLES.path(name)
+
+    def begin(step: MountContext) -> None:
+        step.storage.put(path, replace(role, is_deleting=True))
+        _rotation(name).resume_later(step, is_cleanup=True)
+
+    if role.previous_id:
+        await delete_key(client, role.username, role.previous_id)
+    if not role.is_deleting:
+        await ctx.atomically(begin)
+    try:
+        await delete_key(client, role.username, role.key.access_key)
+    except (InvalidRequest, NotSent):
+        if not role.is_deleting:
+            await ctx.atomically(lambda step: save(step, name, role))
+        raise
+    await ctx.atomically(lambda step: _forget(step, path, role.owner_path))
+
+
+async def _settle(ctx: MountContext, path: str) -> Attempt | None:
+    """Delete the key of an unfinished attempt, and return that attempt."""
     attempt = await latest(ctx, path, Attempt)
     if attempt is not None:
-        await delete_unrecorded(attempt.role.acting(client), attempt.intent)
-    return attempt is not None
+        await delete_unrecorded(attempt.role.acting(client_of(ctx)), attempt.intent, configured(ctx).access_key)
+    return attempt
 
 
 def _begin(ctx: MountContext, attempt: Attempt) -> None:
     ctx.storage.put(attempt.role.attempt_path, attempt)
-    ctx.schedule(attempt.role.attempt_path, ctx.now_ns + RESUME_SECONDS * NANOSECONDS, target=TARGET)
+    ctx.schedule(attempt.role.attempt_path, ctx.now_ns + RESUME_SECONDS * NANOSECONDS, target=TARGET, is_cleanup=True)
 
 
-def _forget(ctx: MountContext, *paths: str) -> Response:
+def _forget(ctx: MountContext, *paths: str) -> None:
     for path in paths:
         ctx.storage.delete(path)
         ctx.unschedule(path)
-    return Response()

@@ -6,9 +6,11 @@ A lease deletes a user only if it has claimed that name, so a template that repe
     issued    the client got its key; only the lease deletes the user
     claimed   IAM did not find the user at its revocation; it is eventually consistent, so a task looks again
     (gone)    the user was deleted, or has not appeared within `SETTLE_SECONDS`
+
+Creation and removal hold the lock of the name.
 """
 
-import asyncio
+from contextlib import AbstractAsyncContextManager
 from typing import Final
 
 from msgspec import Struct
@@ -19,8 +21,13 @@ from conclave.engines.aws.names import generate_name, normalized
 from conclave.engines.aws.roles import Role, tag_list
 from conclave.providers.aws import AwsClient, AwsError, Key
 from conclave.providers.aws.access_keys import RESUME_SECONDS, create_key, missing_ok
+from conclave.providers.aws.client import PROPAGATION_ATTEMPTS
 from conclave.providers.aws.root_key import TARGET
 from conclave.sdk import InvalidRequest, MountContext, Response, Step
+from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.http_client import NotSent
+from conclave.sdk.connectors.locks import latest, locked
+from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.formats import NANOSECONDS
 
@@ -28,8 +35,6 @@ CLAIMS: Final = "user/"
 SETTLE_SECONDS: Final = 300
 """How long after its creation a missing user may still appear."""
 RECHECK_SECONDS_MIN: Final = 5
-CONFLICT_PAUSES_SECONDS: Final = (0.3, 1.0)
-"""The pauses before the next attempt, if a user still has something that IAM has not listed."""
 _NOT_YET: Final = ("NoSuchEntity",)
 _BELONGINGS: Final = (
     ("ListAccessKeys", "AccessKeyMetadata/member", "AccessKeyId", "DeleteAccessKey", "AccessKeyId"),
@@ -62,65 +67,72 @@ class Claim(Struct, frozen=True, array_like=True):
 
 async def issue(ctx: MountContext, name: str, role: Role) -> Step:
     """Create a user with the rights of a role, and return the step that hands out its key."""
-    client, times = client_of(ctx), lease_times(ctx)
+    times = lease_times(ctx)
     user = User(generate_name(ctx, configured(ctx).username_template, "IAM", name), new_base62(ctx.random, 16))
-    is_absent = await _check_absent(client, user)
-    lease = await ctx.begin_lease(
-        user, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target=TARGET
-    )
-    claim = Claim(user, ctx.now_ns)
-    await ctx.atomically(lambda step: _claim(step, claim, is_absent=is_absent))
-    fields = {
-        "UserName": user.name,
-        "Path": role.user_path or "/",
-        "PermissionsBoundary": role.permissions_boundary_arn,
-    }
-    try:
-        await client.iam("CreateUser", fields)
-    except AwsError:
-        await ctx.atomically(lambda step: _release(step, user))
-        raise
-    key = await _equip(client, user, name, role)
 
-    def hand_out(step: MountContext) -> Response:
-        step.storage.put(user.path, replace(claim, is_issued=True))
+    def mark_issued(step: MountContext) -> None:
+        step.storage.put(user.path, Claim(user, step.now_ns, is_issued=True))
         step.unschedule(user.path)
-        return Response(
-            {"access_key": key.access_key, "secret_key": key.secret_key, "session_token": None}, lease=lease
+
+    async with _lock(ctx, user.path):
+        is_absent = await _check_absent(client_of(ctx), user)
+        lease = await ctx.begin_lease(
+            user, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target=TARGET
         )
+        seconds = int(seconds_left()) + RESUME_SECONDS
+        await ctx.atomically(lambda step: _claim(step, user, seconds, is_absent=is_absent))
+        await _create(ctx, user, role)
+        # If the mount's rights are limited to a path, IAM denies calls for a user that it does not know yet.
+        key = await _equip(ctx, user, name, role, _NOT_YET if is_absent else (*_NOT_YET, "AccessDenied"))
+        await ctx.atomically(mark_issued)
+    data = {"access_key": key.access_key, "secret_key": key.secret_key, "session_token": None}
+    return lambda _: Response(data, lease=lease)
 
-    return hand_out
 
-
-async def revoke(ctx: MountContext, user: User) -> Step | None:
+async def revoke(ctx: MountContext, user: User) -> None:
     """Delete the user of a lease."""
-    claim = ctx.storage.get(user.path, Claim)
-    if claim is None and not user.claim_id:
-        await _delete(client_of(ctx), user.name)
-    return await _remove(ctx, claim) if claim is not None and claim.user == user else None
+    async with _lock(ctx, user.path):
+        claim = await latest(ctx, user.path, Claim)
+        if claim is None and not user.claim_id:
+            await _delete(ctx, user.name)
+        elif claim is not None and claim.user == user:
+            await _remove(ctx, claim)
 
 
-async def clean_up(ctx: MountContext, task: str) -> Step | None:
+async def clean_up(ctx: MountContext, task: str) -> None:
     """Delete a user that no client holds."""
-    claim = ctx.storage.get(task, Claim)
-    return None if claim is None or claim.is_issued else await _remove(ctx, claim)
+    async with _lock(ctx, task):
+        claim = await latest(ctx, task, Claim)
+        if claim is not None and not claim.is_issued:
+            await _remove(ctx, claim)
 
 
 def plan_removal(ctx: MountContext, claim: Claim, seconds: int) -> None:
     """Store a claim that no client holds, with the task that deletes its user."""
     ctx.storage.put(claim.user.path, replace(claim, is_issued=False))
-    ctx.schedule(claim.user.path, ctx.now_ns + seconds * NANOSECONDS, target=TARGET)
+    ctx.schedule(claim.user.path, ctx.now_ns + seconds * NANOSECONDS, target=TARGET, is_cleanup=True)
+
+
+def _lock(ctx: MountContext, path: str) -> AbstractAsyncContextManager[None]:
+    return locked(ctx, [path], "the IAM user")
 
 
 async def _check_absent(client: AwsClient, user: User) -> bool:
-    """Reject the name of an existing user; return False if the mount has no right to look."""
-    try:
-        await client.iam("GetUser", {"UserName": user.name})
-    except AwsError as error:
-        if error.code not in ("NoSuchEntity", "AccessDenied"):
-            raise
-        return error.code == "NoSuchEntity"
-    raise _taken(user)
+    """Reject the name of an existing user; return False if the mount has no right to look.
+
+    A removal begins with the second call. So a user that the mount cannot see is one that no rollback can change.
+    """
+    for action in ("GetUser", "ListAccessKeys"):
+        try:
+            await client.iam(action, {"UserName": user.name})
+        except AwsError as error:
+            if error.code == "NoSuchEntity":
+                return True
+            if error.code != "AccessDenied":
+                raise
+        else:
+            raise _taken(user)
+    return False
 
 
 def _taken(user: User) -> InvalidRequest:
@@ -129,24 +141,36 @@ def _taken(user: User) -> InvalidRequest:
     )
 
 
-def _claim(ctx: MountContext, claim: Claim, *, is_absent: bool) -> None:
-    other = ctx.storage.get(claim.user.path, Claim)
+def _claim(ctx: MountContext, user: User, seconds: int, *, is_absent: bool) -> None:
+    other = ctx.storage.get(user.path, Claim)
     if other is not None and not (is_absent and _age_seconds(ctx, other) > SETTLE_SECONDS and other.is_issued):
-        raise _taken(claim.user)
-    plan_removal(ctx, claim, RESUME_SECONDS)
+        raise _taken(user)
+    plan_removal(ctx, Claim(user, ctx.now_ns), seconds)
 
 
-def _release(ctx: MountContext, user: User) -> Response:
+def _release(ctx: MountContext, user: User) -> None:
     ctx.storage.delete(user.path)
     ctx.unschedule(user.path)
-    return Response()
 
 
 def _age_seconds(ctx: MountContext, claim: Claim) -> int:
     return (ctx.now_ns - claim.claimed_ns) // NANOSECONDS
 
 
-async def _equip(client: AwsClient, user: User, name: str, role: Role) -> Key:
+async def _create(ctx: MountContext, user: User, role: Role) -> None:
+    fields = {
+        "UserName": user.name,
+        "Path": role.user_path or "/",
+        "PermissionsBoundary": role.permissions_boundary_arn,
+    }
+    try:
+        await client_of(ctx).iam("CreateUser", fields, may_repeat=True)
+    except (AwsError, NotSent):
+        await ctx.atomically(lambda step: _release(step, user))
+        raise
+
+
+async def _equip(ctx: MountContext, user: User, name: str, role: Role, retry_on: tuple[str, ...]) -> Key:
     """Give a new user its rights, and then its key."""
     calls: list[tuple[str, dict[str, object]]] = [
         ("AttachUserPolicy", {"PolicyArn": arn}) for arn in role.policy_arns or ()
@@ -157,47 +181,38 @@ async def _equip(client: AwsClient, user: User, name: str, role: Role) -> Key:
     if role.iam_tags:
         calls.append(("TagUser", {"Tags": tag_list(role.iam_tags)}))
     for action, fields in calls:
-        await client.iam(action, {"UserName": user.name, **fields}, retry_on=_NOT_YET)
-    return await create_key(client, user.name, retry_on=_NOT_YET)
+        await client_of(ctx).iam(action, {"UserName": user.name, **fields}, retry_on=retry_on)
+    return await create_key(client_of(ctx), user.name, retry_on=retry_on, may_repeat=True)
 
 
-async def _remove(ctx: MountContext, claim: Claim) -> Step:
-    """Delete a claimed user, and return the step that releases the claim or plans another look."""
+async def _remove(ctx: MountContext, claim: Claim) -> None:
+    """Delete a claimed user, and release the claim or plan another look."""
     age_seconds = _age_seconds(ctx, claim)
     is_expected = claim.is_issued and age_seconds < RESUME_SECONDS
-    was_found = await _delete(client_of(ctx), claim.user.name, retry_on=_NOT_YET if is_expected else ())
-
-    def settle(step: MountContext) -> Response:
-        current = step.storage.get(claim.user.path, Claim)
-        if current is None or current.user != claim.user:
-            return Response()
-        if was_found or age_seconds > SETTLE_SECONDS:
-            return _release(step, claim.user)
-        plan_removal(step, claim, max(RECHECK_SECONDS_MIN, age_seconds // 2))
-        return Response()
-
-    return settle
+    if await _delete(ctx, claim.user.name, _NOT_YET if is_expected else ()) or age_seconds > SETTLE_SECONDS:
+        await ctx.atomically(lambda step: _release(step, claim.user))
+    else:
+        await ctx.atomically(lambda step: plan_removal(step, claim, max(RECHECK_SECONDS_MIN, age_seconds // 2)))
 
 
-async def _delete(client: AwsClient, name: str, retry_on: tuple[str, ...] = ()) -> bool:
+async def _delete(ctx: MountContext, name: str, retry_on: tuple[str, ...] = ()) -> bool:
     """Delete a user with its keys, policies and memberships; return False if IAM does not find it."""
-    pauses = list(CONFLICT_PAUSES_SECONDS)
+    backoff = Backoff(PROPAGATION_ATTEMPTS)
     while True:
         try:
-            await _strip(client, name, retry_on)
-            await client.iam("DeleteUser", {"UserName": name})
+            await _strip(ctx, name, retry_on)
+            await client_of(ctx).iam("DeleteUser", {"UserName": name})
         except AwsError as error:
             if error.code == "NoSuchEntity":
                 return False
-            if error.code != "DeleteConflict" or not pauses:
+            if error.code != "DeleteConflict" or not await backoff.pause():  # IAM may not have listed everything yet.
                 raise
-            await asyncio.sleep(pauses.pop(0))
         else:
             return True
 
 
-async def _strip(client: AwsClient, name: str, retry_on: tuple[str, ...]) -> None:
+async def _strip(ctx: MountContext, name: str, retry_on: tuple[str, ...]) -> None:
     for listing, path, id_path, removal, field in _BELONGINGS:
-        for item in await client.iam_list(listing, {"UserName": name}, path, retry_on=retry_on):
+        for item in await client_of(ctx).iam_list(listing, {"UserName": name}, path, retry_on=retry_on):
             with missing_ok():
-                await client.iam(removal, {"UserName": name, field: item.text(id_path)})
+                await client_of(ctx).iam(removal, {"UserName": name, field: item.text(id_path)})

@@ -13,14 +13,16 @@ from msgspec import Struct
 from conclave.methods.aws.principals import Caller, principal_of
 from conclave.methods.aws.settings import Config
 from conclave.methods.aws.signed_requests import SignedRequest
-from conclave.providers.aws import GLOBAL_STS, AwsError, is_retryable, parse_reply, sts_endpoint
+from conclave.providers.aws import GLOBAL_STS, AwsError, parse_reply, sts_endpoint
+from conclave.providers.aws.client import send_with_retries
+from conclave.providers.aws.settings import AwsSettings, is_own_partition
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.http_client import HttpClients, Reply
-from conclave.sdk.connectors.retries import ATTEMPTS_MAX, with_retries
 
-_PUBLIC_REGION: Final = re.compile(
-    r"(af|ap|ca|cn|eu|eusc-de|il|me|mx|sa|us|us-gov)-(central|east|west|(north|south)(east|west)?)-[1-9][0-9]?"
+_REGION: Final = re.compile(
+    r"(af|ap|ca|cn|eu|eusc-de|il|me|mx|sa|us|us-gov|(?P<isolated>us-iso[bf]?|eu-isoe))"
+    r"-(central|east|west|(north|south)(east|west)?)-[1-9][0-9]?"
 )
 """Other words can name hosts of AWS's customers: `sts.s3-us-west-2.amazonaws.com` is a bucket."""
 _USER_ID: Final = re.compile(r"\w{1,128}(:[!-~]{1,128})?", re.ASCII)
@@ -38,7 +40,9 @@ def sts_address(config: Config, region: str) -> str:
     """
     if config.sts_endpoint or not config.use_sts_region_from_client:
         return config.sts_endpoint or GLOBAL_STS.address
-    if not _PUBLIC_REGION.fullmatch(region):
+    found = _REGION.fullmatch(region)
+    # The domains of an isolated partition are AWS's only within its own network.
+    if not found or (found["isolated"] and not is_own_partition(AwsSettings(region=config.sts_region), region)):
         raise InvalidRequest(f"unable to get regional STS endpoint for region: {region[:64]}")
     return sts_endpoint(region).address
 
@@ -55,10 +59,9 @@ async def caller_of(ctx: MountContext, config: Config, request: SignedRequest) -
     def send() -> Awaitable[Reply]:
         return clients.call(request.method, address + request.target, value=request.body, headers=request.headers)
 
-    attempts_max = ATTEMPTS_MAX if config.max_retries < 0 else config.max_retries + 1
     try:
         with health_of(ctx, "aws").watching("sts"):
-            outcome = _outcome(await with_retries(send, when=is_retryable, attempts_max=attempts_max), request)
+            outcome = _outcome(await send_with_retries(send, config.max_retries), request)
     except Unavailable:  # Its message may have the address, and the client has no token.
         outcome = "STS gave no valid response; the server's log has the reason"
     if isinstance(outcome, str):

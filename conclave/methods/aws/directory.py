@@ -13,23 +13,22 @@ from conclave.methods.aws.principals import Caller, Principal, matches, may_matc
 from conclave.methods.aws.roles import Role
 from conclave.methods.aws.settings import ACCOUNT_ROLES, AccountRole, stored_config
 from conclave.providers.aws import AwsClient, AwsError, AwsSettings
+from conclave.providers.aws.settings import region_in
 from conclave.sdk import InvalidRequest, MountContext, RequestError, Unavailable
 from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.deadlines import within
 from conclave.sdk.formats import NANOSECONDS
 
 CACHED_SECONDS: Final = 300
 """How long the path of a user or role is remembered; IAM throttles at a few calls per second."""
+STALE_SECONDS_MAX: Final = 7 * 86_400
+"""How long it is used while IAM is unavailable; Vault always keeps it for this long."""
+REFRESH_SECONDS_MAX: Final = 3.0
+"""How long a login waits for IAM if the path is known."""
 CACHED_MAX: Final = 4096
 LOOKUPS_MAX: Final = 8
 """Simultaneous look-ups for one write of a role."""
 _ELEMENTS: Final = {"user": "User", "role": "Role", "instance-profile": "InstanceProfile"}
-_REGIONS: Final = {
-    "aws": "us-east-1",
-    "aws-cn": "cn-north-1",
-    "aws-eusc": "eusc-de-east-1",
-    "aws-us-gov": "us-gov-west-1",
-}
-"""A region of each public partition, which selects its IAM."""
 _UNIQUE_ID: Final = re.compile(r"\w{1,128}", re.ASCII)
 
 
@@ -38,12 +37,18 @@ class _Entry(NamedTuple):
     unique_id: str
 
 
+class _Known(NamedTuple):
+    entry: _Entry
+    found_ns: int
+    asked_ns: int
+
+
 class _Iam(AwsClient):
-    """A client with its recent results, each with the time of its expiry."""
+    """A client with its recent results."""
 
     def __init__(self, settings: AwsSettings) -> None:
         super().__init__(settings)
-        self.recent: dict[tuple[str, str, AccountRole | None], tuple[_Entry, int]] = {}
+        self.recent: dict[tuple[str, str, AccountRole | None], _Known] = {}
 
 
 async def unique_ids(ctx: MountContext, arns: Sequence[str]) -> list[str]:
@@ -94,11 +99,25 @@ async def is_bound(ctx: MountContext, role: Role, caller: Caller) -> bool:
 async def _recent_entry(ctx: MountContext, caller: Caller) -> _Entry:
     recent = _client(ctx, caller.principal).recent
     key = (caller.principal.canonical_arn, caller.unique_id, _account_role(ctx, caller.principal))
-    if key in recent and ctx.now_ns < recent[key][1]:
-        return recent[key][0]
-    entry = await _look_up(ctx, caller.principal)
+    known = recent.pop(key, None)
+    if known is None or ctx.now_ns >= known.found_ns + STALE_SECONDS_MAX * NANOSECONDS:
+        entry = await _look_up(ctx, caller.principal)
+    elif ctx.now_ns < known.asked_ns + CACHED_SECONDS * NANOSECONDS:
+        recent[key] = known
+        return known.entry
+    else:
+        recent[key] = known._replace(asked_ns=ctx.now_ns)  # Other logins do not wait for this look-up.
+        try:
+            with within(REFRESH_SECONDS_MAX):
+                entry = await _look_up(ctx, caller.principal)
+        except Unavailable:
+            return known.entry
+        except InvalidRequest:
+            recent.pop(key, None)
+            raise
+    recent.pop(key, None)
     if entry.unique_id == caller.unique_id:  # Otherwise IAM may only be behind STS.
-        recent[key] = entry, ctx.now_ns + CACHED_SECONDS * NANOSECONDS
+        recent[key] = _Known(entry, ctx.now_ns, ctx.now_ns)
         if len(recent) > CACHED_MAX:
             del recent[next(iter(recent))]
     return entry
@@ -125,7 +144,7 @@ async def _look_up(ctx: MountContext, principal: Principal) -> _Entry:
 
 
 def _client(ctx: MountContext, principal: Principal) -> _Iam:
-    region = _REGIONS.get(principal.partition, "")
+    region = region_in(principal.partition)
     return ctx.resource(f"iam/{region}", stored_config(ctx.storage).connection(ctx, region), _Iam)
 
 

@@ -20,7 +20,7 @@ from urllib.parse import parse_qsl, quote, urlencode
 import msgspec
 from msgspec import Meta, Struct
 
-from conclave.sdk import InvalidRequest
+from conclave.sdk import InvalidRequest, ignored
 from conclave.sdk.formats import base64_text, clean_value
 
 SERVER_ID: Final = "X-Vault-AWS-IAM-Server-ID"
@@ -69,7 +69,7 @@ class IamLogin(Struct):
     pkcs7: Annotated[str, Meta(description="Must be empty: it belongs to the auth type ec2.")] = ""
     identity: Annotated[str, Meta(description="Must be empty: it belongs to the auth type ec2.")] = ""
     signature: Annotated[str, Meta(description="Must be empty: it belongs to the auth type ec2.")] = ""
-    nonce: Annotated[str, Meta(description="Must be empty: it belongs to the auth type ec2.")] = ""
+    nonce: Annotated[str, ignored("it belongs to the auth type ec2")] = ""
 
 
 class SignedRequest(Struct, frozen=True):
@@ -99,7 +99,7 @@ def checked_request(sent: IamLogin, server_id: str, allowed_headers: Collection[
     Raises:
         InvalidRequest: it must not be sent.
     """
-    if sent.pkcs7 or sent.identity or sent.signature or sent.nonce:
+    if sent.pkcs7 or sent.identity or sent.signature:
         raise InvalidRequest(NO_EC2)
     method = clean_value(sent.iam_http_request_method)
     if not (method and sent.iam_request_url):

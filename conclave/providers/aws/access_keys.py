@@ -1,11 +1,12 @@
 """Access keys of existing IAM users, created so that none stays without a record.
 
 IAM chooses a key's id and secret, so they cannot be stored first. An `Intent` is stored instead, with the keys that the user
-had before. If the response is lost, or the leader dies before storing it, the new key is the one that the intent lacks.
+had before. If the response is lost, or the leader dies before storing it, the new key is the one that the intent lacks
+and that was created during the call.
 """
 
 import time
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -14,13 +15,17 @@ from msgspec import Struct
 from conclave.providers.aws.client import AwsClient
 from conclave.providers.aws.replies import AwsError
 from conclave.providers.aws.settings import KEY_TEXT, Key
+from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.http_client import NotSent
+from conclave.sdk.engine import MountContext
+from conclave.sdk.errors import Unavailable
 
 KEYS_MAX: Final = 2
 """IAM's limit for one user."""
 RESUME_SECONDS: Final = 30
-"""When a task continues an unfinished change: by then, its calls have timed out, and IAM lists their effects."""
-SKEW_SECONDS_MAX: Final = 15 * 60
-"""AWS rejects a signature that is older than this."""
+"""When a task continues an unfinished change: by then, IAM lists the effects of its calls."""
+LATE_SECONDS_MAX: Final = 5
+"""How long after its failure a call is expected to create a key, at most."""
 
 
 class Intent(Struct, frozen=True, array_like=True):
@@ -28,7 +33,7 @@ class Intent(Struct, frozen=True, array_like=True):
 
     Attributes:
         known_ids: the user's keys before.
-        created_before: seconds since 1970; a later key is somebody else's.
+        created_before: seconds since 1970 by AWS's clock; a later key is somebody else's.
     """
 
     username: str
@@ -36,9 +41,40 @@ class Intent(Struct, frozen=True, array_like=True):
     created_before: int
 
 
-def new_intent(username: str, known_ids: list[str]) -> Intent:
-    """Return the intent to create a key now, by the clock that the signatures use."""
-    return Intent(username, known_ids, int(time.time()) + SKEW_SECONDS_MAX)
+def new_intent(username: str, known_ids: list[str], seconds: float = RESUME_SECONDS) -> Intent:
+    """Return the intent to create a key within this time."""
+    return Intent(username, known_ids, int(time.time() + seconds) + LATE_SECONDS_MAX)
+
+
+async def create_recorded(
+    client: AwsClient,
+    username: str,
+    known_ids: list[str],
+    record: Callable[[Intent | None], Awaitable[object]],
+    deleted_id: str = "",
+) -> Key:
+    """Create a key after storing the intent. The caller then replaces the intent with the key.
+
+    Args:
+        record: stores an intent with its task; gets None if no key was created.
+        deleted_id: a key among `known_ids` that IAM may still count.
+    """
+    await record(new_intent(username, known_ids, client.skew_seconds + seconds_left()))
+    has_one_place = bool(set(known_ids) - {deleted_id})  # Then a repeated call cannot create a second key.
+    retry_on = ("LimitExceeded",) if deleted_id else ()
+    try:
+        return await create_key(client, username, retry_on=retry_on, may_repeat=has_one_place)
+    except (AwsError, NotSent):
+        await record(None)
+        raise
+    except Unavailable:
+        await record(new_intent(username, known_ids, client.skew_seconds))
+        raise
+
+
+async def is_postponed(ctx: MountContext, task: str) -> bool:
+    """Tell whether a request has moved a task while that was waiting for their lock."""
+    return await ctx.atomically(lambda step: (step.planned(task) or 0) > step.now_ns)
 
 
 async def list_keys(client: AwsClient, username: str) -> dict[str, float]:
@@ -48,9 +84,11 @@ async def list_keys(client: AwsClient, username: str) -> dict[str, float]:
     return dict(sorted(keys, key=lambda each: each[1]))
 
 
-async def create_key(client: AwsClient, username: str, *, retry_on: tuple[str, ...] = ()) -> Key:
-    """Create a key; `retry_on` as for `AwsClient.iam`."""
-    result = await client.iam("CreateAccessKey", {"UserName": username}, retry_on=retry_on)
+async def create_key(
+    client: AwsClient, username: str, *, retry_on: tuple[str, ...] = (), may_repeat: bool = False
+) -> Key:
+    """Create a key; the options are those of `AwsClient.iam`."""
+    result = await client.iam("CreateAccessKey", {"UserName": username}, retry_on=retry_on, may_repeat=may_repeat)
     return Key(result.text("AccessKey/AccessKeyId", KEY_TEXT), result.text("AccessKey/SecretAccessKey", KEY_TEXT))
 
 

@@ -6,7 +6,8 @@
 Rules it enforces, beside those of `http_client.py`:
 
 * Requests go only to the endpoints of the settings. All fields are sent as a form, so no value can change a URL or header.
-* Throttled and failed calls are repeated with back-off. A call that creates something is repeated only if it had no effect.
+* Throttled, failed and cut calls are repeated. One that may have created something is repeated only if its caller allows it.
+* After `AwsError` or `NotSent`, no attempt has created anything.
 * A mount in a namespace never uses the node's credentials.
 
 Source: the API references of IAM and STS; AWS SDKs and Tools Reference Guide, "Retry behavior".
@@ -14,17 +15,22 @@ Source: the API references of IAM and STS; AWS SDKs and Tools Reference Guide, "
 
 import asyncio
 import copy
+import itertools
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from email.utils import parsedate_to_datetime
+from typing import Any, Final, NamedTuple, TypeAlias
 from urllib.parse import quote, urlencode
 
+from conclave.formats.backoff import backoff_seconds
 from conclave.providers.aws.replies import AwsError, Result, error_code, is_deferred, is_retryable, parse_reply
 from conclave.providers.aws.settings import KEY_TEXT, AwsSettings, Endpoint, Key, iam_endpoint, sts_endpoints
 from conclave.providers.aws.signing import NodeCredentials, load_botocore, signed_headers
-from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients, Reply
-from conclave.sdk.connectors.retries import ATTEMPTS_MAX, with_retries
+from conclave.sdk.connectors import retries
+from conclave.sdk.connectors.deadlines import seconds_left, within
+from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients, NotSent, Reply
+from conclave.sdk.connectors.retries import attempts_for, retry_after, with_retries
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 Fields: TypeAlias = Mapping[str, Any]
@@ -38,32 +44,54 @@ SESSION_SECONDS: Final = 900
 """The lifetime of such a session: the least that STS allows. It is used for two thirds of that."""
 PROPAGATION_ATTEMPTS: Final = 6
 """How often a call is sent while IAM does not know a new entity yet, whatever `max_retries` says."""
+THROTTLED_FACTOR: Final = 4
+"""Pauses after throttling are this much longer, as in AWS's libraries: IAM accepts only a few changes per second."""
 _VERSIONS: Final = {"iam": "2010-05-08", "sts": "2011-06-15"}
 
 
-class AwsClient:
-    """Connections to IAM and STS, and the credentials for them."""
+class _Call(NamedTuple):
+    action: str
+    fields: Fields
+    retry_on: Collection[str] = ()
+    may_repeat: bool = False
 
-    def __init__(self, settings: AwsSettings) -> None:
+
+class AwsClient:
+    """Connections to IAM and STS, and the credentials for them.
+
+    Args:
+        connections: shared ones, which stay open when this client is closed.
+
+    Attributes:
+        skew_seconds: how far AWS's clock was ahead of this node's in the last response.
+    """
+
+    def __init__(self, settings: AwsSettings, connections: HttpClients | None = None) -> None:
+        self.skew_seconds = 0.0
         self._settings = settings
-        self._http = HttpClients()
+        self._http = connections or HttpClients()
+        self._owns_connections = connections is None
         self._node = NodeCredentials()
         self._sessions: dict[tuple[str, ...], tuple[Key, float]] = {}
         self._key: Callable[[], Awaitable[Key]] = self._configured_key
         self._is_loaded = False
 
-    async def iam(self, action: str, fields: Fields | None = None, *, retry_on: Collection[str] = ()) -> Result:
+    async def iam(
+        self, action: str, fields: Fields | None = None, *, retry_on: Collection[str] = (), may_repeat: bool = False
+    ) -> Result:
         """Call an action of IAM.
 
         Args:
             retry_on: error codes that only mean that IAM has not propagated an earlier change yet.
+            may_repeat: whether a `Create…` may be sent again while its effect is unknown.
 
         Raises:
             AwsError: IAM rejected the call.
             InvalidRequest: there are no credentials, or botocore is missing.
-            Unavailable: IAM is unreachable, throttles the calls, or sends something unexpected.
+            NotSent: IAM is unreachable, or has throttled each attempt.
+            Unavailable: the call may have had an effect.
         """
-        return await self._call("iam", iam_endpoint(self._settings), action, fields or {}, retry_on)
+        return await self._call("iam", iam_endpoint(self._settings), _Call(action, fields or {}, retry_on, may_repeat))
 
     async def iam_list(self, action: str, fields: Fields, path: str, *, retry_on: Collection[str] = ()) -> list[Result]:
         """Return the items at `path` from all pages of a list; `retry_on` and errors as for `iam`."""
@@ -84,13 +112,12 @@ class AwsClient:
         *earlier, last = sts_endpoints(self._settings)
         for endpoint in earlier:
             try:
-                with suppress(Unavailable, TimeoutError):
-                    async with asyncio.timeout(CALL_SECONDS_MAX / (len(earlier) + 1)):
-                        return await self._call("sts", endpoint, action, fields or {})
+                with suppress(Unavailable), within(min(CALL_SECONDS_MAX, seconds_left() / 2)):
+                    return await self._call("sts", endpoint, _Call(action, fields or {}))
             except AwsError as error:
                 if error.code != "RegionDisabledException":
                     raise
-        return await self._call("sts", last, action, fields or {})
+        return await self._call("sts", last, _Call(action, fields or {}))
 
     def assuming(self, role_arn: str, external_id: str = "", session_name: str = "conclave") -> "AwsClient":
         """Return a client that acts in a role. It shares this client's connections, and needs no closing."""
@@ -100,31 +127,45 @@ class AwsClient:
 
     async def aclose(self) -> None:
         """Close the connections."""
-        await self._http.aclose()
+        if self._owns_connections:
+            await self._http.aclose()
 
-    async def _call(
-        self, service: str, endpoint: Endpoint, action: str, fields: Fields, retry_on: Collection[str] = ()
-    ) -> Result:
+    async def _call(self, service: str, endpoint: Endpoint, call: _Call) -> Result:
         if not self._is_loaded:
             await asyncio.to_thread(load_botocore)
             self._is_loaded = True
         key = await self._key()
-        pairs = _flattened({"Action": action, "Version": _VERSIONS[service], **fields})
+        pairs = _flattened({"Action": call.action, "Version": _VERSIONS[service], **call.fields})
         body = urlencode(list(pairs), quote_via=quote, errors="replace").encode()
-        retries = self._settings.max_retries
+        creates = call.action.startswith("Create")
+        unrefused = 0  # the attempts that may have had an effect
 
-        def send() -> Awaitable[Reply]:
+        async def send() -> Reply:
+            nonlocal unrefused
+            unrefused += 1
             headers = signed_headers(key, service, endpoint, body)
-            return self._http.call("POST", f"{endpoint.address}/", value=body, headers=headers)
-
-        def send_with_retries() -> Awaitable[Reply]:
-            when = is_deferred if action.startswith("Create") else is_retryable
-            return with_retries(send, when=when, attempts_max=ATTEMPTS_MAX if retries < 0 else retries + 1)
+            reply = await self._http.call("POST", f"{endpoint.address}/", value=body, headers=headers)
+            if is_deferred(reply) or (reply.status < 500 and error_code(reply)):
+                unrefused -= 1
+            with suppress(ValueError, OverflowError):
+                self.skew_seconds = parsedate_to_datetime(reply.headers.get("date", "")).timestamp() - time.time()
+            return reply
 
         reply = await with_retries(
-            send_with_retries, when=lambda each: error_code(each) in retry_on, attempts_max=PROPAGATION_ATTEMPTS
+            lambda: send_with_retries(send, self._settings.max_retries, is_idempotent=call.may_repeat or not creates),
+            when=lambda each: error_code(each) in call.retry_on,
+            attempts_max=PROPAGATION_ATTEMPTS,
         )
-        return parse_reply(reply, action, (key.secret_key, key.token, fields.get("TokenCode", "")))
+        try:
+            return parse_reply(reply, call.action, (key.secret_key, key.token, call.fields.get("TokenCode", "")))
+        except AwsError as error:
+            if unrefused and (creates or (call.action.startswith("Delete") and reply.status == 403)):
+                raise Unavailable(f"{error}; the response to an earlier attempt was lost") from None
+            raise
+        except Unavailable as error:
+            if unrefused:
+                raise
+            raise NotSent(*error.messages) from None
 
     async def _configured_key(self) -> Key:
         if self._settings.access_key:
@@ -146,6 +187,22 @@ class AwsClient:
         if len(self._sessions) > SESSIONS_MAX:
             del self._sessions[next(iter(self._sessions))]
         return key
+
+
+async def send_with_retries(
+    send: Callable[[], Awaitable[Reply]], max_retries: int, *, is_idempotent: bool = True
+) -> Reply:
+    """Repeat a call to AWS as often as the setting `max_retries` allows; errors as for `with_retries`."""
+    failures = itertools.count(1)
+
+    def pause(reply: Reply) -> float:
+        first = retries.FIRST_PAUSE_SECONDS * THROTTLED_FACTOR if is_deferred(reply) else 0
+        return max(retry_after(reply), backoff_seconds(next(failures), first, retries.PAUSE_SECONDS_MAX))
+
+    when = is_retryable if is_idempotent else is_deferred
+    return await with_retries(
+        send, when=when, pause=pause, attempts_max=attempts_for(max_retries), is_idempotent=is_idempotent
+    )
 
 
 def session_key(result: Result) -> Key:

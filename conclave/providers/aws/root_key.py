@@ -4,12 +4,11 @@
     created    the new key is stored; the mount still uses the old one, because IAM takes seconds to propagate a key
     switched   IAM has accepted the new key, and the mount uses it; the old one is deleted next
 
-A task is scheduled as long as the record exists.
+A task is scheduled as long as the record exists. Without the right to list keys, the first step is left out.
 """
 
-import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from typing import Final
 
@@ -21,17 +20,22 @@ from conclave.providers.aws.access_keys import (
     RESUME_SECONDS,
     Intent,
     create_key,
+    create_recorded,
     delete_key,
     delete_unrecorded,
+    is_postponed,
     list_keys,
     new_intent,
 )
 from conclave.providers.aws.client import AwsClient
 from conclave.providers.aws.replies import AwsError
 from conclave.providers.aws.settings import AwsSettings, Key
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.http_client import NotSent
+from conclave.sdk.connectors.locks import latest
+from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
+from conclave.sdk.rotation import Rotation as SharedRotation
 
 log = logging.getLogger(__name__)
 
@@ -39,8 +43,8 @@ ROOT_TASK: Final = "root-rotation"
 """The name of the task, and the path of the record."""
 TARGET: Final = "iam"
 """The target that leases and tasks wait for while IAM is unreachable."""
-RESPONSE_SECONDS_MAX: Final = 8.0
-"""After this, a request leaves the rest to the task, so that it responds within `CALL_SECONDS_MAX`."""
+ACCEPTANCE_ATTEMPTS: Final = 9
+"""They take about 20 seconds. Then the task continues, so that clients get the new id before they time out."""
 _UNKNOWN_KEY: Final = ("InvalidClientTokenId", "SignatureDoesNotMatch")
 
 
@@ -66,118 +70,150 @@ class RootKey(Struct, frozen=True):
     store: Callable[[MountContext, Key], None]
     path: str
 
+    @property
+    def _shared(self) -> SharedRotation:
+        return SharedRotation(ROOT_TASK, "aws/root-rotate", self.path, target=TARGET, subject="the access key")
+
     async def rotate(self, ctx: MountContext) -> Response:
         """Replace the key, and return the id of the new one.
 
         Raises:
             RequestError: no key is configured, or none could be created. The old one stays valid.
         """
-        deadline = asyncio.get_running_loop().time() + RESPONSE_SECONDS_MAX
-        async with locked(ctx, [ROOT_TASK], "the access key"):
-            settings, earlier = await self._continue(ctx)
+        async with self._shared.lock(ctx):
+            earlier = await self._continue(ctx)
+            settings = self.load(ctx)
             if not settings.access_key:
                 raise InvalidRequest("cannot rotate the root credentials: no access_key and secret_key are configured")
-            ctx.emit_on_failure("aws/root-rotate-fail", self.path)
-            rotation = await _create(ctx, settings, is_first=earlier is None)
-            assert rotation.new is not None
-            response = Response({"access_key": rotation.new.access_key})
+            self._shared.emit_on_failure(ctx)
+            async with aclosing(AwsClient(settings)) as client:
+                intent, new = await self._create(ctx, client, settings.access_key, earlier)
+            rotation = Rotation(intent, settings.access_key, new)
+            await self._save(ctx, rotation)
+            response = Response({"access_key": new.access_key})
             try:
-                async with asyncio.timeout_at(deadline):
-                    await self._complete(ctx, settings, rotation, rotation.new)
-            except (RequestError, TimeoutError) as error:
-                cause = str(error) or "AWS responds slowly"
-                response.warnings = [f"the new key is stored, and replaces the old one in the background: {cause}"]
+                await self._complete(ctx, rotation, new)
+            except RequestError as error:
+                response.warnings = [f"the new key is stored, and replaces the old one in the background: {error}"]
         return response
 
     async def resume(self, ctx: MountContext) -> None:
         """Finish or roll back an interrupted rotation, as the task `ROOT_TASK`."""
-        ctx.emit_on_failure("aws/root-rotate-fail", self.path)
-        async with locked(ctx, [ROOT_TASK], "the access key"):
-            await self._continue(ctx)
-            await _save(ctx, None)
+        async with self._shared.lock(ctx):
+            if not await is_postponed(ctx, ROOT_TASK):
+                self._shared.emit_on_failure(ctx)
+                await self._continue(ctx)
+                await self._save(ctx, None)
 
-    async def _continue(self, ctx: MountContext) -> tuple[AwsSettings, Rotation | None]:
-        """Settle an unfinished rotation in IAM; return the settings after that, and the rotation."""
-        settings, rotation = await self._latest(ctx)
-        if rotation is None:
-            return settings, None
-        new = rotation.new
-        is_replaced = settings.access_key not in (rotation.old_id, new.access_key if new else None)
+    async def _create(
+        self, ctx: MountContext, client: AwsClient, old_id: str, earlier: Rotation | None
+    ) -> tuple[Intent, Key]:
+        """Create a key of the mount's user. Older nodes undo that by the returned intent."""
+        username = (await client.iam("GetUser")).text("User/UserName")
         try:
-            if new is None or not await self._completed(ctx, settings, rotation, new, is_replaced=is_replaced):
-                async with aclosing(AwsClient(settings)) as client:
+            known_ids = [old_id, *await list_keys(client, username)]
+        except AwsError as error:
+            if error.code != "AccessDenied":
+                raise
+            return Intent(username, [], 0), await _create_unrecorded(client, username)
+        new = await create_recorded(
+            client, username, known_ids, lambda intent: self._save(ctx, Rotation(intent, old_id) if intent else earlier)
+        )
+        return new_intent(username, known_ids, client.skew_seconds), new
+
+    async def _continue(self, ctx: MountContext) -> Rotation | None:
+        """Settle an unfinished rotation in IAM. Return it if its key may still appear."""
+        rotation = await latest(ctx, ROOT_TASK, Rotation)
+        if rotation is None:
+            return None
+        if rotation.new is None:
+            await self._undo(ctx, rotation)
+            return rotation
+        if not (self._is_wanted(ctx, rotation) and await self._completed(ctx, rotation, rotation.new)):
+            await self._undo(ctx, rotation)
+            await self._save(ctx, None)
+        return None
+
+    async def _undo(self, ctx: MountContext, rotation: Rotation) -> None:
+        settings, username = self.load(ctx), rotation.intent.username
+        try:
+            async with aclosing(AwsClient(settings)) as client:
+                if rotation.new is None:
                     await delete_unrecorded(client, rotation.intent, settings.access_key)
+                else:
+                    await delete_key(client, username, rotation.new.access_key)
         except InvalidRequest:
-            if not is_replaced:
+            if self._is_wanted(ctx, rotation):
                 raise
             # The operator has configured other credentials, which have no rights on that user.
-            log.warning("cannot clean up after the rotation of an AWS key", extra={"user": rotation.intent.username})
-        return (await self._latest(ctx))[0], rotation
+            log.warning("cannot clean up after the rotation of an AWS key", extra={"user": username})
 
-    async def _completed(
-        self, ctx: MountContext, settings: AwsSettings, rotation: Rotation, new: Key, *, is_replaced: bool
-    ) -> bool:
+    async def _completed(self, ctx: MountContext, rotation: Rotation, new: Key) -> bool:
         """Complete a rotation; return False if its key is of no use."""
-        if is_replaced:
-            return False
         try:
-            await self._complete(ctx, settings, rotation, new)
+            await self._complete(ctx, rotation, new)
         except AwsError as error:
-            if error.code not in _UNKNOWN_KEY or settings.access_key == new.access_key:
+            if error.code not in _UNKNOWN_KEY or self.load(ctx).access_key == new.access_key:
                 raise
             if ctx.now_ns < rotation.created_ns + RESUME_SECONDS * NANOSECONDS:
                 raise Unavailable("AWS does not accept the key of the last rotation yet; try again") from None
             log.warning("AWS does not accept a new key; the old one stays", extra={"user": rotation.intent.username})
+            await ctx.atomically(lambda step: self._shared.emit(step, has_failed=True))
             return False
         return True
 
-    async def _complete(self, ctx: MountContext, settings: AwsSettings, rotation: Rotation, new: Key) -> None:
+    async def _complete(self, ctx: MountContext, rotation: Rotation, new: Key) -> None:
         """Switch to the new key as soon as IAM accepts it, and delete the old one."""
 
         def switch(step: MountContext) -> None:
-            if self.load(step).access_key not in (rotation.old_id, new.access_key):
+            if not self._is_wanted(step, rotation):
                 raise Unavailable("the configuration was changed during the rotation")
             if self.load(step).access_key != new.access_key:
-                step.emit("aws/root-rotate", self.path)
+                self._shared.emit(step)
             self.store(step, new)
 
-        async with aclosing(AwsClient(settings.with_key(new))) as client:
-            await client.iam("GetUser", retry_on=_UNKNOWN_KEY[:1])
+        async with aclosing(AwsClient(self.load(ctx).with_key(new))) as client:
+            await _once_accepted(lambda: client.iam("GetUser"))
             await ctx.atomically(switch)
-            await delete_key(client, rotation.intent.username, rotation.old_id)
-        await _save(ctx, None)
+            await _once_accepted(lambda: delete_key(client, rotation.intent.username, rotation.old_id))
+        await self._save(ctx, None)
 
-    async def _latest(self, ctx: MountContext) -> tuple[AwsSettings, Rotation | None]:
-        return await ctx.atomically(lambda step: (self.load(step), step.storage.get(ROOT_TASK, Rotation)))
+    def _is_wanted(self, ctx: Context, rotation: Rotation) -> bool:
+        """Tell whether the mount still has the old or the new key of a rotation."""
+        return self.load(ctx).access_key in (rotation.old_id, rotation.new and rotation.new.access_key)
+
+    async def _save(self, ctx: MountContext, rotation: Rotation | None) -> None:
+        def save(step: MountContext) -> None:
+            if rotation is None:
+                step.storage.delete(ROOT_TASK)
+                step.unschedule(ROOT_TASK)
+            else:
+                step.storage.put(ROOT_TASK, replace(rotation, created_ns=step.now_ns))
+                # A disabled mount removes a key that was never stored. The old one may be in use again, and stays.
+                self._shared.resume_later(step, RESUME_SECONDS, is_cleanup=rotation.new is None)
+
+        await ctx.atomically(save)
 
 
-async def _create(ctx: MountContext, settings: AwsSettings, *, is_first: bool) -> Rotation:
-    """Create a key and store it. After an earlier attempt, that attempt's key may still appear: the record then stays."""
-    async with aclosing(AwsClient(settings)) as client:
-        username = (await client.iam("GetUser")).text("User/UserName")
-        known_ids = [settings.access_key, *await list_keys(client, username)]
-        rotation = Rotation(new_intent(username, known_ids), settings.access_key)
-        await _save(ctx, rotation)
+async def _create_unrecorded(client: AwsClient, username: str) -> Key:
+    try:
+        return await create_key(client, username, may_repeat=True)
+    except NotSent:
+        raise
+    except Unavailable as error:
+        raise Unavailable(
+            f'{error}; if "{username}" now has a second key, delete it: finding it needs iam:ListAccessKeys'
+        ) from None
+
+
+async def _once_accepted(call: Callable[[], Awaitable[object]]) -> None:
+    """Repeat a call while IAM does not know the new key that signs it."""
+    backoff = Backoff(ACCEPTANCE_ATTEMPTS)
+    while True:
         try:
-            new = await create_key(client, username)
-        except AwsError:
-            if is_first:
-                await _save(ctx, None)
-            raise
-    rotation = replace(rotation, new=new, created_ns=ctx.now_ns)
-    await _save(ctx, rotation)
-    return rotation
-
-
-async def _save(ctx: MountContext, rotation: Rotation | None) -> None:
-    def save(step: MountContext) -> None:
-        if rotation is None:
-            step.storage.delete(ROOT_TASK)
-            step.unschedule(ROOT_TASK)
+            await call()
+        except AwsError as error:
+            if error.code != "InvalidClientTokenId" or not await backoff.pause():
+                raise
         else:
-            step.storage.put(ROOT_TASK, rotation)
-            # A disabled mount removes a key that was never stored. It must not delete the old one, which may be in use again.
-            due_ns = step.now_ns + RESUME_SECONDS * NANOSECONDS
-            step.schedule(ROOT_TASK, due_ns, target=TARGET, is_cleanup=rotation.new is None)
-
-    await ctx.atomically(save)
+            return

@@ -16,7 +16,7 @@ from conclave.sdk.errors import InvalidRequest
 
 DEFAULT_REGION: Final = "us-east-1"
 FALLBACKS_MAX: Final = 4
-"""Limit of further STS endpoints; all of them share the time limit of one call."""
+"""Limit of further STS endpoints."""
 KEY_TEXT: Final = re.compile(r"[!-~]{1,16384}")
 """Any part of a key. It goes into a header."""
 _REGION: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
@@ -74,6 +74,7 @@ class AwsSettings(Struct, frozen=True):
 
 
 class _Partition(NamedTuple):
+    name: str
     region_prefix: str
     domain: str
     iam_host: str
@@ -81,14 +82,14 @@ class _Partition(NamedTuple):
 
 
 _PARTITIONS: Final = (
-    _Partition("cn-", "amazonaws.com.cn", "iam.cn-north-1", "cn-north-1"),
-    _Partition("eusc-", "amazonaws.eu", "iam.eusc-de-east-1", "eusc-de-east-1"),
-    _Partition("us-gov-", "amazonaws.com", "iam.us-gov", "us-gov-west-1"),
-    _Partition("us-iso-", "c2s.ic.gov", "iam.us-iso-east-1", "us-iso-east-1"),
-    _Partition("us-isob-", "sc2s.sgov.gov", "iam.us-isob-east-1", "us-isob-east-1"),
-    _Partition("us-isof-", "csp.hci.ic.gov", "iam.us-isof-south-1", "us-isof-south-1"),
-    _Partition("eu-isoe-", "cloud.adc-e.uk", "iam.eu-isoe-west-1", "eu-isoe-west-1"),
-    _Partition("", "amazonaws.com", "iam", DEFAULT_REGION),
+    _Partition("aws-cn", "cn-", "amazonaws.com.cn", "iam.cn-north-1", "cn-north-1"),
+    _Partition("aws-eusc", "eusc-", "amazonaws.eu", "iam.eusc-de-east-1", "eusc-de-east-1"),
+    _Partition("aws-us-gov", "us-gov-", "amazonaws.com", "iam.us-gov", "us-gov-west-1"),
+    _Partition("aws-iso", "us-iso-", "c2s.ic.gov", "iam.us-iso-east-1", "us-iso-east-1"),
+    _Partition("aws-iso-b", "us-isob-", "sc2s.sgov.gov", "iam.us-isob-east-1", "us-isob-east-1"),
+    _Partition("aws-iso-f", "us-isof-", "csp.hci.ic.gov", "iam.us-isof-south-1", "us-isof-south-1"),
+    _Partition("aws-iso-e", "eu-isoe-", "cloud.adc-e.uk", "iam.eu-isoe-west-1", "eu-isoe-west-1"),
+    _Partition("aws", "", "amazonaws.com", "iam", DEFAULT_REGION),
 )
 
 
@@ -106,7 +107,11 @@ def sts_endpoint(region: str) -> Endpoint:
     """
     if not _REGION.fullmatch(region):
         raise InvalidRequest("the region must be a name like us-east-1")
-    return Endpoint(f"https://sts.{region}.{_partition(region).domain}", region)
+    if region == "aws-global":
+        return GLOBAL_STS
+    plain = region.removesuffix("-fips")
+    service = "sts" if plain == region or plain.startswith("us-gov-") else "sts-fips"
+    return Endpoint(f"https://{service}.{plain}.{_partition(plain).domain}", plain)
 
 
 def sts_endpoints(settings: AwsSettings) -> list[Endpoint]:
@@ -117,8 +122,18 @@ def sts_endpoints(settings: AwsSettings) -> list[Endpoint]:
         if address == GLOBAL_STS.address:
             found.append(GLOBAL_STS)
         else:
-            found.append(Endpoint(address, region) if address else sts_endpoint(region))
+            found.append(Endpoint(address, sts_endpoint(region).region) if address else sts_endpoint(region))
     return found
+
+
+def region_in(partition: str) -> str:
+    """Return a region of the partition that an ARN names; empty if that is unknown."""
+    return next((each.iam_region for each in _PARTITIONS if each.name == partition), "")
+
+
+def is_own_partition(settings: AwsSettings, region: str) -> bool:
+    """Tell whether a region is in the partition that a mount works in."""
+    return _partition(region) == _partition(_region(settings))
 
 
 def _partition(region: str) -> _Partition:

@@ -6,12 +6,15 @@ import time
 from typing import Any, Final
 
 from conclave.providers.aws.settings import KEY_TEXT, Endpoint, Key
+from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 CHAIN_SECONDS_MAX: Final = 5.0
-"""How long a call waits for the credential chain."""
+"""How long calls wait for the credential chain if they can use its previous result."""
 CACHED_SECONDS: Final = 60
 """How long its result is used. botocore refreshes a session at least ten minutes before it expires."""
+STALE_SECONDS_MAX: Final = 480
+"""How long that result is used while the chain fails."""
 
 
 def load_botocore() -> None:
@@ -52,6 +55,8 @@ class NodeCredentials:
         self._credentials: Any = None
         self._lookup: asyncio.Future[Key | str] | None = None
         self._begun = 0.0
+        self._known: Key | None = None
+        self._known_until = 0.0
 
     async def key(self) -> Key:
         """Return the current key. All calls share one lookup, so a source that hangs takes one thread.
@@ -63,13 +68,17 @@ class NodeCredentials:
         if lookup is None or (lookup.done() and not self._is_usable(lookup.result())):
             lookup = self._lookup = asyncio.get_running_loop().run_in_executor(None, self._look_up)
             self._begun = time.monotonic()
-        await asyncio.wait([lookup], timeout=CHAIN_SECONDS_MAX)
-        found = (
-            lookup.result() if lookup.done() else f"their source does not respond within {CHAIN_SECONDS_MAX:g} seconds"
-        )
-        if isinstance(found, str):
+        begun, now = self._begun, time.monotonic()
+        known = self._known if now < self._known_until else None
+        seconds = min(seconds_left() / 2, begun + CHAIN_SECONDS_MAX - now) if known else seconds_left()
+        await asyncio.wait([lookup], timeout=seconds)
+        found = lookup.result() if lookup.done() else "their source does not respond"
+        if isinstance(found, Key):
+            self._known, self._known_until = found, begun + STALE_SECONDS_MAX
+            return found
+        if known is None:
             raise Unavailable(f"no access_key is configured, and the node has no AWS credentials: {found}")
-        return found
+        return known
 
     def _is_usable(self, found: Key | str) -> bool:
         return isinstance(found, Key) and time.monotonic() < self._begun + CACHED_SECONDS

@@ -2,10 +2,12 @@
 
 import pytest
 
+from conclave.providers.aws import access_keys
 from tests.clients import is_done, rejection
 from tests.engines.aws import conftest
 from tests.engines.aws.world import key_of
 from tests.support.events import recorded
+from tests.support.providers.moto import texts
 
 pytestmark = pytest.mark.suite("providers")
 ROTATE = "aws/config/rotate-root"
@@ -150,3 +152,46 @@ def test_a_disabled_mount_deletes_the_lost_key_of_a_rotation(world):
     world.pass_time(31)
 
     assert world.aws.key_ids("vault") == [world.aws.root.access_key]
+
+
+@pytest.mark.parametrize(("mount", "config"), [("aws", "root"), ("auth/aws", "client")])
+def test_a_rotation_needs_only_the_rights_that_vault_needs(world, mount, config):
+    key = world.aws.user("few", "/", "iam:GetUser", "iam:CreateAccessKey", "iam:DeleteAccessKey")
+    world.write("sys/auth/aws", type="aws")
+    world.write(f"{mount}/config/{config}", **world.aws.config | {"access_key": key[0], "secret_key": key[1]})
+
+    rotated = world.write(f"{mount}/config/rotate-root")
+
+    assert not rotated.warnings
+    assert world.aws.key_ids("few") == [rotated.data["access_key"]]
+    world.front.cut("CreateAccessKey", is_applied=True)
+    assert "now has a second key, delete it" in rejection(world.vault.write(f"{mount}/config/rotate-root"))
+
+
+@pytest.mark.parametrize(("code", "status", "late_seconds"), [("Throttling", 400, 60), ("ServiceFailure", 500, -2)])
+def test_a_key_that_somebody_creates_after_a_failed_rotation_stays(world, monkeypatch, code, status, late_seconds):
+    monkeypatch.setattr(access_keys, "LATE_SECONDS_MAX", late_seconds)
+    world.front.fail("CreateAccessKey", code, status)
+    rejection(world.vault.write(ROTATE))
+    by_hand = texts("AccessKeyId", world.aws.must("iam", "CreateAccessKey", UserName="vault"))
+
+    world.pass_time(31)
+
+    assert world.aws.key_ids("vault") == [root_id(world), *by_hand]
+
+
+def test_a_static_key_is_served_after_a_rejected_deletion_but_not_after_an_unconfirmed_one(world):
+    world.aws.user("web")
+    world.write("aws/static-roles/web", username="web", rotation_period="1h")
+    world.front.fail("DeleteAccessKey", "AccessDenied", 403)
+    rejection(world.vault.delete("aws/static-roles/web"))
+    assert world.aws.identity(static_key(world))
+
+    world.front.cut("DeleteAccessKey", is_applied=True)
+    rejection(world.vault.delete("aws/static-roles/web"))
+
+    assert "is being deleted" in rejection(world.vault.read("aws/static-creds/web"))
+    world.front.mend()
+    world.write("aws/static-roles/web")
+    world.pass_time(31)
+    assert world.aws.identity(static_key(world))

@@ -1,6 +1,5 @@
 import pytest
 
-from conclave.engines.aws import users
 from conclave.sdk.connectors import retries
 from tests.clients import client
 from tests.engines.aws.world import World
@@ -17,6 +16,5 @@ def moto():
 def world(moto, request, monkeypatch):
     request.getfixturevalue("loopback_only")
     monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0)
-    monkeypatch.setattr(users, "CONFLICT_PAUSES_SECONDS", (0, 0))
     with client() as vault:
         yield World(vault, moto.reset())

@@ -1,10 +1,13 @@
 """IAM users exist only as long as their leases."""
 
 import asyncio
+import threading
+import time
 
 import pytest
 
 from conclave.sdk import Operation
+from conclave.sdk.connectors import retries
 from tests.clients import is_done, rejection
 from tests.engines.aws.world import key_of
 from tests.support.providers.aws_front import result
@@ -77,6 +80,7 @@ def test_a_user_that_iam_does_not_find_at_its_revocation_is_deleted_later(world)
 def test_a_template_that_names_an_existing_user_never_deletes_it(world, may_look):
     key = world.aws.user("ada")
     world.write("aws/config/root", username_template="ada")
+    world.front.cut("CreateUser")
     if not may_look:
         world.front.fail("GetUser", "AccessDenied", 403)
 
@@ -112,6 +116,64 @@ def test_a_stalled_call_delays_no_other_request(world):
     assert not waiting.done()
     world.front.mend()
     world.until(waiting.done)
+
+
+def test_a_slow_request_outlasts_due_tasks_and_a_rotation_of_the_mounts_key(world):
+    async def meanwhile():
+        waiting = asyncio.ensure_future(world.vault.fake.read("aws/creds/app"))
+        await asyncio.to_thread(arrived.wait, 30)
+        world.vault.fake.clock.advance(60)
+        await world.vault.fake.vault.jobs.catch_up()
+        await world.vault.fake.write("aws/config/rotate-root", {})
+        await world.vault.fake.read("aws/creds/app")
+        released.set()
+        return await waiting
+
+    arrived, released = threading.Event(), threading.Event()
+    world.front.on("PutUserPolicy", lambda forward: (forward(), arrived.set(), released.wait(30))[0], times=1)
+
+    assert world.aws.identity(key_of(world.vault.run(meanwhile()).data))
+
+
+def test_all_of_thirty_throttled_requests_succeed(world, monkeypatch):
+    async def together():
+        return await asyncio.gather(*(world.vault.fake.read("aws/creds/app") for _ in range(30)))
+
+    speed = 10
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0.2 / speed)
+    monkeypatch.setattr(retries, "PAUSE_SECONDS_MAX", retries.PAUSE_SECONDS_MAX / speed)
+    world.write("aws/config/root", max_retries=10)
+    world.write("aws/roles/app", iam_tags="a=b")
+    writes = ["CreateUser", "PutUserPolicy", "TagUser", "CreateAccessKey"]
+    world.front.limit_rate(writes, 5, lambda: time.monotonic() * speed)
+
+    assert [each for each in world.vault.run(together()) if isinstance(each, Exception)] == []
+    assert len(world.aws.users()) == 30
+
+
+def test_each_call_is_repeated_after_a_broken_connection(world):
+    for action in ("GetUser", "CreateUser", "PutUserPolicy", "CreateAccessKey", "DeleteAccessKey", "DeleteUser"):
+        world.front.cut(action)
+
+    assert is_done(world.revoke(world.issue()))
+    assert world.aws.users() == set()
+
+
+def test_a_name_whose_creation_was_throttled_is_not_cleaned_up(world):
+    world.front.fail("CreateUser", "Throttling", 400)
+    rejection(world.vault.read("aws/creds/app"))
+    key = world.aws.user(world.front.asked("CreateUser")[0]["UserName"])
+
+    world.pass_time(200)
+
+    assert world.aws.identity(key)
+
+
+def test_a_mount_with_rights_on_one_path_waits_for_a_new_user(world):
+    for action in ("GetUser", "ListAccessKeys", "PutUserPolicy"):
+        world.front.fail(action, "AccessDenied", 403, times=1)
+
+    assert world.aws.identity(key_of(world.issue().data))
 
 
 def test_a_mount_in_a_namespace_does_not_use_the_credentials_of_the_node(world, monkeypatch):

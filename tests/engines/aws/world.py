@@ -61,4 +61,4 @@ class World:
         self.until(lambda: True)
 
     def _is_busy(self):
-        return any(self.vault.fake.vault.jobs._running_by_mount.values())
+        return bool(self.vault.fake.vault.jobs._running)

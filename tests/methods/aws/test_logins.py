@@ -9,8 +9,8 @@ from botocore.auth import SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from conclave.methods.aws.directory import CACHED_SECONDS
-from conclave.sdk.connectors import http_client, retries
+from conclave.methods.aws.directory import CACHED_SECONDS, STALE_SECONDS_MAX
+from conclave.sdk.connectors import retries
 from tests.clients import auth_of, client, is_done, rejection
 from tests.support.outside import outside_server
 from tests.support.providers.aws_front import Front, Key, error, result
@@ -158,8 +158,8 @@ def test_a_slow_sts_delays_nothing_else_and_a_new_server_id_applies_to_waiting_l
     assert auth_of(log_in(vault, signed={SERVER_ID: "ours"}))
 
 
-def test_a_login_ends_if_sts_does_not_respond(vault, front, monkeypatch):
-    monkeypatch.setattr(http_client, "CALL_SECONDS_MAX", 0.05)
+def test_a_login_ends_if_sts_does_not_respond(vault, front, call_seconds):
+    call_seconds(0.05)
     front.stall()
 
     assert "no valid response" in rejection(log_in(vault))
@@ -171,12 +171,39 @@ def test_a_wildcard_follows_the_path_in_iam(vault, front):
     front.fail("GetRole")
     assert auth_of(log_in(vault))
 
-    vault.fake.clock.advance(CACHED_SECONDS)
+    vault.fake.clock.advance(STALE_SECONDS_MAX)
     assert "error looking up full ARN" in rejection(log_in(vault))
     iam_has(front, f"{IAM}:role/jobs/web", "AROANEW")
     assert "does not belong" in rejection(log_in(vault))
     iam_has(front, f"{IAM}:role/others/web")
     assert "no longer bound" in rejection(renew(vault, auth))
+
+
+def test_a_known_path_is_used_while_iam_is_down_but_not_after_its_deletion(vault, front):
+    bind(vault, f"{IAM}:role/jobs/*")
+    auth = auth_of(log_in(vault))
+    front.fail("GetRole")
+    vault.fake.clock.advance(CACHED_SECONDS)
+    assert auth_of(log_in(vault))
+    vault.fake.clock.advance(CACHED_SECONDS)
+    assert auth_of(renew(vault, auth))
+
+    front.fail("GetRole", "NoSuchEntity", 404, times=1)
+    vault.fake.clock.advance(CACHED_SECONDS)
+
+    assert "NoSuchEntity" in rejection(renew(vault, auth))
+    assert "no valid response" in rejection(renew(vault, auth))
+
+
+def test_a_login_survives_a_broken_connection(vault, front):
+    front.cut("GetCallerIdentity")
+
+    assert auth_of(log_in(vault))
+
+
+@pytest.mark.usefixtures("front")
+def test_a_login_may_have_a_nonce(vault):
+    assert auth_of(vault.write("auth/aws/login", login_body(KEY) | {"nonce": "5defbf9e"}, token=""))
 
 
 def test_a_namesake_in_another_account_is_rejected(vault, front):
@@ -207,9 +234,10 @@ def test_another_account_is_looked_into_as_long_as_it_has_a_role(vault, front):
 
 
 @pytest.mark.usefixtures("front")
-def test_a_star_alone_or_inside_matches_nobody(vault):
+def test_a_star_alone_or_inside_matches_nobody(vault, caplog):
     for arn in ("*", "arn:aws:iam::*:role/*"):
-        assert "matches nobody" in bind(vault, arn).warnings[0]
+        assert not bind(vault, arn).warnings
+        assert f'"{arn}" matches nobody' in caplog.records[-1].reason
         assert "does not belong" in rejection(log_in(vault))
 
 
@@ -267,19 +295,15 @@ def test_a_missing_extra_is_named(vault, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("path", "name", "default", "other"),
+    ("path", "fields"),
     [
-        ("client", "endpoint", "", "http://127.0.0.1:1"),
-        ("identity", "ec2_alias", "role_id", "image_id"),
-        ("identity", "ec2_metadata", "auth_type,account_id", "region"),
+        ("client", {"endpoint": "http://127.0.0.1:1"}),
+        ("client", {"sts_endpoint": "http://127.0.0.1:1", "use_sts_region_from_client": True}),
+        ("identity", {"ec2_alias": "image_id", "ec2_metadata": "region"}),
     ],
 )
-def test_a_field_for_ec2_gives_a_warning_unless_it_has_its_default(vault, path, name, default, other):
-    assert not vault.write(f"auth/aws/config/{path}", {name: default}).warnings
-
-    (warning,) = vault.write(f"auth/aws/config/{path}", {name: other}).warnings
-
-    assert warning.startswith(f"'{name}' has no effect: ")
+def test_a_setting_without_effect_gets_an_empty_response_as_in_vault(vault, path, fields):
+    assert not vault.write(f"auth/aws/config/{path}", fields).warnings
 
 
 @pytest.mark.parametrize("name", ["sts_endpoint", "iam_endpoint"])

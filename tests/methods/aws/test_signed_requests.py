@@ -120,3 +120,11 @@ def test_the_configuration_selects_the_address(config, region, address):
 def test_a_region_cannot_name_another_host(region):
     with pytest.raises(InvalidRequest, match="unable to get regional STS"):
         sts_address(Config(use_sts_region_from_client=True), region)
+
+
+def test_an_isolated_region_is_called_only_from_its_own_partition():
+    inside = Config(use_sts_region_from_client=True, sts_region="us-iso-east-1")
+
+    assert sts_address(inside, "us-iso-west-1") == "https://sts.us-iso-west-1.c2s.ic.gov"
+    with pytest.raises(InvalidRequest, match="unable to get regional STS"):
+        sts_address(inside, "eu-isoe-west-1")

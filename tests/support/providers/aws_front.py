@@ -10,6 +10,7 @@ import http.client
 import re
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -121,6 +122,29 @@ class Front:
     def fail(self, action=ANY, code="ServiceUnavailable", status=503, **more):
         """Send an error; other arguments as for `answer`."""
         self.answer(action, status, error(code), **more)
+
+    def cut(self, action=ANY, *, times=1, is_applied=False):
+        """Close the connection without a response."""
+
+        def respond(forward):
+            if is_applied:
+                forward()
+            raise ConnectionAbortedError
+
+        self.on(action, respond, times=times)
+
+    def limit_rate(self, actions, per_second, now=time.monotonic):
+        """Throttle these actions together, beyond a number in each second."""
+        counts = Counter()
+
+        def respond(forward):
+            with self._lock:
+                counts[second := int(now())] += 1
+                is_allowed = counts[second] <= per_second
+            return forward() if is_allowed else (400, error("Throttling", "Rate exceeded"))
+
+        for action in actions:
+            self.on(action, respond)
 
     def stall(self, action=ANY, *, times=float("inf")):
         """Hold calls until `mend`, and pass them on then."""

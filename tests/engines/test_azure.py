@@ -8,13 +8,14 @@ from datetime import datetime
 
 import pytest
 
-from conclave.providers.azure import session
+from conclave.engines.azure.applications import Work
 from tests.clients import client, is_done, rejection
 from tests.methods.test_token_import import Old
 from tests.support.events import recorded
 from tests.support.identity_provider import NOW
 from tests.support.providers.azure import (
     CLIENT,
+    CUT,
     DEFINITIONS,
     GROUP,
     OWNER,
@@ -160,11 +161,85 @@ def test_a_failed_write_of_a_persisted_role_is_undone(vault, azure):
     pass_time_until(vault, lambda: not azure.created, 100)
 
 
-def test_slow_replication_is_finished_in_the_background(vault, azure):
-    azure.is_lagging = True
+@pytest.mark.parametrize(
+    ("method", "part", "response", "times"),
+    [
+        ("POST", "/servicePrincipals", error(403, "Authorization_RequestDenied"), 10),
+        ("POST", "/servicePrincipals", error(400, "Request_BadRequest", "Could not find the application."), 10),
+        ("POST", "/members", error(404, "Request_ResourceNotFound"), 10),
+        ("POST", "/members", error(409, "Directory_ConcurrencyViolation"), 10),
+        ("PUT", "/roleAssignments", error(400, "PrincipalNotFound"), 10),
+        ("POST", "/applications", throttled(0), 10),
+        ("DELETE", "/applications", error(404, "Request_ResourceNotFound"), 2),
+        *(("POST", part, CUT, 1) for part in ("/token", "/servicePrincipals", "/members")),
+    ],
+)
+def test_requests_outlast_delays_and_broken_connections(vault, azure, method, part, response, times):
+    azure.fail(method, part, response, times=times)
 
     issued = issue(vault, ROLE)
-    assert "in the background" in issued.warnings[0]
+
+    assert (bool(issued.warnings), assigned(azure), len(azure.members)) == (False, [READER], 1)
+    assert is_done(revoke(vault, issued))
+
+
+def test_a_role_that_is_denied_after_slow_replication_fails_the_request(vault, azure):
+    azure.fail("POST", "/servicePrincipals", error(404, "Request_ResourceNotFound"), times=10)
+    lag = azure.intercept
+    azure.intercept = lambda asked, serve: (
+        error(403, "AuthorizationFailed") if asked.method == "PUT" else lag(asked, serve)
+    )
+
+    assert "AuthorizationFailed" in rejection(issue(vault, ROLE))
+    pass_time_until(vault, lambda: not azure.created)
+
+
+def test_changes_of_one_application_are_queued(vault, azure):
+    async def together():
+        reads = [vault.fake.read("azure/creds/app") for _ in range(20)]
+        return await asyncio.gather(vault.fake.write("azure/rotate-root", {}), *reads)
+
+    vault.write("azure/roles/app", EXISTING)
+    azure.change_seconds = 0.01
+
+    assert [each for each in vault.run(together()) if isinstance(each, Exception)] == []
+    assert (len(azure.created), azure.conflicts) == (21, 0)
+
+
+@pytest.mark.parametrize("is_persisted", [False, True])
+def test_a_locked_role_assignment_is_removed_after_its_application(vault, azure, is_persisted):
+    roles = [{"role_id": READER, "scope": SHOP}, {"role_id": OWNER, "scope": SCOPE}]
+    issued = issue(vault, {"azure_roles": roles, "persist_app": is_persisted})
+    azure.locked_scopes.add(SHOP)
+
+    assert is_done(vault.delete("azure/roles/app") if is_persisted else revoke(vault, issued))
+
+    assert (works(azure, issued), assigned(azure)) == (False, [READER])
+    pass_time(vault, 60)
+    azure.locked_scopes.clear()
+    pass_time_until(vault, lambda: not azure.created)
+
+
+def test_a_valid_token_is_used_while_entra_id_is_down(vault, azure):
+    azure.token_seconds = 299
+    vault.write("azure/roles/app", EXISTING)
+    azure.fail("POST", "/token", (503, None), times=99)
+
+    assert works(azure, vault.read("azure/creds/app"))
+
+
+def test_a_role_is_read_as_leniently_as_by_vault(vault):
+    roles = json.dumps([{"Role_Name": "Reader", "role_id": None, "Scope": SHOP}])
+
+    assert not vault.write("azure/roles/app", EXISTING | {"azure_roles": roles}).warnings
+
+
+def test_an_application_that_a_release_has_left_to_its_task_is_completed(vault, azure, monkeypatch):
+    azure.is_lagging = True
+    with monkeypatch.context() as release:
+        release.setattr(Work, "complete", lambda work: work._save(is_scheduled=True))
+        issued = issue(vault, ROLE)
+
     pass_time(vault, 60)
     azure.unreplicated.clear()  # The application is there, but its new principal is not.
     pass_time_until(vault, lambda: azure.principals)
@@ -177,8 +252,8 @@ def test_slow_replication_is_finished_in_the_background(vault, azure):
 
 @pytest.mark.parametrize("role", [ROLE, EXISTING], ids=["application", "password"])
 def test_a_revocation_does_not_believe_a_stale_replica(vault, azure, role):
-    azure.is_lagging = True
     issued = issue(vault, role)
+    azure.unreplicated.update(azure.created)
 
     assert "may not be replicated yet" in rejection(revoke(vault, issued))
     pass_time(vault, 120)
@@ -269,9 +344,9 @@ def test_a_missing_library_names_the_extra(vault, azure, monkeypatch):
     assert "the extra 'azure'" in rejection(vault.write("azure/roles/app", EXISTING))
 
 
-def test_a_slow_azure_delays_no_other_request(vault, azure, monkeypatch):
+def test_a_slow_azure_delays_no_other_request(vault, azure, call_seconds):
     vault.write("azure/roles/app", ROLE)
-    monkeypatch.setattr(session, "SESSION_SECONDS_MAX", 0.2)
+    call_seconds(0.2)
     released = threading.Event()
     azure.intercept = lambda _asked, _serve: released.wait(10) and LOST
 
@@ -320,7 +395,8 @@ def test_the_old_password_is_used_until_the_new_one_is_replicated(vault, azure):
     take = recorded(vault)
     azure.is_lagging = True
     assert is_done(vault.write("azure/rotate-root"))
-    assert "already in progress" in vault.write("azure/rotate-root").warnings[0]
+    assert not vault.write("azure/rotate-root").warnings
+    assert len(azure.passwords) == 2
 
     pass_time(vault, 120)
     assert "root_password_expiration_date" not in vault.data("azure/config")
@@ -352,6 +428,25 @@ def test_a_secret_that_an_operator_writes_during_a_rotation_stays(vault, azure):
     pass_time_until(vault, lambda: azure.created == [OWNER])
 
     assert works(azure, issue(vault, ROLE))
+
+
+def test_a_rotation_keeps_leased_passwords_and_those_of_others(vault, azure):
+    azure.passwords[OWNER] = {"of": ROOT_OBJECT, "secretText": "by hand", "displayName": None}
+    issued = issue(vault, EXISTING)
+
+    assert not vault.write("azure/rotate-root").warnings
+    pass_time_until(vault, lambda: not azure.accepts(CLIENT, SECRET))
+
+    assert (azure.accepts(CLIENT, "by hand"), works(azure, issued)) == (True, True)
+
+
+def test_a_rotation_warns_if_it_cannot_tell_which_password_is_the_old_one(vault, azure):
+    azure.passwords[OWNER] = {"of": ROOT_OBJECT, "secretText": SECRET[:3] + "other", "displayName": None}
+
+    assert "remove it in Azure" in vault.write("azure/rotate-root").warnings[0]
+    pass_time_until(vault, lambda: "root_password_expiration_date" in vault.data("azure/config"))
+
+    assert len(azure.passwords) == 3
 
 
 # -- imports --

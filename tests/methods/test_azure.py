@@ -123,7 +123,7 @@ def test_groups_bind_a_role_and_become_memberships(vault):
 
     assert "ops" in auth_of(login(vault, {"groups": [CLIENT, GROUP]})).identity_policies
     assert "groups not authorized" in rejection(login(vault, {"groups": [CLIENT]}))
-    assert "nobody can log in" in vault.write("auth/azure/role/web", {"bound_group_ids": "*"}).warnings[0]
+    assert not vault.write("auth/azure/role/web", {"bound_group_ids": "*"}).warnings
     assert "both cannot be empty or '*'" in rejection(login(vault, {"groups": [GROUP]}))
 
 
@@ -219,8 +219,8 @@ def test_throttled_calls_are_repeated_or_held_back(vault, azure):
     azure.fail("GET", "/web", throttled(0), times=3)
     auth_of(login(vault, WEB, **PLACE, vm_name="web"))
 
-    azure.fail("GET", "/web", throttled(60))
-    assert login(vault, WEB, **PLACE, vm_name="web").retry_after_seconds == 60
+    azure.fail("GET", "/web", throttled(120))
+    assert login(vault, WEB, **PLACE, vm_name="web").retry_after_seconds == 120
     azure.asked.clear()
     assert "throttles this mount" in rejection(login(vault, WEB, **PLACE, vm_name="web"))
     assert azure.asked == []

@@ -3,15 +3,18 @@
 Its record is stored before each call that may create something, and deleted only when nothing is left in Azure.
 
 * Azure chooses the application's ids. If the response is lost, its unique display name finds it.
-* One call creates the application with its password. Its service principal and grants depend on replication, which can take
-  longer than a request may. What the request cannot finish, a task does, on whichever node leads.
+* One call creates the application with its password. The request then waits for replication, until the service principal
+  has all grants.
+* Deleting the application ends all access. If its role assignments cannot be removed then, a task does that later.
 * Shortly after a change, "not found" proves nothing. A removal is then repeated until it finds the object, or until
   `REPLICATION_NS` have passed. That also covers calls of an earlier leader that arrive late.
 
 Source: Microsoft Graph v1.0, "application", "servicePrincipal" and "Permanently delete an item".
 """
 
+import logging
 from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
@@ -21,21 +24,44 @@ from conclave.engines.azure.grants import Grant
 from conclave.engines.azure.roles import AUDIENCES, ROLES, Role
 from conclave.providers.azure.passwords import NewPassword, Registration, password_fields
 from conclave.providers.azure.resource_ids import Guid
-from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session, fault_of, is_missing, literal
-from conclave.sdk import InvalidRequest, MountContext, RequestError, Unavailable
-from conclave.sdk.connectors.http_client import Reply
+from conclave.providers.azure.session import (
+    DENIED,
+    NOT_FOUND,
+    REPLICATION_NS,
+    NotReplicated,
+    Session,
+    fault_of,
+    is_missing,
+    literal,
+)
+from conclave.sdk import Feature, InvalidRequest, MountContext, RequestError
+from conclave.sdk.connectors.deadlines import seconds_left, within
+from conclave.sdk.connectors.http_client import NotSent, Reply
 from conclave.sdk.connectors.locks import latest, locked
-from conclave.sdk.connectors.retries import is_throttled
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import NANOSECONDS
+
+log = logging.getLogger(__name__)
 
 APPLICATIONS: Final = "applications/"
 """The directory of the records. The path of each is also the name of its task."""
 TASK_DELAY_NS: Final = 8 * NANOSECONDS
-"""The task starts after the request that has scheduled it."""
+"""When the task is due. It waits for the lock if the request that has scheduled it is still running."""
+LEFTOVER_SECONDS_MAX: Final = 10
+"""How long a revocation spends on objects that give no access without the application."""
+LEFTOVER_NS_MAX: Final = 30 * 86_400 * NANOSECONDS
+"""How long the task tries to remove them. Afterwards, nobody can restore the application."""
 ROLE_CHARACTERS_MAX: Final = 64
 """How much of a role's name is in the display name of its application."""
-_NO_APPLICATION: Final = ("does not reference a valid application object", "local tenant")
+_NOT_ALL_REMOVED: Final = "the application is deleted, but Azure has not replicated all that must be removed"
+_NO_APPLICATION: Final = (
+    "does not reference a valid application object",
+    "local tenant",
+    "not found",
+    "could not find",
+    "propagation",
+    "try again",
+)
 """Parts of the messages with which Graph rejects a service principal for an application that it does not know yet."""
 
 
@@ -84,64 +110,63 @@ class Work:
         async with _lock(self._ctx, self.application):
             reply = await self.create(role, passwordCredentials=[password])
             secret = reply.read(_WithPassword).password_credentials[0].secret_text
-            await self.complete_or_defer()
+            await self._azure.patiently(self.complete)
         return self.application.client_id, secret
 
     async def create(self, role: Role, **more: Any) -> Reply:
         """Create the application, without its service principal; return Graph's response."""
         await self.plan(role)
         fields = {"displayName": self.application.name, **_settings(role), **more}
-        reply = await self._azure.graph.call("POST", "/applications", fields)
-        if not reply.is_success:
-            failure = self._azure.graph.failure(reply, "creating an application")
-            if isinstance(failure, InvalidRequest) or is_throttled(reply):
-                await self._forget()
-            raise failure
+        graph = self._azure.graph
+        try:
+            reply = graph.checked(await graph.call("POST", "/applications", fields), "creating an application")
+        except (InvalidRequest, NotSent):
+            await self._forget()
+            raise
         created = reply.read(Registration)
         await self._save(object_id=created.id, client_id=created.app_id)
         return reply
 
     async def plan(self, role: Role) -> None:
-        """Store the grants of a role as the wanted ones, and schedule the task."""
-        await self._save(is_scheduled=True, grants=grants.planned(self.application.grants, role, self._ctx.random))
+        """Store the grants of a role as the wanted ones. If the request then fails, its lease or the task undoes that."""
+        wanted = grants.planned(self.application.grants, role, self._ctx.random)
+        await self._save(is_scheduled=bool(self.application.role), grants=wanted)
 
     async def follow(self, role: Role) -> None:
         """Give the application the grants of its stored role, which differ from the planned ones after a failed write."""
         wanted = grants.planned(self.application.grants, role, self._ctx.random)
         await self._save(grants=wanted, permanently_delete=role.permanently_delete)
         await self.complete()
-
-    async def complete_or_defer(self) -> None:
-        """Complete the application, or leave that to the task and warn the client. Azure's rejections are raised."""
-        try:
-            await self._azure.patiently(self.complete)
-        except Unavailable as error:
-            self._ctx.warn(f"the service principal gets its roles and groups in the background: {error}")
+        if not all(each.is_wanted for each in self.application.grants):
+            raise NotReplicated("Azure does not show a grant yet that must be removed")
 
     async def complete(self) -> None:
         """Create the service principal and the wanted grants, and remove the others."""
         application = self.application
         missing = [each for each in application.grants if each.is_wanted and not each.is_confirmed]
-        is_gone = await self._take([each for each in application.grants if not each.is_wanted])
+        await self._take([each for each in application.grants if not each.is_wanted])
         if missing or not application.principal_id:
-            await self._save(changed_ns=self._ctx.now_ns)
+            await self._save(changed_ns=await self._now_ns())
         if not application.principal_id:
             await self._save(principal_id=await self._create_principal())
         for grant in missing:
             given = await grants.give(self._azure, self.application.principal_id, grant)
             await self._save(grants=[given if each == grant else each for each in self.application.grants])
-        if not is_gone:
-            raise NotReplicated("Azure does not show a grant yet that must be removed")
 
     async def _create_principal(self) -> str:
-        reply = await self._azure.graph.call("POST", "/servicePrincipals", {"appId": self.application.client_id})
+        reply = await self._azure.graph.call(
+            "POST", "/servicePrincipals", {"appId": self.application.client_id}, is_idempotent=True
+        )
         fault = fault_of(reply)
         if fault.code == "Request_MultipleObjectsWithSameKeyValue":  # An earlier response was lost.
             if principal_id := await self._find_principal():
                 return principal_id
-        elif not (is_missing(reply) or any(part in fault.message for part in _NO_APPLICATION)):
+        elif not (
+            is_missing(reply) or fault.code == DENIED or any(part in fault.message.lower() for part in _NO_APPLICATION)
+        ):
             return self._azure.graph.checked(reply, "creating a service principal").read(_Object).id
-        raise NotReplicated("Microsoft Graph has not replicated the application yet")
+        failure = self._azure.graph.failure(reply, "creating a service principal")
+        raise NotReplicated(f"the application may not be replicated yet: {failure}")
 
     async def _find_principal(self) -> str:
         found = await self._azure.graph.read(f"/servicePrincipals(appId='{self.application.client_id}')", _Object)
@@ -166,12 +191,33 @@ class Work:
             with suppress(RequestError):  # The password still works, so it must at least lose its rights.
                 await self._take(assignments)
             raise
-        is_gone = await self._take(assignments)
-        for object_id in self.application.recycled:
-            if await self._purge(object_id) or not self._is_recent(self.application.deleted_ns):
-                await self._save(recycled=[each for each in self.application.recycled if each != object_id])
-        if not is_gone or self.application.recycled:
-            raise NotReplicated("the application is deleted, but Azure has not replicated all that must be removed")
+        try:
+            with within(seconds_left() if self.application.recycled else LEFTOVER_SECONDS_MAX):
+                await self.remove_leftovers()
+        except RequestError as error:
+            # As in Vault, the permanent deletion of the application itself is part of its revocation.
+            if self.application.object_id in self.application.recycled or not self._ctx.supports(Feature.AZURE_CLEANUP):
+                raise
+            fields = {"application": self.application.name, "reason": str(error)}
+            log.warning("an Azure application is deleted; the rest is removed later", extra=fields)
+            await self._save(is_scheduled=True)
+
+    async def remove_leftovers(self) -> None:
+        """Remove what a deleted application leaves in Azure, and then its record; errors as for `remove`."""
+        application = self.application
+        removals = [partial(self._purge, each) for each in application.recycled]
+        removals += [partial(self._take, [each]) for each in application.grants if each.is_assignment]
+        failure: RequestError | None = None
+        for removal in removals:
+            try:
+                if not await removal():
+                    failure = NotReplicated(_NOT_ALL_REMOVED)
+            except RequestError as error:
+                failure = error
+        if failure is not None:
+            if self._ctx.now_ns - application.deleted_ns < LEFTOVER_NS_MAX:
+                raise failure
+            log.warning("objects stay in Azure", extra={"application": application.name, "reason": str(failure)})
         await self._forget()
 
     async def _delete(self) -> None:
@@ -182,21 +228,30 @@ class Work:
             for found in (await graph.items("/applications", Registration, query))[:1]:
                 await self._save(object_id=found.id, client_id=found.app_id)
         application = self.application
-        with suppress(InvalidRequest):  # Memberships only matter if somebody restores the application.
+        # Memberships only matter if somebody restores the application.
+        with suppress(RequestError), within(LEFTOVER_SECONDS_MAX):
             await self._take([each for each in application.grants if not each.is_assignment])
         recycled = []
         if application.object_id and application.permanently_delete:
             recycled = [application.principal_id or await self._find_principal(), application.object_id]
-        reply = await graph.call("DELETE", f"/applications/{application.object_id}") if application.object_id else None
-        if reply is not None and not is_missing(reply):
-            graph.checked(reply, "deleting an application")
-        elif self._is_recent(application.changed_ns):
+        path, is_recent = f"/applications/{application.object_id}", self._is_recent(application.changed_ns)
+        if not (application.object_id and await self._deleted(path, is_recent=is_recent)) and is_recent:
             raise NotReplicated("Azure does not show the application; it may not be replicated yet")
-        await self._save(deleted_ns=self._ctx.now_ns, recycled=list(filter(None, recycled)))
+        await self._save(deleted_ns=await self._now_ns(), recycled=list(filter(None, recycled)))
 
     async def _purge(self, object_id: str) -> bool:
-        reply = await self._azure.graph.call("DELETE", f"/directory/deletedItems/{object_id}")
-        return not is_missing(reply) and self._azure.graph.checked(reply, "deleting an object permanently").is_success
+        """Delete an object permanently; return whether it is certainly gone."""
+        is_recent = self._is_recent(self.application.deleted_ns)
+        is_awaited = is_recent and object_id == self.application.object_id
+        if not await self._deleted(f"/directory/deletedItems/{object_id}", is_recent=is_awaited) and is_recent:
+            return False
+        await self._save(recycled=[each for each in self.application.recycled if each != object_id])
+        return True
+
+    async def _deleted(self, path: str, *, is_recent: bool) -> bool:
+        """Delete an object of Graph; return False if it is not found."""
+        reply = await self._azure.graph.call("DELETE", path, retry_on=(NOT_FOUND, DENIED) if is_recent else ())
+        return not is_missing(reply) and self._azure.graph.checked(reply, f"deleting {path}").is_success
 
     async def _take(self, unwanted: list[Grant]) -> bool:
         """Remove grants; return whether all are certainly gone. Without a principal, none was ever requested."""
@@ -209,6 +264,9 @@ class Work:
     def _is_recent(self, time_ns: int) -> bool:
         return self._ctx.now_ns - time_ns < REPLICATION_NS
 
+    async def _now_ns(self) -> int:
+        return await self._ctx.atomically(lambda step: step.now_ns)
+
     # -- the record --
 
     async def _save(self, *, is_scheduled: bool = False, **changes: Any) -> None:
@@ -219,7 +277,7 @@ class Work:
             if is_scheduled:
                 step.schedule(application.path, step.now_ns + TASK_DELAY_NS, is_cleanup=True)
 
-        if is_scheduled or application != self.application:
+        if is_scheduled or application != self._ctx.storage.get(application.path, Application):
             await self._ctx.atomically(save)
         self.application = application
 
@@ -248,10 +306,12 @@ async def persist(azure: Session, name: str, role: Role, before: Role) -> Role:
     else:
         work = Work(azure, structs.replace(application, permanently_delete=role.permanently_delete))
         if _settings(role) != _settings(before):
-            reply = await azure.graph.call("PATCH", f"/applications/{application.object_id}", _settings(role))
+            reply = await azure.graph.call(
+                "PATCH", f"/applications/{application.object_id}", _settings(role), retry_on=(NOT_FOUND, DENIED)
+            )
             azure.graph.checked(reply, "changing an application")
         await work.plan(role)
-    await work.complete_or_defer()
+    await azure.patiently(work.complete)
     made = work.application
     return structs.replace(
         role, application=made.name, application_object_id=made.object_id, application_id=made.client_id
@@ -267,19 +327,22 @@ async def release(azure: Session, name: str) -> None:
     if application := await latest(azure.ctx, APPLICATIONS + name, Application):
         work = Work(azure, structs.replace(application, is_revoked=True))
         await work.plan(Role())
-        await azure.patiently(work.remove)
+        await work.remove()
 
 
 async def continue_work(azure: Session, name: str) -> None:
-    """Run the task of an application: complete it, or remove it if its role no longer has it."""
+    """Run the task of an application: make it follow its role, or finish its removal."""
     ctx, path = azure.ctx, APPLICATIONS + name
     if (application := ctx.storage.get(path, Application)) is None:
         return
     async with _lock(ctx, application):
         if (application := await latest(ctx, path, Application)) is None:
             return
-        if not application.role:
-            if application.object_id and not application.is_revoked:  # Otherwise, its lease removes it.
+        if application.deleted_ns:
+            await Work(azure, application).remove_leftovers()
+            return
+        if not application.role:  # Release 0.2.0 has handed out credentials before their grants.
+            if application.object_id and not application.is_revoked:
                 await Work(azure, application).complete()
             return
         role = await latest(ctx, ROLES.path(application.role), Role)

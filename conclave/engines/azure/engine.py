@@ -105,7 +105,9 @@ class Azure(Engine):
         return Response()
 
     @operation("rotate-root", update=True)
-    @hints(title="Rotate the client secret", destroys="All other passwords of the application are removed.")
+    @hints(
+        title="Rotate the client secret", destroys="The current password is removed, and nobody can read the new one."
+    )
     async def rotate(self, ctx: MountContext) -> Response:
         """Replace the client secret with one that only Conclave knows; that takes about a minute."""
         return await rotate_root(ctx)
@@ -115,12 +117,10 @@ class Azure(Engine):
     @operation("roles/{name}", update=WriteRole)
     async def write_role(self, ctx: MountContext, name: str, body: WriteRole) -> Response:
         """Create or change a role. The Azure roles, groups and application that it names must exist."""
-        azure = _session(ctx)
         async with applications.role_lock(ctx, name):
+            azure = _session(ctx)
             before = await latest(ctx, ROLES.path(name), Role) or Role()
             role = await resolved(azure, _subscription(ctx), changed(before, body))
-            if role.is_static and (role.azure_roles or role.azure_groups):
-                ctx.warn("azure_roles and azure_groups have no effect with application_object_id")
             if role.persist_app:
                 role = await applications.persist(azure, name.lower(), role, before)
 

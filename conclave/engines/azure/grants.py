@@ -11,7 +11,7 @@ from msgspec import Struct, structs
 
 from conclave.engines.azure.roles import AUTHORIZATION, AUTHORIZATION_VERSION, Role
 from conclave.providers.azure.resource_ids import check_id
-from conclave.providers.azure.session import NotReplicated, Session, fault_of, is_missing
+from conclave.providers.azure.session import DENIED, NOT_FOUND, NotReplicated, Session, fault_of, is_missing
 from conclave.sdk.crypto import new_uuid
 
 
@@ -62,7 +62,9 @@ async def give(azure: Session, principal_id: str, grant: Grant) -> Grant:
 async def _assign(azure: Session, principal_id: str, grant: Grant) -> None:
     # With `principalType`, Resource Manager usually accepts a principal that is not replicated yet.
     properties = {"roleDefinitionId": grant.role_id, "principalId": principal_id, "principalType": "ServicePrincipal"}
-    reply = await azure.resources.call("PUT", grant.id, {"properties": properties}, AUTHORIZATION_VERSION)
+    reply = await azure.resources.call(
+        "PUT", grant.id, {"properties": properties}, AUTHORIZATION_VERSION, retry_on=("RoleDefinitionDoesNotExist",)
+    )
     code = fault_of(reply).code
     if code == "PrincipalNotFound":
         raise NotReplicated("Resource Manager does not know the service principal yet")
@@ -72,7 +74,9 @@ async def _assign(azure: Session, principal_id: str, grant: Grant) -> None:
 
 async def _join(azure: Session, principal_id: str, grant: Grant) -> None:
     member = {"@odata.id": f"{azure.graph.address}/directoryObjects/{principal_id}"}
-    reply = await azure.graph.call("POST", f"/groups/{grant.id}/members/$ref", member)
+    reply = await azure.graph.call(
+        "POST", f"/groups/{grant.id}/members/$ref", member, is_idempotent=True, retry_on=(NOT_FOUND, DENIED)
+    )
     if is_missing(reply) and await azure.graph.read(f"/groups/{grant.id}", dict) is not None:
         raise NotReplicated("Microsoft Graph does not know the service principal yet")
     if "already exist" not in fault_of(reply).message:

@@ -164,9 +164,15 @@ def _parsed(value: Any, kind: str, as_type: type[list[T]]) -> list[T] | None:
         items = msgspec.json.decode(clean_value(value) or "[]") if isinstance(value, str) else value
         if isinstance(items, list) and len(items) > GRANTS_MAX:
             raise InvalidRequest(f"a role has at most {GRANTS_MAX} Azure {kind}")
+        if isinstance(items, list):
+            items = [_as_go_reads(each) if isinstance(each, dict) else each for each in items]
         return msgspec.convert([] if items in (None, {}) else items, as_type)
     except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidRequest(f"error parsing Azure {kind}: {error}") from None
+
+
+def _as_go_reads(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name.lower(): value for name, value in fields.items() if value is not None}
 
 
 def _checked_tags(sent: list[str]) -> list[str]:
@@ -211,7 +217,7 @@ async def resolved(azure: Session, subscription: str, role: Role) -> Role:
 
 
 async def _all(lookups: list[Coroutine[Any, Any, T]]) -> list[T]:
-    """Run lookups at the same time, because one after another they could exceed the time limit."""
+    """Run lookups at the same time, and raise the first one's error."""
     tasks = [asyncio.ensure_future(each) for each in lookups]
     await asyncio.gather(*tasks, return_exceptions=True)
     return [task.result() for task in tasks]

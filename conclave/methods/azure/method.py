@@ -1,5 +1,6 @@
 """The operations of the azure auth method."""
 
+import logging
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -45,6 +46,8 @@ from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.formats import NANOSECONDS, SignedSeconds, clean_value
 from conclave.sdk.jwt import BadToken, Leeways, check_audience, check_times, read_token
+
+log = logging.getLogger(__name__)
 
 RETRIES_MAX: Final = 20
 RESOURCE_MANAGER: Final = "Resource Manager"
@@ -132,7 +135,9 @@ class Azure(RoleMethod):
         return Response()
 
     @operation("rotate-root", update=True)
-    @hints(title="Rotate the client secret", destroys="All other passwords of the application are removed.")
+    @hints(
+        title="Rotate the client secret", destroys="The current password is removed, and nobody can read the new one."
+    )
     async def rotate(self, ctx: MountContext) -> Response:
         """Replace the client secret with one that only Conclave knows; that takes about a minute."""
         return await rotate_root(ctx)
@@ -146,7 +151,7 @@ class Azure(RoleMethod):
         """Create or change a role."""
         role = changed(ctx.storage.get(role_path(name), Role) or Role(), body)
         if not role.names_principals:
-            ctx.warn(f"nobody can log in with this role: {NO_PRINCIPALS}")
+            log.warning("nobody can log in with a role", extra={"mount": ctx.mount.path, "reason": NO_PRINCIPALS})
         ctx.storage.put(role_path(name), role)
         return Response()
 

@@ -11,8 +11,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from conclave.providers.azure.resource_ids import Guid
-from conclave.providers.azure.session import NotReplicated, Session, fault_of, is_missing
-from conclave.sdk.connectors.http_client import Reply
+from conclave.providers.azure.session import DENIED, NOT_FOUND, NotReplicated, Session, fault_of, is_missing
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 
@@ -27,6 +26,7 @@ class NewPassword(Struct, rename="camel"):
 class ListedPassword(Struct, rename="camel"):
     key_id: Guid
     display_name: str | None = None
+    hint: str | None = None  # its first three characters
 
 
 class Registration(Struct, rename="camel"):
@@ -46,26 +46,27 @@ async def add_password(azure: Session, object_id: str, name: str, expires_ns: in
     """Add a password to an application.
 
     Raises:
-        NotReplicated: the application is not found, or is being changed; no password was added.
-        InvalidRequest: Azure rejects the call; no password was added.
+        NotReplicated: the application is not found; no password was added.
+        InvalidRequest, NotSent: no password was added.
         Unavailable: it is unknown whether one was added.
     """
     fields = {"passwordCredential": password_fields(name, expires_ns)}
-    reply = await azure.graph.call("POST", f"/applications/{object_id}/addPassword", fields)
-    if is_missing(reply) or _is_concurrent(reply):
+    reply = await azure.graph.call(
+        "POST", f"/applications/{object_id}/addPassword", fields, retry_on=(NOT_FOUND, DENIED)
+    )
+    if is_missing(reply):
         raise NotReplicated(f"the application {object_id} does not exist, or Azure has not replicated it yet")
     if "size of the object has exceeded its limit" in fault_of(reply).message:
         raise InvalidRequest("maximum number of Application passwords reached")
     return azure.graph.checked(reply, "adding a password").read(NewPassword)
 
 
-async def remove_password(azure: Session, object_id: str, key_id: str) -> bool:
-    """Remove a password; return False if it or its application is not found."""
-    reply = await azure.graph.call("POST", f"/applications/{object_id}/removePassword", {"keyId": key_id})
+async def remove_password(azure: Session, object_id: str, key_id: str, *, is_new: bool = False) -> bool:
+    """Remove a password; return False if it or its application is not found. A new one is waited for briefly."""
+    path, retry_on = f"/applications/{object_id}/removePassword", (NOT_FOUND, DENIED, "InvalidKeyId") if is_new else ()
+    reply = await azure.graph.call("POST", path, {"keyId": key_id}, is_idempotent=True, retry_on=retry_on)
     if is_missing(reply) or "No password credential found" in fault_of(reply).message:
         return False
-    if _is_concurrent(reply):
-        raise NotReplicated(f"the application {object_id} is being changed by another call")
     azure.graph.checked(reply, "removing a password")
     return True
 
@@ -81,7 +82,3 @@ async def passwords_of(azure: Session, object_id: str) -> list[ListedPassword]:
     """Return the passwords of an application; none if it is not found."""
     application = await azure.graph.read(f"/applications/{object_id}", Registration)
     return [] if application is None else application.password_credentials
-
-
-def _is_concurrent(reply: Reply) -> bool:
-    return fault_of(reply).code == "Directory_ConcurrencyViolation"

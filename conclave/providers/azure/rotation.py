@@ -2,7 +2,7 @@
 
 1. The request stores the name of the new password, schedules a task, adds the password, and stores it.
 2. A minute later, the task logs in with the new password. Only if that succeeds does the mount use it.
-3. The task removes all other passwords of the application, as Vault does.
+3. The task removes the old password, which it finds by its first characters. The application's other passwords stay.
 
 Each step is stored before the next, so a new leader continues. If the response with the password is lost, or an operator
 writes other credentials in between, the task removes the new password instead.
@@ -10,13 +10,14 @@ writes other credentials in between, the task removes the new password instead.
 
 import logging
 from collections.abc import Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager
+from contextlib import contextmanager
 from typing import Final
 
 from msgspec import Struct, structs
 
 from conclave.providers.azure.account import ACCOUNT_PATH, PASSWORD_SECONDS, Account, account_of
 from conclave.providers.azure.passwords import (
+    ListedPassword,
     Registration,
     add_password,
     passwords_of,
@@ -26,11 +27,13 @@ from conclave.providers.azure.passwords import (
 from conclave.providers.azure.resource_ids import is_same
 from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session
 from conclave.providers.azure.tokens import LoginRejected
-from conclave.sdk.connectors.locks import latest, locked
+from conclave.sdk.connectors.http_client import NotSent
+from conclave.sdk.connectors.locks import latest
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest
 from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.rotation import Rotation as SharedRotation
 
 log = logging.getLogger(__name__)
 
@@ -38,6 +41,11 @@ ROTATIONS: Final = "rotations/"
 """The directory of unfinished rotations. The path of each is also the name of its task."""
 DELAY_NS: Final = 60 * NANOSECONDS
 """The time that Azure gets to replicate a new password before its first use."""
+_ALL: Final = SharedRotation(ROTATIONS, "azure/root-rotate", "config", subject="the mount's password")
+"""The lock and the events that all rotations of a mount share."""
+_OLD_STAYS: Final = (
+    "the mount's old password cannot be told from the application's others; remove it in Azure after the switch"
+)
 
 
 class Rotation(Struct, frozen=True, array_like=True):
@@ -50,6 +58,7 @@ class Rotation(Struct, frozen=True, array_like=True):
     object_id: str = ""  # an imported rotation has none
     key_id: str = ""
     secret: str = ""
+    old_key_id: str = ""  # set at the switch
 
     @property
     def path(self) -> str:
@@ -69,20 +78,24 @@ async def rotate_root(ctx: MountContext) -> Response:
         InvalidRequest: the mount has no password of its own, or Azure rejects a call.
         Unavailable: Azure cannot be reached.
     """
-    azure = Session(ctx, account_of(ctx))
-    if not (ctx.storage.get(ACCOUNT_PATH, Account) or Account()).client_secret:
-        raise InvalidRequest("rotate-root needs client_id and client_secret in the mount's config")
-    ctx.emit_on_failure("azure/root-rotate-fail", "config")
-    async with _alone(ctx):
-        if await ctx.atomically(lambda step: _is_rotating(step, azure.account)):
-            return Response(warnings=["a rotation is already in progress; no further password was added"])
+    async with _ALL.lock(ctx):
+        azure = Session(ctx, account_of(ctx))
+        if not (ctx.storage.get(ACCOUNT_PATH, Account) or Account()).client_secret:
+            raise InvalidRequest("rotate-root needs client_id and client_secret in the mount's config")
+        _ALL.emit_on_failure(ctx)
+        if running := await ctx.atomically(lambda step: _running(step, azure.account)):
+            if running.secret == azure.account.client_secret:
+                ctx.warn("the last rotation has not removed its old password yet; no further password was added")
+            return Response()
         expires_ns = ctx.wall_ns + (azure.account.root_password_ttl or PASSWORD_SECONDS) * NANOSECONDS
-        name, object_id = f"vault-{new_uuid(ctx.random)}", await _own_object_id(azure)
-        rotation = Rotation(name, ctx.now_ns, azure.account, expires_ns, object_id)
+        name, own = f"vault-{new_uuid(ctx.random)}", await _own_application(azure)
+        if not _key_id_of(azure.account.client_secret, own.password_credentials):
+            ctx.warn(_OLD_STAYS)
+        rotation = Rotation(name, await ctx.atomically(lambda step: step.now_ns), azure.account, expires_ns, own.id)
         await ctx.atomically(lambda step: plan_rotation(step, rotation))
         try:
-            password = await azure.patiently(lambda: add_password(azure, object_id, name, expires_ns))
-        except (InvalidRequest, NotReplicated):
+            password = await add_password(azure, own.id, name, expires_ns)
+        except (InvalidRequest, NotReplicated, NotSent):
             await ctx.atomically(lambda step: _forget(step, rotation))
             raise
         added = structs.replace(rotation, key_id=password.key_id, secret=password.secret_text)
@@ -90,7 +103,7 @@ async def rotate_root(ctx: MountContext) -> Response:
 
 
 def plan_rotation(step: MountContext, rotation: Rotation) -> Response:
-    """Store a rotation, and schedule its task. A disabled mount may undo it, but must not remove the other passwords."""
+    """Store a rotation, and schedule its task. A disabled mount may undo it, but must not remove the old password."""
     step.storage.put(rotation.path, rotation)
     step.schedule(rotation.path, step.now_ns + DELAY_NS, is_cleanup=not rotation.secret)
     return Response()
@@ -98,10 +111,10 @@ def plan_rotation(step: MountContext, rotation: Rotation) -> Response:
 
 async def finish_rotation(ctx: MountContext, path: str) -> None:
     """Run the task of a rotation; it raises until the rotation is complete or undone."""
-    async with _alone(ctx):
+    async with _ALL.lock(ctx):
         rotation = await latest(ctx, path, Rotation)
-        if rotation is None:
-            return
+        if rotation is None or await ctx.atomically(lambda step: (step.planned(path) or 0) > step.now_ns):
+            return  # A slow request has moved the task while that was waiting for the lock.
         with retried_alone():
             if rotation.is_for(_current(ctx)):
                 await _switch(ctx, rotation)
@@ -122,25 +135,31 @@ def retried_alone() -> Iterator[None]:
 async def _switch(ctx: MountContext, rotation: Rotation) -> None:
     azure = Session(ctx, structs.replace(_current(ctx), client_secret=rotation.secret), resource="rotation")
     try:
-        object_id = rotation.object_id or await _own_object_id(azure)
-        key_ids = [each.key_id for each in await passwords_of(azure, object_id)]
+        object_id = rotation.object_id or (await _own_application(azure)).id
+        listed = await passwords_of(azure, object_id)
     except LoginRejected:
-        key_ids = []
-    if rotation.key_id not in key_ids:
+        listed = []
+    if rotation.key_id not in [each.key_id for each in listed]:
         if ctx.now_ns - rotation.began_ns < REPLICATION_NS or _current(ctx).client_secret == rotation.secret:
             raise NotReplicated("Azure does not know the mount's new password yet")
         log.warning("a rotation is undone, because Azure rejects the new password", extra={"mount": ctx.mount.path})
         await _undo(ctx, rotation)
-        await ctx.atomically(_emit_failure)
+        await ctx.atomically(lambda step: _ALL.emit(step, has_failed=True))
         return
-    await ctx.atomically(lambda step: _use(step, rotation))
-    for key_id in key_ids:
-        if key_id != rotation.key_id:
-            await remove_password(azure, object_id, key_id)
+    others = [each for each in listed if each.key_id != rotation.key_id]
+    old_key_id = rotation.old_key_id or _key_id_of(rotation.account.client_secret, others)
+    await ctx.atomically(lambda step: _use(step, structs.replace(rotation, old_key_id=old_key_id)))
+    if old_key_id:
+        await remove_password(azure, object_id, old_key_id)
+    elif others:
+        log.warning(_OLD_STAYS, extra={"mount": ctx.mount.path})
 
 
-def _emit_failure(step: MountContext) -> None:
-    step.emit("azure/root-rotate-fail", "config")
+def _key_id_of(secret: str, listed: list[ListedPassword]) -> str:
+    """Return the id of a password; empty if none or several may be it. Old passwords have no hint."""
+    hinted = [each.key_id for each in listed if each.hint and secret.startswith(each.hint)]
+    found = hinted or [each.key_id for each in listed if not each.hint]
+    return found[0] if len(found) == 1 else ""
 
 
 def _use(step: MountContext, rotation: Rotation) -> None:
@@ -149,8 +168,9 @@ def _use(step: MountContext, rotation: Rotation) -> None:
         raise InvalidRequest("the mount's credentials were changed during a rotation")
     account = structs.replace(stored, client_secret=rotation.secret, expires_ns=rotation.expires_ns)
     if stored.client_secret != rotation.secret:
-        step.emit("azure/root-rotate", "config")
+        _ALL.emit(step)
     step.storage.put(ACCOUNT_PATH, account)
+    step.storage.put(rotation.path, rotation)
 
 
 async def _undo(ctx: MountContext, rotation: Rotation) -> None:
@@ -159,7 +179,7 @@ async def _undo(ctx: MountContext, rotation: Rotation) -> None:
     azure = Session(ctx, account, resource="rotation")
     is_recent = ctx.now_ns - rotation.began_ns < REPLICATION_NS
     try:
-        object_id = rotation.object_id or await _own_object_id(azure)
+        object_id = rotation.object_id or (await _own_application(azure)).id
         if rotation.key_id:
             is_removed = await remove_password(azure, object_id, rotation.key_id)
         else:
@@ -173,11 +193,11 @@ async def _undo(ctx: MountContext, rotation: Rotation) -> None:
         raise NotReplicated("Azure may not have replicated the password of a failed rotation yet")
 
 
-async def _own_object_id(azure: Session) -> str:
+async def _own_application(azure: Session) -> Registration:
     application = await azure.graph.read(f"/applications(appId='{azure.account.client_id}')", Registration)
     if application is None:
         raise InvalidRequest("no application found for client_id")
-    return application.id
+    return application
 
 
 def _current(ctx: Context) -> Account:
@@ -188,15 +208,11 @@ def _is_same_application(one: Account, other: Account) -> bool:
     return is_same(one.client_id, other.client_id) and one.cloud.authority == other.cloud.authority
 
 
-def _is_rotating(step: Context, account: Account) -> bool:
+def _running(step: Context, account: Account) -> Rotation | None:
     rotations = (step.storage.get(ROTATIONS + name, Rotation) for name in step.storage.list(ROTATIONS.rstrip("/")))
-    return any(each is not None and each.is_for(account) for each in rotations)
+    return next((each for each in rotations if each is not None and each.is_for(account)), None)
 
 
 def _forget(step: MountContext, rotation: Rotation) -> None:
     step.storage.delete(rotation.path)
     step.unschedule(rotation.path)
-
-
-def _alone(ctx: MountContext) -> AbstractAsyncContextManager[None]:
-    return locked(ctx, [ROTATIONS], "the mount's password")

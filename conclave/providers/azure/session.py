@@ -5,18 +5,19 @@
 
 Rules it enforces:
 
-* All calls of a session end within `SESSION_SECONDS_MAX`, so that the operation can still record how far it got.
+* Changes of one application wait for each other, because Graph rejects simultaneous ones.
 * A throttled call is repeated after `Retry-After`. If that is too late, no request of the mount calls the service until then.
-* A POST is not repeated after a 5xx, because it may have created something.
+* A POST is not repeated after a 5xx or a broken connection, unless its caller says that it is idempotent.
 * A link to a further page must stay below the service's address, since it is called with the token.
 
 Source: Microsoft Graph, "Throttling guidance" and "Paging"; Resource Manager, "Understand how requests are throttled".
 """
 
-import asyncio
+import itertools
 import math
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+import re
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, Generic, TypeVar
 from urllib.parse import quote, urlencode
 
@@ -25,22 +26,35 @@ from msgspec import Struct, field
 from conclave.formats.backoff import backoff_seconds
 from conclave.providers.azure.account import Account
 from conclave.providers.azure.tokens import Tokens
-from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClients, Reply
-from conclave.sdk.connectors.retries import is_throttled, is_transient, retry_after, with_retries
+from conclave.sdk.connectors.deadlines import clock, seconds_left
+from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClients, NotSent, Reply
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.retries import (
+    UNTIL_DEADLINE,
+    Backoff,
+    is_throttled,
+    is_transient,
+    retry_after,
+    with_retries,
+)
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.formats import NANOSECONDS
 
 T = TypeVar("T")
 
-SESSION_SECONDS_MAX: Final = 7.5
 PAGES_MAX: Final = 20
 THROTTLED_SECONDS_MAX: Final = 300.0
 """A longer `Retry-After` is shortened to this, so that one response cannot stop revocations for days."""
-REPLICATION_PAUSES_SECONDS: Final = (0.25, 0.5, 1.0, 2.0)
-"""The pauses of a request that waits for replication."""
+DOUBTFUL_ATTEMPTS: Final = 6
+"""For an error that may be a delay or a mistake. They take about five seconds."""
 REPLICATION_NS: Final = 600 * NANOSECONDS
 """For this long after a change, "not found" may only mean that a replica has not got it yet."""
+NOT_FOUND: Final = "Request_ResourceNotFound"
+DENIED: Final = "Authorization_RequestDenied"
+"""Graph also responds with this while a replica does not know the owner of a new object."""
+_CONFLICT: Final = "Directory_ConcurrencyViolation"
+_APPLICATION: Final = re.compile(r"/applications/[^/]+")
 
 
 class NotReplicated(Unavailable):
@@ -75,24 +89,24 @@ class _Page(Struct, Generic[T]):
 class Connection:
     """What a mount keeps between requests: connections, tokens, and until when each service throttles it."""
 
-    def __init__(self, account: Account) -> None:
-        self.clients = HttpClients()
+    def __init__(self, account: Account, shared: HttpClients | None = None) -> None:
+        self.clients = shared or HttpClients()
+        self._is_shared = shared is not None
         self.tokens = Tokens(account, self.clients)
         self.throttled_until: dict[str, float] = {}
 
     async def aclose(self) -> None:
-        """Close the connections."""
-        await self.clients.aclose()
+        """Close the connections, unless they are shared."""
+        if not self._is_shared:
+            await self.clients.aclose()
 
 
 class Session:
     """The calls of one request or job.
 
     Args:
+        retries: the configured ones; without them, throttled calls are repeated until the deadline.
         resource: the name of the mount's open resource; a second account needs another.
-
-    Attributes:
-        deadline: the time of the event loop after which nothing is sent.
     """
 
     def __init__(
@@ -101,26 +115,27 @@ class Session:
         self.ctx = ctx
         self.account = account
         self.retries = retries or Retries()
-        self.connection = ctx.resource(resource, account, Connection)
-        self.deadline = _now_seconds() + SESSION_SECONDS_MAX
+        self.outlasts_throttling = retries is None
+        # Running requests keep their connections when the password is rotated.
+        clients = ctx.resource(f"{resource}/connections", account.cloud, lambda _: HttpClients())
+        self.connection = ctx.resource(resource, account, lambda _: Connection(account, clients))
         self.graph = Service(self, "Microsoft Graph", account.cloud.graph, "/v1.0")
         self.resources = Service(self, "Resource Manager", account.cloud.resource_manager)
 
     @property
     def left_seconds(self) -> float:
         """The time until the deadline."""
-        return self.deadline - _now_seconds()
+        return seconds_left()
 
     async def patiently(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Run `work`, and repeat it for a few seconds while it raises `NotReplicated`."""
-        for seconds in REPLICATION_PAUSES_SECONDS:
+        """Run `work`, and repeat it until the deadline while it raises `NotReplicated`."""
+        backoff = Backoff(UNTIL_DEADLINE)
+        while True:
             try:
                 return await work()
             except NotReplicated:
-                if self.left_seconds < seconds + 1:
+                if not await backoff.pause():
                     raise
-            await asyncio.sleep(seconds)
-        return await work()
 
 
 class Service:
@@ -132,13 +147,37 @@ class Service:
         self._audience = address
         self.address = address + version
 
-    async def call(self, method: str, path: str, value: Any = None, query: Mapping[str, str] | None = None) -> Reply:
+    async def call(
+        self,
+        method: str,
+        path: str,
+        value: Any = None,
+        query: Mapping[str, str] | None = None,
+        *,
+        is_idempotent: bool = False,
+        retry_on: Collection[str] = (),
+    ) -> Reply:
         """Send a request, and return the response, whatever its status is.
 
+        `is_idempotent` matters only for a POST. `retry_on` has error codes that may come from a stale replica.
+
         Raises:
+            NotSent: Azure has not got it.
             Unavailable: there is no response in time, or no token.
         """
-        return await self._send(method, self._address_of(path, query), value)
+        address, changed = self._address_of(path, query), [] if method == "GET" else _APPLICATION.findall(path.lower())
+
+        async def send() -> Reply:
+            async with AsyncExitStack() as stack:
+                try:
+                    await stack.enter_async_context(locked(self._session.ctx, changed, "the application"))
+                except Unavailable as error:
+                    raise NotSent(*error.messages) from None
+                return await self._send(method, address, value, is_idempotent=is_idempotent or method != "POST")
+
+        return await with_retries(
+            send, when=lambda each: fault_of(each).code in retry_on, attempts_max=DOUBTFUL_ATTEMPTS
+        )
 
     async def read(self, path: str, as_type: type[T], query: Mapping[str, str] | None = None) -> T | None:
         """Return an object; None if it is not found.
@@ -160,7 +199,7 @@ class Service:
                 address and address.replace(":443/", "/", 1).startswith(f"{self.address}/".replace(":443/", "/", 1))
             ):
                 raise Unavailable(f"{self._name} links to a page at another address, which is not followed")
-            reply = self.checked(await self._send("GET", address, None), f"listing {path}")
+            reply = self.checked(await self._send("GET", address, None, is_idempotent=True), f"listing {path}")
             page: _Page[T] = reply.read(_Page[as_type])  # type: ignore[valid-type]  # msgspec needs it at run time
             found += page.value
             if not (address := page.graph_link or page.resource_link):
@@ -174,50 +213,57 @@ class Service:
         return reply
 
     def failure(self, reply: Reply, what: str) -> RequestError:
-        """Return `InvalidRequest` if Azure has rejected a call, and `Unavailable` if it may succeed later."""
+        """Return `InvalidRequest` if Azure has rejected a call, and `Unavailable` if it may succeed later.
+
+        That is `NotSent` if this attempt had no effect.
+        """
         fault = fault_of(reply)
         said = f" {fault.code}: {fault.message}"[:REASON_CHARACTERS_MAX] if fault.code else ""
         text = f"{self._name} fails at {what}: {reply.status}{said}"
-        if fault.code and reply.status in range(400, 500) and reply.status not in {401, 408, 429}:
+        if (
+            fault.code not in ("", _CONFLICT)
+            and reply.status in range(400, 500)
+            and reply.status not in {401, 408, 429}
+        ):
             return InvalidRequest(text)
-        return Unavailable(text, retry_after_seconds=max(1, math.ceil(_asked_pause(reply))))
+        kind = NotSent if is_throttled(reply) or fault.code == _CONFLICT else Unavailable
+        return kind(text, retry_after_seconds=max(1, math.ceil(_asked_pause(reply))))
 
     def _address_of(self, path: str, query: Mapping[str, str] | None) -> str:
         address = self.address + quote(path, safe="/$()='")
         return f"{address}?{urlencode(query, safe='$', quote_via=quote)}" if query else address
 
-    async def _send(self, method: str, address: str, value: Any) -> Reply:
-        session, retries = self._session, self._session.retries
+    async def _send(self, method: str, address: str, value: Any, *, is_idempotent: bool) -> Reply:
+        retries, may_repeat = self._session.retries, is_transient if is_idempotent else is_throttled
         pauses = (
-            backoff_seconds(attempt + 1, retries.delay_seconds, retries.max_delay_seconds, jitter=0)
-            for attempt in range(retries.count)
+            backoff_seconds(each, retries.delay_seconds, retries.max_delay_seconds) for each in itertools.count(1)
         )
-        may_repeat = is_throttled if method == "POST" else is_transient
-        try:
-            async with asyncio.timeout_at(session.deadline):
-                await self._wait_while_throttled()
-                return await with_retries(
-                    lambda: self._send_once(method, address, value),
-                    when=lambda reply: may_repeat(reply) or reply.status == 401,
-                    pause=lambda reply: retry_after(reply) or next(pauses),
-                    attempts_max=retries.count + 1,
-                    seconds_max=session.left_seconds - 1,
-                )
-        except TimeoutError:
-            raise Unavailable(f"{self._name} does not respond within {SESSION_SECONDS_MAX:g} seconds") from None
+
+        def is_busy(reply: Reply) -> bool:
+            return fault_of(reply).code == _CONFLICT or (self._session.outlasts_throttling and is_throttled(reply))
+
+        def send() -> Awaitable[Reply]:
+            return with_retries(
+                lambda: self._send_once(method, address, value),
+                when=lambda reply: (may_repeat(reply) or reply.status == 401) and not is_busy(reply),
+                pause=lambda reply: retry_after(reply) or next(pauses),
+                attempts_max=retries.count + 1,
+                is_idempotent=is_idempotent,
+            )
+
+        await self._wait_while_throttled()
+        return await with_retries(send, when=is_busy, attempts_max=UNTIL_DEADLINE)
 
     async def _wait_while_throttled(self) -> None:
         seconds = self._session.connection.throttled_until.get(self._name, 0.0) - _now_seconds()
         if seconds > 0 and seconds > self._session.left_seconds - 1:
             whole = math.ceil(seconds)
-            raise Unavailable(f"{self._name} throttles this mount for {whole} more seconds", retry_after_seconds=whole)
-        await asyncio.sleep(max(0.0, seconds))
+            raise NotSent(f"{self._name} throttles this mount for {whole} more seconds", retry_after_seconds=whole)
+        await clock.get().sleep(max(0.0, seconds))
 
     async def _send_once(self, method: str, address: str, value: Any) -> Reply:
         connection = self._session.connection
         headers = {"Authorization": f"Bearer {await connection.tokens.get(self._session.ctx, self._audience)}"}
-        if self._session.left_seconds <= 0:  # The process was frozen, and another leader may have taken over.
-            raise TimeoutError
         reply = await connection.clients.call(method, address, value=value, headers=headers)
         if reply.status == 401:
             connection.tokens.forget(self._audience)
@@ -249,4 +295,4 @@ def _asked_pause(reply: Reply) -> float:
 
 
 def _now_seconds() -> float:
-    return asyncio.get_running_loop().time()
+    return clock.get().now()

@@ -10,20 +10,25 @@ import asyncio
 import logging
 import time
 from collections import defaultdict
+from contextlib import suppress
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
 from conclave.providers.azure.account import Account
+from conclave.sdk.connectors.deadlines import clock, seconds_left, within
 from conclave.sdk.connectors.http_client import HttpClients, Reply
-from conclave.sdk.connectors.retries import is_transient, with_retries
+from conclave.sdk.connectors.retries import ATTEMPTS_MAX, is_transient, with_retries
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 MARGIN_SECONDS: Final = 300
-"""A token is replaced this long before it expires."""
+"""A token is replaced this long before it expires. If that fails, it is used until `SPARE_SECONDS` before."""
+SPARE_SECONDS: Final = 30
+REFRESH_SECONDS_MAX: Final = 3
+"""How long a call waits for a new token if it has a valid one."""
 IDENTITY_SECONDS_MAX: Final = 3
-"""Time limit for each request to the source of a managed identity."""
+"""Time limit for connecting to the source of a managed identity."""
 
 
 class LoginRejected(Unavailable):
@@ -46,7 +51,7 @@ class Tokens:
     def __init__(self, account: Account, clients: HttpClients) -> None:
         self._account = account
         self._clients = clients
-        self._cached: dict[str, tuple[str, float]] = {}  # by audience: the token, and when to replace it
+        self._cached: dict[str, tuple[str, float]] = {}  # by audience: the token, and when it expires
         self._fetching: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def get(self, ctx: MountContext, audience: str) -> str:
@@ -56,17 +61,32 @@ class Tokens:
             InvalidRequest: the mount has no secret, and cannot use a managed identity.
             Unavailable: no token was issued.
         """
-        async with self._fetching[audience]:
-            token, until_seconds = self._cached.get(audience, ("", 0.0))
-            if time.monotonic() >= until_seconds:
-                granted = await self._fetch(ctx, f"{audience}/.default")
-                token = granted.access_token
-                self._cached[audience] = token, time.monotonic() + granted.expires_in - MARGIN_SECONDS
+        if token := self._valid(audience, SPARE_SECONDS if self._fetching[audience].locked() else MARGIN_SECONDS):
             return token
+        if token := self._valid(audience, SPARE_SECONDS):
+            with suppress(Unavailable), within(REFRESH_SECONDS_MAX):
+                return await self._renewed(ctx, audience)
+            return token
+        return await self._renewed(ctx, audience)
 
     def forget(self, audience: str) -> None:
         """Drop a token that its service has rejected."""
         self._cached.pop(audience, None)
+
+    def _valid(self, audience: str, seconds: int) -> str:
+        """Return the cached token if it stays valid for this long."""
+        token, expires_at = self._cached.get(audience, ("", 0.0))
+        return token if clock.get().now() + seconds < expires_at else ""
+
+    async def _renewed(self, ctx: MountContext, audience: str) -> str:
+        try:
+            async with asyncio.timeout(seconds_left()), self._fetching[audience]:
+                if not self._valid(audience, MARGIN_SECONDS):
+                    granted = await self._fetch(ctx, f"{audience}/.default")
+                    self._cached[audience] = granted.access_token, clock.get().now() + granted.expires_in
+                return self._cached[audience][0]
+        except TimeoutError:
+            raise Unavailable("Entra ID does not respond within the request's time") from None
 
     async def _fetch(self, ctx: MountContext, scope: str) -> _Granted:
         account = self._account
@@ -77,7 +97,7 @@ class Tokens:
         address = f"{account.cloud.authority}/{account.tenant_id}/oauth2/v2.0/token"
         form = {"client_id": account.client_id, "client_secret": account.client_secret, "scope": scope}
         form["grant_type"] = "client_credentials"
-        reply = await with_retries(lambda: self._clients.call("POST", address, form=form))
+        reply = await with_retries(lambda: self._clients.call("POST", address, form=form), is_idempotent=True)
         if not reply.is_success:
             raise _refusal(reply)
         return reply.read(_Granted)
@@ -106,8 +126,10 @@ def _of_managed_identity(client_id: str, scope: str) -> _Granted:
         with ManagedIdentityCredential(
             client_id=client_id or None,
             connection_timeout=IDENTITY_SECONDS_MAX,
-            read_timeout=IDENTITY_SECONDS_MAX,
-            retry_total=1,
+            read_timeout=max(IDENTITY_SECONDS_MAX, seconds_left() / 2),
+            retry_total=ATTEMPTS_MAX - 1,
+            retry_connect=1,
+            retry_read=1,
         ) as credential:
             token = credential.get_token(scope)
     except Exception as error:  # noqa: BLE001  # the edge of a library, whose messages may quote a response

@@ -8,6 +8,7 @@ Lists have two items on a page.
 """
 
 import asyncio
+import itertools
 import re
 import threading
 import time
@@ -18,7 +19,7 @@ from urllib.parse import parse_qsl, urlencode
 
 import pytest
 
-from conclave.providers.azure import account, session
+from conclave.providers.azure import account
 from conclave.sdk.auth import identity_provider
 from conclave.sdk.connectors import retries
 from tests.support.identity_provider import NOW, RSA, in_key_set, sign
@@ -43,6 +44,8 @@ VERSIONS = {
 PAGE_ITEMS = 2
 ID = r"([0-9a-f-]{36})"
 NOT_FOUND = "Request_ResourceNotFound"
+CUT = object()
+"""As a response: the connection is closed without one."""
 
 
 def error(status, code, message="The request failed.", **headers):
@@ -69,6 +72,8 @@ class Azure:
     Attributes:
         unreplicated: ids of objects that exist, but that no request finds yet.
         is_lagging: whether new objects are added to those.
+        locked_scopes: those with a delete lock, which also covers their role assignments.
+        change_seconds: how long a change of an application's passwords takes. A simultaneous one counts in `conflicts`.
         intercept: gets each request and a function that serves it; returns the response.
     """
 
@@ -85,6 +90,10 @@ class Azure:
         self.machine_token = ""
         self.intercept = lambda _asked, serve: serve()
         self.asked, self.mistakes = [], []
+        self.locked_scopes = set()
+        self.change_seconds, self.conflicts, self.token_seconds = 0, 0, 3599
+        self._changing = set()
+        self._serials = itertools.count()
         self._tokens = {}
         self._lock = threading.Lock()
 
@@ -123,13 +132,29 @@ class Azure:
                 return serve()
             if is_served:
                 serve()
-            return left.pop()
+            if left.pop() is CUT:
+                raise ConnectionAbortedError
+            return response
 
         self.intercept = intercept
 
     def respond(self, asked):
         self.asked.append(asked)
-        return self.intercept(asked, lambda: self._serve(asked))
+        return self.intercept(asked, lambda: self._serve_alone(asked))
+
+    def _serve_alone(self, asked):
+        application, _, action = asked.path.rpartition("/")
+        if not action.endswith("Password"):
+            return self._serve(asked)
+        with self._lock:
+            if application in self._changing:
+                self.conflicts += 1
+                return error(409, "Directory_ConcurrencyViolation")
+            self._changing.add(application)
+        time.sleep(self.change_seconds)
+        response = self._serve(asked)
+        self._changing.remove(application)
+        return response
 
     def _serve(self, asked):
         service, _, path = asked.path.removeprefix("/azure").removeprefix("/").partition("/")
@@ -187,7 +212,7 @@ class Azure:
         if not self.accepts(form["client_id"], form["client_secret"]):
             return 401, {"error": "invalid_client", "error_codes": [7000215], "error_description": asked.body}
         self._tokens[issued := uuid.uuid4().hex] = form["scope"]
-        return 200, {"token_type": "Bearer", "expires_in": 3599, "access_token": issued}
+        return 200, {"token_type": "Bearer", "expires_in": self.token_seconds, "access_token": issued}
 
     def instance(self, asked):
         assert asked.headers["metadata"] == "true"
@@ -208,7 +233,7 @@ class Azure:
 
     def _application(self, object_id):
         passwords = [
-            {"keyId": key_id, "displayName": each["displayName"], "secretText": None}
+            {"keyId": key_id, "displayName": each["displayName"], "secretText": None, "hint": each["secretText"][:3]}
             for key_id, each in self._shown(self.passwords).items()
             if each["of"] == object_id
         ]
@@ -217,7 +242,7 @@ class Azure:
     def _password(self, object_id, fields):
         _has(fields, [], ["displayName", "startDateTime", "endDateTime"])
         datetime.fromisoformat(fields["endDateTime"])
-        key_id, password = self._new_id(), fields | {"secretText": f"made~{uuid.uuid4().hex}"}
+        key_id, password = self._new_id(), fields | {"secretText": f"{next(self._serials):03x}~{uuid.uuid4().hex}"}
         self.passwords[key_id] = password | {"of": object_id}
         return password | {"keyId": key_id}
 
@@ -335,6 +360,8 @@ class Azure:
     def assignment(self, asked, path):
         assert asked.query == {"api-version": VERSIONS["microsoft.authorization"]}
         if asked.method == "DELETE":
+            if any(path.startswith(f"{scope}/") for scope in self.locked_scopes):
+                return error(409, "ScopeLocked")
             return (200, {"properties": self.assignments.pop(path)}) if path in self.assignments else (204, None)
         _has(asked.body, ["properties"])
         properties = asked.body["properties"]
@@ -402,7 +429,6 @@ def running_azure():
     with outside_server(azure.respond) as server, pytest.MonkeyPatch.context() as patch:
         patch.setattr(retries, "FIRST_PAUSE_SECONDS", 0.0)
         patch.setattr(identity_provider, "PAUSE_SECONDS", 0.0)
-        patch.setattr(session, "REPLICATION_PAUSES_SECONDS", (0.0,))
         azure.address = f"{server.address}/azure"
         own = account.Cloud(*(f"{azure.address}/{path}" for path in ("login", "graph", "arm")))
         patch.setattr(account, "_CLOUDS", dict.fromkeys(account._CLOUDS, own))

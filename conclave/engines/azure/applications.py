@@ -101,6 +101,8 @@ class Work:
         self.application = application
         self._azure = azure
         self._ctx = azure.ctx
+        # A delayed call may still remove these. If one is wanted again, the task gives it a second time.
+        self._withdrawn = {each.id for each in application.grants if not each.is_wanted}
 
     # -- creation --
 
@@ -151,7 +153,10 @@ class Work:
             await self._save(principal_id=await self._create_principal())
         for grant in missing:
             given = await grants.give(self._azure, self.application.principal_id, grant)
-            await self._save(grants=[given if each == grant else each for each in self.application.grants])
+            if grant.id in self._withdrawn:
+                await self._save(is_scheduled=True)
+            else:
+                await self._save(grants=[given if each == grant else each for each in self.application.grants])
 
     async def _create_principal(self) -> str:
         reply = await self._azure.graph.call(

@@ -8,12 +8,14 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 import yaml
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from conclave.formats import hcl
 from conclave.kubernetes.setup.location import signs
 from tests.support.certificates import CA, issue
 from tests.support.harness import Cluster, Node
+from tests.support.identity_provider import RSA, pem
 from tests.support.systemd import verified
 
 pytestmark = pytest.mark.servers
@@ -357,3 +359,21 @@ def test_the_members_of_the_chart_get_a_warning(shell, server):
 )
 def test_only_names_of_a_cluster_are_signs(host, is_sign):
     assert bool(signs([f"https://{host}:8200"], {"service_registration": {}})) is is_sign
+
+
+@pytest.mark.parametrize(
+    ("keys", "flags", "algorithm"),
+    [
+        ([RSA], [], "RS256"),
+        ([OLD.key, RSA], [], "RS256"),
+        ([ec.generate_private_key(ec.SECP521R1())], [], "ES512"),
+        ([RSA], ["-algorithm=ES256"], "ES256"),
+    ],
+)
+def test_the_signer_keeps_the_algorithm_of_the_old_key(operator, keys, flags, algorithm):
+    operator.set_up("-signer", f"-old-public-key={operator.file('sa.pub', ''.join(map(pem, keys)))}", *flags)
+
+    published = operator.read(f"{operator.signer}/keys")["keys"]
+    assert [key["algorithm"] for key in published if key["state"] == "signing"] == [algorithm]
+    assert f"has the algorithm {algorithm}" in operator.attempt("-signer", "-algorithm=ES384").err
+    assert "-algorithm must be" in operator.attempt("-signer", "-algorithm=HS256").err

@@ -29,6 +29,7 @@ _CONFIG_DIRECTORY: Final = "/etc/conclave-kubernetes"
     ),
     Flag("max-token-ttl", "The longest lifetime of any token; 24h by default.", Kind.DURATION),
     Flag("old-public-key", "An existing cluster's --service-account-key-file. Can be repeated.", Kind.STRINGS),
+    Flag("algorithm", "RS256, ES256, ES384 or ES512. By default that of -old-public-key, or else ES256."),
     Flag("signer-mount", "Path of the signer's engine; NAME-signer by default."),
     Flag("signer-listen", "host:port for the signer's health and metrics; none by default."),
     Flag("kms-mount", "Path of the transit engine.", default="transit"),
@@ -97,11 +98,14 @@ def _plan(call: Call, output: Path | None) -> "Plan":
     )
     kms = Plugin("kms", f"{name}-kms", text("kms-mount").strip("/"), text("kms-key", name), text("kms-listen"))
     old = [key for file in flags.strings("old-public-key") for key in public_keys(read_file(Path(file)), file)]
+    if text("algorithm") not in {"", "RS256", "ES256", "ES384", "ES512"}:
+        raise UsageError("-algorithm must be RS256, ES256, ES384 or ES512")
     return Plan(
         name=name,
         signer=signer if _is_selected(call, "signer", "kms") else None,
         kms=kms if _is_selected(call, "kms", "signer") else None,
         issuer=text("issuer"),
+        algorithm=text("algorithm"),
         token_seconds_max=max(flags.integer("max-token-ttl") // 10**9, 1) if flags.is_given("max-token-ttl") else 0,
         old_keys_pem=tuple(dict.fromkeys(old)),
         auth=text("auth"),
@@ -126,7 +130,15 @@ def _reject_unused(call: Call, plan: "Plan") -> None:
     if not plan.plugins:
         raise UsageError("-signer and -kms are both false, so there is nothing to set up")
     needs = {
-        "-signer": (plan.signer, "issuer", "max-token-ttl", "old-public-key", "signer-mount", "signer-listen"),
+        "-signer": (
+            plan.signer,
+            "issuer",
+            "algorithm",
+            "max-token-ttl",
+            "old-public-key",
+            "signer-mount",
+            "signer-listen",
+        ),
         "-kms": (plan.kms, "kms-mount", "kms-key", "kms-listen"),
         "-auth=cert": (plan.auth == "cert", "plugin-ca"),
         "-deploy=static-pod": (plan.deploy == "static-pod", "image"),

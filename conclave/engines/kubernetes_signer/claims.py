@@ -44,12 +44,19 @@ class _BoundObject(_Strict, frozen=True):
     uid: _Text = ""
 
 
+class _Attestations(_Strict, frozen=True):
+    api_groups: list[_Text] = field(default_factory=list, name="admissionReviewAPIGroups")
+
+
 class _Kubernetes(_Strict, frozen=True):
     namespace: _Name
     serviceaccount: _Account
     pod: _BoundObject = _BoundObject()
     node: _BoundObject = _BoundObject()
     secret: _BoundObject = _BoundObject()
+    validatingwebhookconfiguration: _BoundObject = _BoundObject()
+    mutatingwebhookconfiguration: _BoundObject = _BoundObject()
+    attestations: _Attestations = _Attestations()
     warnafter: _Time = 0
 
 

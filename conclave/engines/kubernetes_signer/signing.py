@@ -15,7 +15,8 @@ from conclave.engines.kubernetes_signer.rules import check_rules, stored_rules
 from conclave.sdk import Context, Engine, InvalidRequest, Response, operation
 from conclave.sdk.formats import NANOSECONDS, rfc3339
 
-_AUDITED: Final = ("subject", "audiences", "pod", "node", "secret", "token_id", "key_id", "reason")
+_OF_WEBHOOKS: Final = ("validating_webhook", "mutating_webhook", "api_groups")
+_AUDITED: Final = ("subject", "audiences", "pod", "node", "secret", "token_id", "key_id", "reason", *_OF_WEBHOOKS)
 
 
 class Sign(Struct):
@@ -54,6 +55,12 @@ def _check(ctx: Context, claims: Claims) -> None:
 
 
 def _described(claims: Claims) -> dict[str, Any]:
+    bound = claims.kubernetes
+    rare = (
+        bound.validatingwebhookconfiguration.name,
+        bound.mutatingwebhookconfiguration.name,
+        bound.attestations.api_groups,
+    )
     return {
         "subject": claims.sub,
         "audiences": claims.audiences,
@@ -63,4 +70,5 @@ def _described(claims: Claims) -> dict[str, Any]:
         "node": claims.kubernetes.node.name,
         "secret": claims.kubernetes.secret.name,
         "token_id": claims.jti,
+        **{name: value for name, value in zip(_OF_WEBHOOKS, rare, strict=True) if value},
     }

@@ -1,5 +1,7 @@
 """Reads a cluster's old public keys. A private key is never sent or shown."""
 
+from collections.abc import Sequence
+
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_public_key
@@ -21,6 +23,15 @@ def public_keys(content: bytes, source: str) -> list[str]:
     if not found:
         raise TextError(source, "contains no public key in PEM form")
     return [_canonical(label, text.encode(), source) for label, text in found]
+
+
+def algorithm_of(keys_pem: Sequence[str]) -> str:
+    """Return the algorithm of a cluster's old keys; empty without any. Among several, RS256 has the most verifiers."""
+    keys = [load_pem_public_key(each.encode()) for each in keys_pem]
+    sizes = [key.key_size for key in keys if isinstance(key, ec.EllipticCurvePublicKey)]
+    if len(sizes) < len(keys):
+        return "RS256"
+    return {384: "ES384", 521: "ES512"}.get(sizes[0], "ES256") if sizes else ""
 
 
 def _canonical(label: str, block: bytes, source: str) -> str:

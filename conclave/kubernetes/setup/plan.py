@@ -50,7 +50,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     """The flags of one run. The three directories are those of the control-plane machines.
 
     Attributes:
-        issuer, token_seconds_max: empty and 0 stand for the signer's present setting, or the default.
+        issuer, algorithm, token_seconds_max: empty and 0 stand for the signer's present setting, or the default.
         old_keys_pem: the public keys that have signed the cluster's tokens so far.
         plugin_ca_pem: the CA of the plugins' certificates, for the auth method cert.
         overwrites: whether to reset policies, roles and files that differ.
@@ -60,6 +60,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     signer: Plugin | None
     kms: Plugin | None
     issuer: str
+    algorithm: str = ""
     token_seconds_max: int
     old_keys_pem: tuple[str, ...]
     auth: str

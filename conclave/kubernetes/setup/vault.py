@@ -10,7 +10,7 @@ from typing import Any, Final
 from conclave.client.api import Client
 from conclave.client.errors import CommandError
 from conclave.formats.durations import format_short, parse_seconds
-from conclave.kubernetes.setup.keys import public_keys
+from conclave.kubernetes.setup.keys import algorithm_of, public_keys
 from conclave.kubernetes.setup.plan import Plan, Plugin, Report
 
 ISSUER: Final = "https://kubernetes.default.svc.cluster.local"
@@ -102,6 +102,8 @@ class Vault:
         remedy = f"Change it with `conclave write {signer.mount}/config`, or give another cluster its own -name"
         if self._plan.issuer not in {"", config["issuer"]}:
             raise CommandError(f"{signer.mount}/ has the issuer {config['issuer']}. {remedy}")
+        if self._plan.algorithm not in {"", config["algorithm"]}:
+            raise CommandError(f"{signer.mount}/ has the algorithm {config['algorithm']}. {remedy}")
         if self._plan.token_seconds_max not in {0, seconds := parse_seconds(config["max_token_ttl"])}:
             raise CommandError(f"{signer.mount}/ has the max_token_ttl {format_short(seconds)}. {remedy}")
         return config
@@ -123,6 +125,8 @@ class Vault:
         config = {"issuer": plan.issuer or ISSUER} | (
             {"max_token_ttl": f"{plan.token_seconds_max}s"} if plan.token_seconds_max else {}
         )
+        if algorithm := plan.algorithm or algorithm_of(plan.old_keys_pem):
+            config["algorithm"] = algorithm
         self._create(f"{mount}/config", config, f"the signing key in {mount}/, for the issuer {config['issuer']}")
 
     def _review_signer(self, mount: str) -> None:

@@ -56,6 +56,7 @@ def test_any_node_signs(signer):
         ({"kubernetes.io": ACCOUNT | {"namespace": "shop:web"}}, NOT_A_TOKEN),
         ({"kubernetes.io": ACCOUNT | {"namespace": "shop\n"}}, NOT_A_TOKEN),
         ({"kubernetes.io": ACCOUNT | {"pod": None}}, NOT_A_TOKEN),
+        ({"kubernetes.io": ACCOUNT | {"attestations": {"groups": ["admins"]}}}, NOT_A_TOKEN),
         ({"aud": []}, NOT_A_TOKEN),
         ({"aud": None}, NOT_A_TOKEN),
         ({"aud": [["db"]]}, NOT_A_TOKEN),
@@ -182,3 +183,14 @@ def test_wrapping_cannot_hide_a_token_from_the_audit_log(signer):
     outcome = signer.vault.write(f"{MOUNT}/sign", {"claims": encoded(signer.claims())}, wrap_ttl_seconds=60)
 
     assert "cannot be wrapped" in rejection(outcome)
+
+
+@pytest.mark.parametrize("kind", ["validating", "mutating"])
+def test_a_token_for_a_webhook_is_signed_and_audited(signer, audit_log, kind):
+    bound = {f"{kind}webhookconfiguration": {"name": "gate", "uid": "w-1"}}
+    attested = {"attestations": {"admissionReviewAPIGroups": ["apps"]}}
+
+    signer.token(signer.claims(**{"kubernetes.io": ACCOUNT | bound | attested}))
+
+    data = last_record(audit_log)["response"]["data"]
+    assert (data[f"{kind}_webhook"], data["api_groups"]) == ("gate", ["apps"])

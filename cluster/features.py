@@ -53,6 +53,7 @@ class Feature(Enum):
     BUCKETED_TOKENS = 5, "tokens whose records are stored in buckets"
 
     RENEWABLE_HEADS = 6, "read leases that add nothing to the history of a store"
+    GCP_RESOURCES = 6, "a gcp binding with this kind of resource name"
     AUDIT_SPECIAL_FILES = 6, "an audit device on /dev/stdout, /dev/stderr or a FIFO"
     STATE_DIGESTS = 6, "comparing the members' states"
     STATE_REPAIR = 6, "repairing a member's state"

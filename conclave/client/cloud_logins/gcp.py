@@ -15,13 +15,14 @@ from collections.abc import Mapping
 from functools import partial
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any, ClassVar, Final, Self, cast
+from typing import Any, ClassVar, Final, NamedTuple, Self, cast
 from urllib.parse import quote, urlencode
 
 from typing_extensions import override
 
 from conclave.client.cloud_logins import CloudLogin, NoIdentity, check_keys
 from conclave.client.errors import UsageError
+from conclave.crypto.google_keys import CLOUD_SCOPE, Credentials, NotAKey, read_key_file
 from conclave.formats.durations import parse_seconds
 from conclave.formats.text import TextError, clean_value, decode_text, read_file
 
@@ -31,8 +32,13 @@ TIMEOUT_SECONDS: Final = 10
 JWT_SECONDS: Final = 900
 TEXT_BYTES_MAX: Final = 64 * 1024
 """Limit of a key file and of a token."""
-_SCOPES: Final = ("https://www.googleapis.com/auth/cloud-platform",)
-_NO_KEY: Final = "credentials must be the JSON key of a service account; other types can name files, programs and URLs"
+_NO_KEY: Final = "credentials must be the JSON key of a service account"
+_SCOPES: Final = (CLOUD_SCOPE,)
+
+
+class _KeyFile(NamedTuple):
+    key: Credentials
+    text: str  # Google's library reads further fields.
 
 
 class GcpLogin(CloudLogin, frozen=True):
@@ -72,16 +78,16 @@ class GcpLogin(CloudLogin, frozen=True):
 
     def _token(self, environment: Mapping[str, str], lifetime_seconds: int) -> str:
         audience = f"http://vault/{self.role}"
-        key = None if self.type == "gce" else _key_file(self.credentials, environment)
-        if self.type == "gce" or not (self.type or key or self.service_account):
+        file = None if self.type == "gce" else _key_file(self.credentials, environment)
+        if self.type == "gce" or not (self.type or file or self.service_account):
             return _identity(environment, self.service_account or "default", audience)
-        account = self.service_account or (key["client_email"] if key else "")
+        account = self.service_account or (file.key.client_email if file else "")
         if not account:
             raise NoIdentity("without the key of a service account, service_account must name the one to log in as")
         claims = {"aud": audience, "sub": account, "exp": int(time.time()) + lifetime_seconds}
-        if key and account == key["client_email"]:
-            return _signed_with(key, claims)
-        return _signed_by_google(environment, key, claims)
+        if file and account == file.key.client_email:
+            return file.key.signed(claims)
+        return _signed_by_google(environment, json.loads(file.text) if file else None, claims)
 
 
 class _CommandLogin(GcpLogin, frozen=True):
@@ -99,24 +105,22 @@ class _CommandLogin(GcpLogin, frozen=True):
         return {"role": self.role, "jwt": self.jwt or self._token(environment, self.lifetime_seconds or JWT_SECONDS)}
 
 
-def _key_file(given: str, environment: Mapping[str, str]) -> dict[str, Any] | None:
+def _key_file(given: str, environment: Mapping[str, str]) -> _KeyFile | None:
     """Return the key that is given or in the environment; None if only other default credentials are left."""
     text = given or environment.get("GOOGLE_CREDENTIALS") or environment.get("GOOGLE_CLOUD_KEYFILE_JSON")
     name = "" if text else environment.get("GOOGLE_APPLICATION_CREDENTIALS")
     try:
         if name:
             text = decode_text(read_file(Path(name), TEXT_BYTES_MAX), name)
-        file: Any = json.loads(clean_value(text)) if text else None
+        return _KeyFile(read_key_file(text), clean_value(text)) if text else None
     except (OSError, TextError):
         raise NoIdentity("the file in GOOGLE_APPLICATION_CREDENTIALS cannot be read") from None
-    except (ValueError, RecursionError):
-        raise NoIdentity(_NO_KEY) from None
-    is_key = isinstance(file, dict) and file.get("type") == "service_account"
-    if is_key and all(isinstance(file.get(each), str) for each in ("client_email", "private_key", "private_key_id")):
-        return dict(file)
-    if text and (is_key or not name):
-        raise NoIdentity(_NO_KEY)
-    return None
+    except NotAKey:
+        if name:
+            return None
+        raise NoIdentity(f"{_NO_KEY}; other types can name files, programs and URLs") from None
+    except ValueError as error:
+        raise NoIdentity(f"{_NO_KEY}: {error}") from None
 
 
 def _identity(environment: Mapping[str, str], account: str, audience: str) -> str:
@@ -139,15 +143,6 @@ def _identity(environment: Mapping[str, str], account: str, audience: str) -> st
     if reply.status != 200 or token.count(".") != 2:
         raise NoIdentity(f"the metadata server responds with {reply.status} and no token for the account {account}")
     return token
-
-
-def _signed_with(key: Mapping[str, Any], claims: dict[str, Any]) -> str:
-    import jwt
-
-    try:
-        return jwt.encode(claims, key["private_key"], "RS256", {"kid": key["private_key_id"]})
-    except (jwt.PyJWTError, AttributeError, TypeError, ValueError):
-        raise NoIdentity("the private_key of the credentials is not an RSA key") from None
 
 
 def _signed_by_google(environment: Mapping[str, str], key: Mapping[str, Any] | None, claims: dict[str, Any]) -> str:

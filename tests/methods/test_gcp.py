@@ -350,3 +350,15 @@ def test_an_imported_token_gets_the_proof_for_renewals_from_its_metadata(world):
         "web", auth.metadata["service_account_id"], Instance("shop", ZONE, "4711", "web-1", 42, 1_700_000_000)
     )
     assert GcpImporter().import_login(None, SourceLogin("login", {"zone": ZONE}, {})).evidence == ""
+
+
+def test_known_keys_of_google_work_for_a_day_without_a_refresh(world):
+    world.role(GCE)
+    auth_of(world.login(world.identity()))
+    world.google.faults = [("/certs", (503, None))] * 20
+
+    world.vault.pass_time(3600)
+    auth_of(world.login(world.identity()))
+
+    world.vault.pass_time(86_400)
+    assert "cannot confirm" in rejection(world.login(world.identity()))

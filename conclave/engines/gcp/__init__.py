@@ -9,6 +9,7 @@
 * `issuing`          access tokens, and keys with leases
 * `cleanups`         the records that remove accounts and bindings, whichever process dies
 * `bindings`, `resources`, `policies`  the text of bindings, the APIs of their resources, and changes of IAM policies
+* `resource_types`   the services of relative resource names
 
 Start with `cleanups.py`, and with `providers/google/keys.py` for keys.
 

@@ -1,7 +1,6 @@
 """The fields and steps that the operations on rolesets, static accounts and impersonated accounts share."""
 
 import re
-from http import HTTPStatus
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
@@ -9,13 +8,15 @@ from msgspec import Meta, Struct, structs
 from conclave.engines.gcp import cleanups, records
 from conclave.engines.gcp.bindings import as_text, read_bindings
 from conclave.engines.gcp.records import KEYS, ROLESET, TOKENS, Account, TokenKey
-from conclave.providers.google.api import SETTLE_SECONDS, Google, ServiceAccount, is_temporary_or_missing, result
+from conclave.engines.gcp.resources import needs_upgrade
+from conclave.providers.google.api import SETTLE_SECONDS, Google, Rejected, ServiceAccount, lagging, result
 from conclave.providers.google.credentials import ACCOUNT_ID, account_name
 from conclave.providers.google.keys import adopt, create_key, retire
 from conclave.providers.google.mounts import GoogleMount, google_of
-from conclave.sdk import CALL_SECONDS_MAX, MULTILINE, NOT_SECRET, InvalidRequest, MountContext, Response, read_as_map
-from conclave.sdk.connectors.locks import latest, locked
+from conclave.sdk import MULTILINE, NOT_SECRET, Feature, InvalidRequest, MountContext, Response, read_as_map
+from conclave.sdk.connectors.locks import latest
 from conclave.sdk.formats import NANOSECONDS, clean_value
+from conclave.sdk.rotation import RESUME_SECONDS, Rotation
 
 NAME_CHARACTERS_MAX: Final = 128
 SCOPES_MAX: Final = 64
@@ -70,6 +71,8 @@ async def changed(ctx: MountContext, before: Account | None, sent: AccountFields
         ctx.warn("ignoring token_scopes, only valid for the secret type 'access_token'")
     if (text := sent.bindings) is not None:
         account = structs.replace(account, bindings=await ctx.in_thread(lambda: read_bindings(text)))
+        if any(map(needs_upgrade, account.bindings)):
+            ctx.require(Feature.GCP_RESOURCES)
     return account
 
 
@@ -88,12 +91,13 @@ async def existing_account(google: Google, email: str | None) -> ServiceAccount:
     email = clean_value(email or "")
     if not ACCOUNT_ID.fullmatch(email):
         raise InvalidRequest("service_account_email is required, and must be the email address of a service account")
-    reply = await google.call("GET", "iam", f"v1/{account_name('', email)}", repeats=is_temporary_or_missing)
-    if reply.status in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+    reply = await google.call("GET", "iam", f"v1/{account_name('', email)}", repeats=lagging())
+    try:
+        return result(reply, ServiceAccount)
+    except Rejected as error:
         raise InvalidRequest(
-            f'service account "{email}" should exist, and the mount needs iam.serviceAccounts.get on it'
-        )
-    return result(reply, ServiceAccount)
+            f'service account "{email}" should exist, and the mount needs iam.serviceAccounts.get on it: {error}'
+        ) from None
 
 
 def check_same_email(stored: str, sent: str | None) -> None:
@@ -102,17 +106,22 @@ def check_same_email(stored: str, sent: str | None) -> None:
         raise InvalidRequest("cannot update email")
 
 
-async def with_token_key(ctx: MountContext, google: Google, account: Account) -> Account:
+async def with_token_key(ctx: MountContext, google: Google, account: Account, *, is_new: bool = False) -> Account:
     """Return a record with a new key for its access tokens, if it gives any. Pass it to `replace` as the new one."""
     if account.secret_type != TOKENS:
         return account
-    new = await create_key(ctx, google, account.service_account)
+    new = await create_key(ctx, google, account.service_account, is_new=is_new)
     return structs.replace(account, token_key=TokenKey(new.key, new.credentials))
+
+
+def rotation_of(path: str) -> Rotation:
+    """Return the lock and the events of a roleset or a static account."""
+    return Rotation(path, "gcp/rotate", path, metadata={"name": path.partition("/")[2]}, subject=cleanups.SUBJECT)
 
 
 def replace(step: MountContext, path: str, old: Account | None, new: Account | None) -> list[str]:
     """Store or delete a record, and schedule the removal of what only the old one has. Return those tasks."""
-    tasks, due_ns = [], step.now_ns + CALL_SECONDS_MAX * NANOSECONDS  # The request tries first.
+    tasks, due_ns = [], step.now_ns + RESUME_SECONDS * NANOSECONDS  # The request tries first.
     old_key, new_key = old and old.token_key, new and new.token_key
     if new_key and new_key != old_key:
         adopt(step, new_key.key)
@@ -123,7 +132,7 @@ def replace(step: MountContext, path: str, old: Account | None, new: Account | N
     if old is None:
         return []
     if new and (new.email, new_key) != (old.email, old_key):
-        step.emit("gcp/rotate", path, name=path.partition("/")[2])
+        rotation_of(path).emit(step)
     is_deleted = path.startswith(ROLESET) and (new is None or new.email != old.email)
     if old_key and old_key != new_key and not is_deleted:
         retire(step, old_key.key, due_ns)
@@ -148,19 +157,19 @@ class AccountOperations(GoogleMount):
 
     async def delete_account(self, ctx: MountContext, path: str) -> Response:
         """Delete a record, and remove what it has at Google."""
-        async with locked(ctx, [path], cleanups.SUBJECT):
+        async with rotation_of(path).lock(ctx):
             tasks = await ctx.atomically(lambda step: replace(step, path, step.storage.get(path, Account), None))
         return Response(warnings=await self.finish_now(ctx, tasks))
 
     async def rotate_key(self, ctx: MountContext, path: str) -> Response:
         """Replace the key with which a record gets its access tokens."""
-        async with locked(ctx, [path], cleanups.SUBJECT):
+        async with rotation_of(path).lock(ctx):
             old = await latest(ctx, path, Account)
             if old is None:
                 raise missing(path)
             if old.secret_type != TOKENS:
                 raise InvalidRequest("cannot rotate key: only the secret type access_token has one")
-            ctx.emit_on_failure("gcp/rotate-fail", path, name=path.partition("/")[2])
+            rotation_of(path).emit_on_failure(ctx)
             new = await with_token_key(ctx, google_of(ctx), old)
             tasks = await ctx.atomically(lambda step: replace(step, path, old, new))
         return Response(warnings=await self.finish_now(ctx, tasks))

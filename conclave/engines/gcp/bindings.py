@@ -81,3 +81,8 @@ def without(bindings: Bindings, kept: dict[Resource, set[str]]) -> Bindings:
     """Return the bindings that are not among others."""
     left = {name: sorted(set(roles) - kept.get(read_resource(name), set())) for name, roles in bindings.items()}
     return {name: roles for name, roles in left.items() if roles}
+
+
+def among(bindings: Bindings, others: dict[Resource, set[str]]) -> Bindings:
+    """Return the bindings that are among others."""
+    return without(bindings, by_resource(without(bindings, others)))

@@ -5,21 +5,26 @@
 
 So all that the engine has made at Google is in a record or a cleanup, whichever process dies. A cleanup is repeated until
 it succeeds. Google may execute a call late, or hide a new account, so the cleanup of something recent runs a second time.
+A confirmed removal is never repeated, because somebody else may have granted the role since.
 """
 
+from http import HTTPStatus
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from conclave.engines.gcp.bindings import Bindings, without
-from conclave.engines.gcp.policies import withdraw
+from conclave.engines.gcp.policies import Change
 from conclave.engines.gcp.records import wanted_roles
-from conclave.providers.google.api import TARGET, Google
+from conclave.providers.google.api import SETTLE_SECONDS, TARGET, Google, Rejected
 from conclave.providers.google.credentials import account_name
+from conclave.providers.google.keys import ABANDONED_SECONDS
 from conclave.providers.google.mounts import access_of
-from conclave.sdk import MountContext, RequestError, Response, Step, Unavailable
+from conclave.sdk import MountContext, RequestError, Response, Storage, Unavailable
+from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.locks import latest, locked
 from conclave.sdk.crypto import new_base62
+from conclave.sdk.formats import NANOSECONDS
 
 CLEANUP_TASK: Final = "cleanup/"
 """The start of a cleanup's task, and of the path of its record."""
@@ -33,7 +38,8 @@ class Cleanup(Struct, frozen=True, array_like=True):
         project: that of an account to delete; empty if the account stays.
         due_ns: it does not begin earlier.
         repeat_ns: if it runs before this time, it runs again then.
-        draft: the path of a record that points to it; see `rolesets.py`.
+        draft: the path of a record that is deleted with it. Only release 0.2.0 writes those.
+        is_deleted: whether the account is deleted already.
     """
 
     email: str
@@ -42,6 +48,7 @@ class Cleanup(Struct, frozen=True, array_like=True):
     due_ns: int = 0
     repeat_ns: int = 0
     draft: str = ""
+    is_deleted: bool = False
 
 
 def new_task(ctx: MountContext) -> str:
@@ -54,6 +61,28 @@ def plan(step: MountContext, task: str, cleanup: Cleanup) -> Response:
     step.storage.put(task, cleanup)
     step.schedule(task, max(cleanup.due_ns, step.now_ns), target=TARGET, is_cleanup=True)
     return Response()
+
+
+async def begin(ctx: MountContext, task: str, cleanup: Cleanup) -> None:
+    """Plan the rollback of what this request is about to create, for the time after its deadline."""
+    seconds = seconds_left() + ABANDONED_SECONDS
+    await ctx.atomically(lambda step: _plan_rollback(step, task, cleanup, seconds))
+
+
+async def roll_back(ctx: MountContext, task: str, cleanup: Cleanup) -> None:
+    """Replace the planned rollback of a failed request by one of its actual changes, which is due at once."""
+    await ctx.atomically(lambda step: _plan_rollback(step, task, cleanup, 0))
+
+
+def _plan_rollback(step: MountContext, task: str, cleanup: Cleanup, seconds: float) -> None:
+    due_ns = step.now_ns + int(seconds * NANOSECONDS)
+    plan(step, task, structs.replace(cleanup, due_ns=due_ns, repeat_ns=due_ns + SETTLE_SECONDS * NANOSECONDS))
+
+
+def awaits_deletion(storage: Storage, account: str) -> bool:
+    """Tell whether a cleanup has yet to delete the account with this resource name."""
+    pending = (storage.get(CLEANUP_TASK + name, Cleanup) for name in storage.list(CLEANUP_TASK.rstrip("/")))
+    return any(each and each.project and not each.is_deleted and account.endswith(f"/{each.email}") for each in pending)
 
 
 def cancel(step: MountContext, task: str) -> None:
@@ -76,31 +105,51 @@ def _drop(step: MountContext, task: str, cleanup: Cleanup) -> Response:
     return Response()
 
 
-async def clean_up(ctx: MountContext, task: str) -> Step:
-    """Run a cleanup, and return the step that records the result.
+async def clean_up(ctx: MountContext, task: str) -> None:
+    """Run a cleanup, and record its progress.
 
     Raises:
         RequestError: Google rejects a part of it, or cannot be reached.
     """
-    cleanup = await latest(ctx, task, Cleanup)
-    if cleanup is None:
-        return lambda _: Response()
-    async with locked(ctx, [cleanup.email], SUBJECT):
-        access, wanted = await ctx.atomically(lambda step: (access_of(step), wanted_roles(step.storage, cleanup.email)))
-        google, failure = Google(ctx, access), None
-        try:
-            await withdraw(google, cleanup.email, without(cleanup.bindings, {} if cleanup.project else wanted))
-        except RequestError as error:
-            failure = error  # One resource must not keep the account alive.
-        if cleanup.project:
-            await google.delete("iam", f"v1/{account_name(cleanup.project, cleanup.email)}")
-    if failure:
-        raise failure
+    if found := await latest(ctx, task, Cleanup):
+        async with locked(ctx, [found.email], SUBJECT):
+            if cleanup := await latest(ctx, task, Cleanup):
+                await _run(ctx, task, cleanup)
 
-    def finish(step: MountContext) -> Response:
-        _drop(step, task, cleanup)
-        if ctx.now_ns < cleanup.repeat_ns:
-            plan(step, task, Cleanup(cleanup.email, cleanup.bindings, cleanup.project, due_ns=cleanup.repeat_ns))
-        return Response()
 
-    return finish
+async def _run(ctx: MountContext, task: str, cleanup: Cleanup) -> None:
+    access, wanted = await ctx.atomically(lambda step: (access_of(step), wanted_roles(step.storage, cleanup.email)))
+    google, is_last = Google(ctx, access), ctx.now_ns >= cleanup.repeat_ns
+    change, failures = Change(google, cleanup.email), []
+    bindings = without(cleanup.bindings, {} if cleanup.project else wanted)
+    has_account = bool(cleanup.project) and not cleanup.is_deleted
+    try:
+        with within(seconds_left() / (2 if has_account else 1)):  # One resource must not keep the account alive.
+            # The roles of a deleted account grant nothing.
+            await change.withdraw(bindings, accepts_denial=cleanup.is_deleted and is_last)
+    except RequestError as error:
+        failures.append(error)
+    try:
+        if has_account and (await _delete_account(google, cleanup) or is_last):
+            cleanup, has_account = structs.replace(cleanup, is_deleted=True), False
+    except RequestError as error:
+        failures.append(error)
+    rest = structs.replace(cleanup, bindings=without(bindings, change.confirmed))
+    if failures:
+        await ctx.atomically(lambda step: step.storage.put(task, rest))
+        raise failures[-1]
+    if is_last or not (has_account or rest.bindings):
+        await ctx.atomically(lambda step: _drop(step, task, rest))
+    else:
+        await ctx.atomically(lambda step: plan(step, task, structs.replace(rest, due_ns=rest.repeat_ns)))
+
+
+async def _delete_account(google: Google, cleanup: Cleanup) -> bool:
+    """Return False if Google does not show the account."""
+    name = account_name(cleanup.project, cleanup.email)
+    try:
+        return await google.delete("iam", f"v1/{name}")
+    except Rejected as error:
+        if error.status == HTTPStatus.FORBIDDEN and await google.lacks_account(name):
+            return False
+        raise

@@ -9,7 +9,7 @@ from conclave.engines.gcp.records import REPORTED, ROLESETS, STATIC_ACCOUNTS
 from conclave.engines.gcp.rolesets import RolesetOperations
 from conclave.engines.gcp.settings import ConfigOperations
 from conclave.engines.gcp.static_accounts import StaticAccountOperations
-from conclave.sdk import MountContext, Step, exists_in
+from conclave.sdk import MountContext, exists_in
 
 
 class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, RolesetOperations, ConfigOperations):
@@ -23,6 +23,6 @@ class Gcp(IssuingOperations, ImpersonatedOperations, StaticAccountOperations, Ro
     exists = exists_in(ROLESETS, STATIC_ACCOUNTS, IMPERSONATED_ACCOUNTS)
 
     @override
-    async def run_task(self, ctx: MountContext, task: str) -> Step:
+    async def run_task(self, ctx: MountContext, task: str) -> None:
         """Remove an account, bindings or a key."""
-        return await (clean_up(ctx, task) if task.startswith(CLEANUP_TASK) else super().run_task(ctx, task))
+        await (clean_up(ctx, task) if task.startswith(CLEANUP_TASK) else super().run_task(ctx, task))

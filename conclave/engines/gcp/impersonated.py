@@ -27,7 +27,7 @@ from conclave.sdk import (
     operation,
 )
 from conclave.sdk.engine.reports import roles_in
-from conclave.sdk.formats import Seconds
+from conclave.sdk.formats import NANOSECONDS, Seconds
 
 IMPERSONATED: Final = "impersonated-account"
 TOKEN_SECONDS: Final = 3600
@@ -117,4 +117,6 @@ class ImpersonatedOperations(Engine):
             "POST", "iamcredentials", path, value | {"lifetime": f"{seconds}s"}, verb="generateAccessToken"
         )
         token = result(reply, _Generated)
-        return token_response(ctx, token.access_token, int(token.expire_time.timestamp()))
+        # The time of `ctx` is from before the call, so a slow call would lengthen `token_ttl`.
+        expires_seconds = min(int(token.expire_time.timestamp()), ctx.wall_ns // NANOSECONDS + seconds)
+        return token_response(ctx, token.access_token, expires_seconds)

@@ -13,6 +13,7 @@ from msgspec import Meta, Struct, structs
 from typing_extensions import override
 
 from conclave.engines.gcp.accounts import missing
+from conclave.engines.gcp.cleanups import awaits_deletion
 from conclave.engines.gcp.records import KEYS, REPORTED, ROLESET, STATIC, TOKENS, Account
 from conclave.engines.gcp.settings import config_of
 from conclave.providers.google.api import SETTLE_SECONDS, TARGET, Rejected
@@ -90,7 +91,8 @@ class IssuingOperations(Engine):
 
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step:
-        return await remove_key(ctx, google_of(ctx), lease.read(KeyLease).key)
+        held = lease.read(KeyLease)
+        return await remove_key(ctx, google_of(ctx), held.key, is_account_deleted=_is_account_deleted(ctx, held))
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -125,6 +127,13 @@ def _account(ctx: Context, path: str, secret_type: str) -> Account:
     return account
 
 
+def _is_account_deleted(ctx: Context, held: KeyLease) -> bool:
+    """Tell whether the mount has deleted the account of a key. An imported lease of an unknown account has no version."""
+    account = ctx.storage.get(held.owner, Account)
+    is_replaced = bool(held.version) and (account is None or account.version != held.version)
+    return held.owner.startswith(ROLESET) and is_replaced and not awaits_deletion(ctx.storage, held.key.account)
+
+
 def _is_new(ctx: Context, key: Key) -> bool:
     return ctx.now_ns < key.created_ns + SETTLE_SECONDS * NANOSECONDS
 
@@ -134,9 +143,17 @@ async def _token(ctx: MountContext, path: str) -> Response:
     if account.token_key is None:
         raise InvalidRequest(f"{path} has no key for access tokens: write to {path}/rotate-key")
     key, credentials = structs.astuple(account.token_key)
+
+    def is_stored() -> bool:
+        return ctx.storage.get(path, Account) == account
+
     try:
-        token = await google_of(ctx).exchange(credentials, account.scopes, is_new=_is_new(ctx, key))
+        token = await google_of(ctx).exchange(
+            credentials, account.scopes, is_new=_is_new(ctx, key), is_stored=is_stored
+        )
     except Rejected as error:
+        if not is_stored():  # A rotation has deleted the key meanwhile.
+            return await _token(ctx, path)
         raise InvalidRequest(f"unable to generate token; check that the account and its key exist: {error}") from None
     return token_response(ctx, token.access_token, ctx.wall_ns // NANOSECONDS + token.expires_in)
 

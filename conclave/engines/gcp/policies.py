@@ -2,12 +2,15 @@
 
 A policy is written with the etag that it was read with. If another writer came between, both steps are repeated. Policies
 are read in version 3 where it exists, so that conditions survive; bindings with a condition are never changed.
+A mount's own changes of one policy are queued. A change that waits for a new account lets the others go first.
 
 Source: Google's pages "Understanding allow policies" and "Retry failed requests"; BigQuery v2 `datasets.patch`.
 """
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -16,16 +19,19 @@ from msgspec import Struct
 
 from conclave.engines.gcp.bindings import Bindings, by_resource
 from conclave.engines.gcp.resources import Resource, Style
-from conclave.providers.google.api import ATTEMPTS_MAX, Google, is_temporary, result
+from conclave.providers.google.api import Google, is_temporary, repeated, result
 from conclave.sdk import RequestError, Unavailable
 from conclave.sdk.connectors.http_client import Reply
-from conclave.sdk.connectors.retries import with_retries
+from conclave.sdk.connectors.locks import locked
 
 T = TypeVar("T")
 Policy: TypeAlias = dict[str, Any]
+Roles: TypeAlias = dict[Resource, set[str]]
 
 CALLS_AT_ONCE: Final = 8
 _VERSION: Final = 3
+_FORBIDDEN_BY_POLICY: Final = re.compile(rb"constraints/|permitted customer")
+"""An organization policy rejects a member with the status of a conflict, or of an unknown account."""
 _DATASET_ROLES: Final = {
     "OWNER": "roles/bigquery.dataOwner",
     "WRITER": "roles/bigquery.dataEditor",
@@ -53,37 +59,69 @@ class _Shape(Struct):
     access: list[_Entry] = []
 
 
-async def held_roles(google: Google, email: str, bindings: Bindings) -> dict[Resource, set[str]]:
+async def held_roles(google: Google, email: str, bindings: Bindings) -> Roles:
     """Return the roles that an account has on the resources of bindings. This proves that their policies can be read."""
 
     async def held(resource: Resource, _: set[str]) -> tuple[Resource, set[str]]:
-        return resource, _roles_of(_policy(await _read(google, resource)), email)
+        return resource, _roles_of(_policy(await repeated(lambda: _read(google, resource))), email)
 
     return dict(await _for_each(bindings, held))
 
 
-async def grant(google: Google, email: str, bindings: Bindings, *, is_new: bool = False) -> None:
-    """Give an account roles; Google may not know an account yet that `is_new`."""
+class Change:
+    """A change of one account's roles. It records its progress, for the caller to read after a failure.
 
-    def is_unknown(reply: Reply) -> bool:
-        return is_new and reply.status == HTTPStatus.BAD_REQUEST and email.encode() in reply.body
+    Attributes:
+        sent: the roles that a write has changed, or may still change.
+        confirmed: those that Google has confirmed to be changed.
+    """
 
-    async def add(resource: Resource, roles: set[str]) -> None:
-        reply = await _change(google, resource, lambda policy: _added(policy, resource, email, roles), is_unknown)
-        result(reply, dict, is_late=is_unknown(reply) or _is_conflict(reply))
+    def __init__(self, google: Google, email: str) -> None:
+        self._google, self._email = google, email
+        self.sent: Roles = {}
+        self.confirmed: Roles = {}
 
-    await _for_each(bindings, add)
+    async def grant(self, bindings: Bindings, *, is_new: bool) -> None:
+        """Add roles; Google may not know an account yet that `is_new`."""
 
+        def is_unknown(reply: Reply) -> bool:
+            is_named = self._email.encode() in reply.body and not _FORBIDDEN_BY_POLICY.search(reply.body)
+            return is_new and reply.status == HTTPStatus.BAD_REQUEST and is_named
 
-async def withdraw(google: Google, email: str, bindings: Bindings) -> None:
-    """Take roles from an account. A resource that no longer exists counts as success."""
+        async def add(resource: Resource, roles: set[str]) -> None:
+            reply = await repeated(
+                lambda: self._attempt(resource, lambda policy: _added(policy, resource, self._email, roles)),
+                lambda reply: _is_busy(reply) or is_unknown(reply),
+            )
+            result(reply, dict, is_late=is_unknown(reply) or _is_busy(reply))
 
-    async def remove(resource: Resource, roles: set[str]) -> None:
-        reply = await _change(google, resource, lambda policy: _removed(policy, email, roles), lambda _: False)
-        if reply.status != HTTPStatus.NOT_FOUND:
-            result(reply, dict)
+        await _for_each(bindings, add)
 
-    await _for_each(bindings, remove)
+    async def withdraw(self, bindings: Bindings, *, accepts_denial: bool) -> None:
+        """Remove roles. A resource that no longer exists counts as success; Google may report that with a denial."""
+
+        async def remove(resource: Resource, roles: set[str]) -> None:
+            reply = await repeated(
+                lambda: self._attempt(resource, lambda policy: _removed(policy, self._email, roles)), _is_busy
+            )
+            is_denied = reply.status == HTTPStatus.FORBIDDEN and not is_temporary(reply)
+            if reply.status != HTTPStatus.NOT_FOUND and not (is_denied and accepts_denial):
+                result(reply, dict)
+
+        await _for_each(bindings, remove)
+
+    async def _attempt(self, resource: Resource, edit: Callable[[Policy], Policy]) -> Reply:
+        """Read, edit and write a policy; return the last response."""
+        async with locked(self._google.ctx, [f"policy/{resource.service}/{resource.name}"], "the policy"):
+            reply, earlier = await _read(self._google, resource), self.sent.get(resource, set())
+            if reply.is_success and (after := edit(before := _policy(reply))) != before:
+                self.sent[resource] = earlier | (_roles_of(before, self._email) ^ _roles_of(after, self._email))
+                reply = await _write(self._google, resource, after)
+        if reply.is_success:
+            self.confirmed[resource] = self.sent.get(resource, set())
+        elif 400 <= reply.status < 500:
+            self.sent[resource] = earlier
+        return reply
 
 
 async def _for_each(bindings: Bindings, work: Callable[[Resource, set[str]], Awaitable[T]]) -> list[T]:
@@ -105,28 +143,9 @@ async def _for_each(bindings: Bindings, work: Callable[[Resource, set[str]], Awa
     return results
 
 
-async def _change(
-    google: Google, resource: Resource, edit: Callable[[Policy], Policy], is_late: Callable[[Reply], bool]
-) -> Reply:
-    """Read, edit and write a policy until no other writer comes between; return the last response."""
-
-    async def attempt() -> Reply:
-        reply = await _read(google, resource)
-        if not reply.is_success:
-            return reply
-        before = _policy(reply)
-        after = edit(before)
-        return reply if after == before else await _write(google, resource, after)
-
-    return await with_retries(
-        attempt,
-        when=lambda reply: _is_conflict(reply) or is_temporary(reply) or is_late(reply),
-        attempts_max=ATTEMPTS_MAX,
-    )
-
-
-def _is_conflict(reply: Reply) -> bool:
-    return reply.status in (HTTPStatus.CONFLICT, HTTPStatus.PRECONDITION_FAILED)
+def _is_busy(reply: Reply) -> bool:
+    is_conflict = reply.status in (HTTPStatus.CONFLICT, HTTPStatus.PRECONDITION_FAILED)
+    return is_temporary(reply) or (is_conflict and not _FORBIDDEN_BY_POLICY.search(reply.body))
 
 
 def _policy(reply: Reply) -> Policy:
@@ -140,28 +159,31 @@ def _policy(reply: Reply) -> Policy:
 
 async def _read(google: Google, resource: Resource) -> Reply:
     service, path, version = resource.service, resource.path, str(_VERSION)
+    send = partial(google.call, repeats=lambda _: False, is_idempotent=False)  # The caller repeats it.
     match resource.style:
         case Style.POST | Style.TABLE:
             options = {"options": {"requestedPolicyVersion": _VERSION if resource.style is Style.POST else 1}}
-            return await google.call("POST", service, path, options, verb="getIamPolicy")
+            return await send("POST", service, path, options, verb="getIamPolicy")
         case Style.GET | Style.POST_QUERY:
             method, query = (
                 "GET" if resource.style is Style.GET else "POST",
                 {"options.requestedPolicyVersion": version},
             )
-            return await google.call(method, service, path, verb="getIamPolicy", query=query)
+            return await send(method, service, path, verb="getIamPolicy", query=query)
         case Style.COMPUTE | Style.STORAGE:
             end = "getIamPolicy" if resource.style is Style.COMPUTE else "iam"
-            return await google.call("GET", service, [*path, end], query={"optionsRequestedPolicyVersion": version})
+            return await send("GET", service, [*path, end], query={"optionsRequestedPolicyVersion": version})
         case Style.OBJECT:
-            return await google.call("GET", service, [*path, "iam"])
+            return await send("GET", service, [*path, "iam"])
         case Style.DATASET:
-            return await google.call("GET", service, path, query={"accessPolicyVersion": version})
+            return await send("GET", service, path, query={"accessPolicyVersion": version})
 
 
 async def _write(google: Google, resource: Resource, policy: Policy) -> Reply:
     async def send(method: str, path: list[str], value: Policy, **more: Any) -> Reply:
-        return await google.call(method, resource.service, path, value, repeats=lambda _: False, **more)
+        return await google.call(
+            method, resource.service, path, value, repeats=lambda _: False, is_idempotent=False, **more
+        )
 
     match resource.style:
         case Style.COMPUTE:

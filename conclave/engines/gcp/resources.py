@@ -2,7 +2,7 @@
 
     //pubsub.googleapis.com/projects/p/topics/t                          a full resource name
     https://www.googleapis.com/compute/v1/projects/p/zones/z/disks/d     a self-link
-    projects/p/topics/t                                                  a relative name, if its type is in `_TYPES`
+    projects/p/topics/t                                                  a relative name, if only one service has its type
 
 A name only selects a row of `SERVICES`, so it cannot send the mount's token to another host.
 
@@ -13,6 +13,7 @@ import re
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from conclave.engines.gcp.resource_types import released_service_of, service_of
 from conclave.sdk import InvalidRequest
 
 NAME_CHARACTERS_MAX: Final = 1024
@@ -35,7 +36,13 @@ def _rows(style: Style, prefix: str, names: str) -> dict[str, tuple[Style, str]]
     return dict.fromkeys(names.split(), (style, prefix))
 
 
+_LATER_SERVICES: Final = {
+    **_rows(Style.GET, "v1", "connectors contactcenterinsights discoveryengine"),
+    "identitytoolkit": (Style.POST, "v2"),
+    "runtimeconfig": (Style.GET, "v1beta1"),
+}
 SERVICES: Final = {
+    **_LATER_SERVICES,
     **_rows(Style.GET, "v1", "apigateway apigee apigeeregistry apphub artifactregistry backupdr beyondcorp biglake"),
     **_rows(
         Style.GET, "v1", "bigqueryreservation binaryauthorization cloudbilling clouddeploy cloudkms config dataform"
@@ -67,24 +74,17 @@ _OTHER_STYLES: Final = (
 )
 """The types whose style is not that of their service."""
 
-_TYPES: Final = {
-    "crm": r"projects|folders|organizations|tagKeys|tagValues",
-    "storage": r"b(/o|/managedFolders)?",
-    "iam": r"projects/serviceAccounts",
-    "pubsub": r"projects/(topics|subscriptions|schemas)",
-    "bigquery": r"projects/datasets(/tables|/routines)?",
-    "compute": r"projects/(zones|global)/\w+|projects/regions/(subnetworks|disks)",
-    "cloudkms": r"projects/locations/keyRings(/cryptoKeys|/importJobs)?",
-    "secretmanager": r"projects/secrets",
-    "spanner": r"projects/instances/(databases|backups)",
-    "bigtableadmin": r"projects/instances/tables",
-    "cloudfunctions": r"projects/locations/functions",
-    "cloudtasks": r"projects/locations/queues",
-    "cloudbilling": r"billingAccounts",
-    "dns": r"projects/managedZones",
-    "sourcerepo": r"projects/repos",
-}
-"""The types of relative names, by their service. A type is a name without its ids."""
+_OTHER_VERSIONS: Final = (
+    ("aiplatform", r"projects/locations/endpoints", "v1beta1"),
+    ("beyondcorp", r"projects/locations/(applicationDomains|applications|connections|connectors)", "v1alpha"),
+    ("containeranalysis", r"providers/notes", "v1alpha1"),
+    ("datafusion", r"projects/locations/instances/namespaces", "v1beta1"),
+    ("notebooks", r"projects/locations/runtimes", "v1"),
+    ("privateca", r"projects/locations/(certificateAuthorities(/.+)?|reusableConfigs)", "v1beta1"),
+    ("run", r"projects/locations/workerpools", "v1"),
+    ("servicedirectory", r"projects/locations/namespaces/workloads", "v1beta1"),
+)
+"""The types that the usual version of their service lacks."""
 _FULL_NAME: Final = re.compile(r"//(\w+)\.googleapis\.com/(.+)")
 _SELF_LINK: Final = re.compile(r"https?://(\w+)\.googleapis\.com/(?:(\w+)/)?v\d\w*/(.+)")
 _PATH: Final = re.compile(r"[\w][\w.@:~+%-]*(/[\w(][\w.@:~+%()-]*)+", re.ASCII)
@@ -108,7 +108,7 @@ class Resource(NamedTuple):
     @property
     def path(self) -> list[str]:
         """The segments of its path in the service's API."""
-        return [*SERVICES[self.service][1].split("/"), *_segments(self.name)]
+        return [*(_other_version(self) or SERVICES[self.service][1]).split("/"), *_segments(self.name)]
 
 
 def read_resource(text: str) -> Resource:
@@ -123,13 +123,31 @@ def read_resource(text: str) -> Resource:
     name = _BUCKET.sub(lambda bucket: f"b/{bucket[1]}{'/o' if bucket[2] else ''}", name)
     if not _PATH.fullmatch(name):
         raise InvalidRequest(f'invalid resource "{text}": it is not the name of a resource of Google Cloud')
-    service = service or next((each for each, types in _TYPES.items() if re.fullmatch(types, _type_of(name))), "")
+    service = service or service_of(_type_of(name))
     if not service:
         raise InvalidRequest(f'invalid resource "{text}": write its full name, as //SERVICE.googleapis.com/{name}')
     service = "crm" if service == "cloudresourcemanager" else service
     if service not in SERVICES:
         raise InvalidRequest(f'invalid resource "{text}": unsupported service {service}')
+    if SERVICES[service][0] is Style.COMPUTE:  # As in Vault, a name may leave out that it is global.
+        name = re.sub(r"\A(projects/[^/]+)(/[^/]+/[^/]+)\Z", r"\1/global\2", name)
+        name = re.sub(r"\AfirewallPolicies/", r"locations/global/\g<0>", name)
     return Resource(service, name)
+
+
+def needs_upgrade(text: str) -> bool:
+    """Tell whether release 0.2.0 would reject or misread a valid name, and so could not remove its bindings."""
+    resource = read_resource(text)
+    if resource.service == "storage":
+        return False
+    if resource.service in _LATER_SERVICES or _other_version(resource) or not text.endswith(resource.name):
+        return True
+    return text == resource.name and released_service_of(_type_of(text)) != resource.service
+
+
+def _other_version(resource: Resource) -> str:
+    own = (row for row in _OTHER_VERSIONS if row[0] == resource.service)
+    return next((version for _, types, version in own if re.fullmatch(types, _type_of(resource.name))), "")
 
 
 def _segments(name: str) -> list[str]:
@@ -139,6 +157,6 @@ def _segments(name: str) -> list[str]:
 
 def _type_of(name: str) -> str:
     segments = _segments(name)
-    if len(segments) % 2 and "global" in segments:  # In Compute Engine, it has no id.
+    if len(segments) % 2 and "global" in segments[::2]:  # In Compute Engine, it has no id.
         segments.insert(segments.index("global") + 1, "-")
     return "/".join(segments[::2])

@@ -1,8 +1,4 @@
-"""Rolesets: service accounts that the engine creates. Other bindings get a new account, so that old secrets stop working.
-
-Google may need a minute before a new account can be bound, and a request has ten seconds. So the account of a write that
-has not finished is kept as a draft for a while: `draft/<name>` points to its cleanup. The same write continues with it.
-"""
+"""Rolesets: service accounts that the engine creates. Other bindings get a new account, so that old secrets stop working."""
 
 import re
 from http import HTTPStatus
@@ -12,25 +8,28 @@ from msgspec import Meta, structs
 
 from conclave.engines.gcp import accounts, cleanups
 from conclave.engines.gcp.accounts import AccountFields, AccountOperations
+from conclave.engines.gcp.bindings import among
 from conclave.engines.gcp.cleanups import Cleanup
-from conclave.engines.gcp.policies import grant, held_roles
+from conclave.engines.gcp.policies import Change, held_roles
 from conclave.engines.gcp.records import ROLESETS, Account
-from conclave.providers.google.api import (
-    SETTLE_SECONDS,
-    Google,
-    Rejected,
-    ServiceAccount,
-    is_temporary_or_missing,
-    result,
-)
+from conclave.providers.google.api import Google, Rejected, ServiceAccount, is_temporary, lagging, result
 from conclave.providers.google.credentials import PROJECT_ID, account_name
-from conclave.providers.google.keys import ABANDONED_SECONDS
 from conclave.providers.google.mounts import google_of
-from conclave.sdk import Context, InvalidRequest, MountContext, Response, common, hints, keeps_omitted, operation
-from conclave.sdk.connectors.locks import latest, locked
-from conclave.sdk.formats import NANOSECONDS, clean_value
+from conclave.sdk import (
+    Context,
+    InvalidRequest,
+    MountContext,
+    RequestError,
+    Response,
+    common,
+    hints,
+    keeps_omitted,
+    operation,
+)
+from conclave.sdk.connectors.http_client import Reply
+from conclave.sdk.connectors.locks import latest
+from conclave.sdk.formats import clean_value
 
-_SETTLE_NS: Final = SETTLE_SECONDS * NANOSECONDS
 _NAME_CHARACTERS: Final = 14
 """The part of a roleset's name that fits into the 30 characters of an account's id."""
 _DISPLAY_CHARACTERS_MAX: Final = 100
@@ -52,7 +51,7 @@ class RolesetOperations(AccountOperations):
         """Create or change a roleset. Other bindings replace its service account."""
         path = ROLESETS.path(name)
         accounts.check_name(name)
-        async with locked(ctx, [path], cleanups.SUBJECT):
+        async with accounts.rotation_of(path).lock(ctx):
             old = await latest(ctx, path, Account)
             new = structs.replace(await accounts.changed(ctx, old, body), project=_project(old, body.project))
             if not any(new.bindings.values()):
@@ -77,11 +76,11 @@ class RolesetOperations(AccountOperations):
     async def rotate_roleset(self, ctx: MountContext, name: str) -> Response:
         """Replace the service account of a roleset."""
         path = ROLESETS.path(name)
-        async with locked(ctx, [path], cleanups.SUBJECT):
+        async with accounts.rotation_of(path).lock(ctx):
             old = await latest(ctx, path, Account)
             if old is None:
                 raise accounts.missing(path)
-            ctx.emit_on_failure("gcp/rotate-fail", path, name=name)
+            accounts.rotation_of(path).emit_on_failure(ctx)
             tasks = await _with_new_account(ctx, name, old, old)
         return Response(warnings=await self.finish_now(ctx, tasks))
 
@@ -107,17 +106,17 @@ async def _with_new_account(ctx: MountContext, name: str, old: Account | None, w
     """Create an account with its bindings and key, and store the roleset; return the tasks of `accounts.replace`."""
     google = google_of(ctx)
     await held_roles(google, "", wanted.bindings)  # A resource that cannot be read could not be cleaned up either.
-    task, draft, is_resumed = await ctx.atomically(lambda step: _draft(step, name, wanted))
-    account = None
+    task, email = cleanups.new_task(ctx), _new_email(ctx, name, wanted.project)
+    await cleanups.begin(ctx, task, Cleanup(email, wanted.bindings, wanted.project))
+    account, change = None, Change(google, email)
     try:
-        account = await _create(google, draft, name)
-        await grant(google, account.email, wanted.bindings, is_new=True)
+        account = await _create(google, wanted.project, email, name)
+        await change.grant(wanted.bindings, is_new=True)
         new = structs.replace(wanted, email=account.email, unique_id=account.unique_id)
-        new = await accounts.with_token_key(ctx, google, new)
-    except InvalidRequest as error:
-        is_denied = isinstance(error, Rejected) and error.status == HTTPStatus.FORBIDDEN
-        may_exist = is_resumed or account is not None or not is_denied
-        await ctx.atomically(lambda step: _give_up(step, task, draft, may_exist=may_exist))
+        new = await accounts.with_token_key(ctx, google, new, is_new=True)
+    except RequestError as error:
+        project = "" if account is None and isinstance(error, Rejected) else wanted.project
+        await cleanups.roll_back(ctx, task, Cleanup(email, among(wanted.bindings, change.sent), project))
         raise
 
     def store(step: MountContext) -> list[str]:
@@ -125,34 +124,6 @@ async def _with_new_account(ctx: MountContext, name: str, old: Account | None, w
         return accounts.replace(step, ROLESETS.path(name), old, new)
 
     return await ctx.atomically(store)
-
-
-def _draft(step: MountContext, name: str, wanted: Account) -> tuple[str, Cleanup, bool]:
-    """Plan the cleanup of a new account, or postpone that of an unfinished write with the same bindings."""
-    pointer = f"draft/{name}"
-    task = (step.storage.get(pointer) or b"").decode()
-    earlier = step.storage.get(task, Cleanup) if task else None
-    is_resumed = (
-        earlier is not None
-        and (earlier.project, earlier.bindings) == (wanted.project, wanted.bindings)
-        and step.now_ns + ABANDONED_SECONDS * NANOSECONDS < earlier.due_ns
-    )
-    if earlier and is_resumed:
-        email = earlier.email
-    else:
-        task, email = cleanups.new_task(step), _new_email(step, name, wanted.project)
-    draft = Cleanup(email, wanted.bindings, wanted.project, step.now_ns + _SETTLE_NS, draft=pointer)
-    step.storage.put(pointer, task.encode())
-    cleanups.plan(step, task, draft)
-    return task, draft, is_resumed
-
-
-def _give_up(step: MountContext, task: str, draft: Cleanup, *, may_exist: bool) -> Response:
-    """Clean up at once after a rejection. Without the permission to create accounts, there is nothing to remove."""
-    if may_exist:
-        return cleanups.plan(step, task, structs.replace(draft, due_ns=0, repeat_ns=step.now_ns + _SETTLE_NS))
-    cleanups.cancel(step, task)
-    return Response()
 
 
 def _new_email(ctx: Context, name: str, project: str) -> str:
@@ -163,11 +134,15 @@ def _new_email(ctx: Context, name: str, project: str) -> str:
     return f"vault{stem}-{number:010}@{project_name}{'.' + domain if domain else ''}.iam.gserviceaccount.com"
 
 
-async def _create(google: Google, draft: Cleanup, name: str) -> ServiceAccount:
+async def _create(google: Google, project: str, email: str, name: str) -> ServiceAccount:
     details = {"displayName": f"Conclave roleset {name}"[:_DISPLAY_CHARACTERS_MAX]}
-    value = {"accountId": draft.email.partition("@")[0], "serviceAccount": details}
-    reply = await google.call("POST", "iam", f"v1/projects/{draft.project}/serviceAccounts", value)
+    value = {"accountId": email.partition("@")[0], "serviceAccount": details}
+
+    def repeats(reply: Reply) -> bool:  # A project that is full has the same status as one that is throttled.
+        return is_temporary(reply) and b"Maximum number of service accounts" not in reply.body
+
+    reply = await google.call("POST", "iam", f"v1/projects/{project}/serviceAccounts", value, repeats=repeats)
     if reply.status != HTTPStatus.CONFLICT:
         return result(reply, ServiceAccount)
-    path = f"v1/{account_name(draft.project, draft.email)}"  # An earlier attempt has created it.
-    return result(await google.call("GET", "iam", path, repeats=is_temporary_or_missing), ServiceAccount, is_late=True)
+    path = f"v1/{account_name(project, email)}"  # An earlier attempt has created it.
+    return result(await google.call("GET", "iam", path, repeats=lagging()), ServiceAccount, is_late=True)

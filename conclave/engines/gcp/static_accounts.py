@@ -1,6 +1,6 @@
 """Static accounts: existing service accounts. The engine manages their bindings and its own keys, and never deletes them.
 
-A write that fails takes back only the roles that the account did not have before.
+A write that fails takes back only the roles that it may have added itself.
 """
 
 from typing import Annotated
@@ -9,15 +9,12 @@ from msgspec import Meta, structs
 
 from conclave.engines.gcp import accounts, cleanups
 from conclave.engines.gcp.accounts import AccountFields, AccountOperations
-from conclave.engines.gcp.bindings import without
-from conclave.engines.gcp.policies import grant, held_roles
+from conclave.engines.gcp.bindings import among, without
+from conclave.engines.gcp.policies import Change, held_roles
 from conclave.engines.gcp.records import STATIC_ACCOUNTS, Account
-from conclave.providers.google.api import SETTLE_SECONDS
-from conclave.providers.google.keys import ABANDONED_SECONDS
 from conclave.providers.google.mounts import google_of
-from conclave.sdk import MountContext, Response, common, hints, keeps_omitted, operation
+from conclave.sdk import MountContext, RequestError, Response, common, hints, keeps_omitted, operation
 from conclave.sdk.connectors.locks import latest, locked
-from conclave.sdk.formats import NANOSECONDS
 
 
 @common("service_account_email", "secret_type", "bindings", "token_scopes")
@@ -36,7 +33,7 @@ class StaticAccountOperations(AccountOperations):
         """Create or change a static account."""
         path = STATIC_ACCOUNTS.path(name)
         accounts.check_name(name)
-        async with locked(ctx, [path], cleanups.SUBJECT):
+        async with accounts.rotation_of(path).lock(ctx):
             old = await latest(ctx, path, Account)
             new = await accounts.changed(ctx, old, body)
             if old:
@@ -72,12 +69,15 @@ async def _apply(ctx: MountContext, path: str, old: Account | None, wanted: Acco
     """Add the missing roles and key, and store the record; return the tasks of `accounts.replace`."""
     google, task = google_of(ctx), cleanups.new_task(ctx)
     added = without(wanted.bindings, await held_roles(google, wanted.email, wanted.bindings))
+    change = Change(google, wanted.email)
     if added:
-        due_ns, repeat_ns = (ctx.now_ns + seconds * NANOSECONDS for seconds in (ABANDONED_SECONDS, SETTLE_SECONDS))
-        cleanup = cleanups.Cleanup(wanted.email, added, due_ns=due_ns, repeat_ns=repeat_ns)
-        await ctx.atomically(lambda step: cleanups.plan(step, task, cleanup))
-        await grant(google, wanted.email, added)
-    new = wanted if old else await accounts.with_token_key(ctx, google, wanted)
+        await cleanups.begin(ctx, task, cleanups.Cleanup(wanted.email, added))
+    try:
+        await change.grant(added, is_new=old is None)
+        new = wanted if old else await accounts.with_token_key(ctx, google, wanted)
+    except RequestError:
+        await cleanups.roll_back(ctx, task, cleanups.Cleanup(wanted.email, among(added, change.sent)))
+        raise
 
     def store(step: MountContext) -> list[str]:
         if added:

@@ -7,6 +7,7 @@ Source: Google's pages "Verify VM identity" and "Service account credentials".
 """
 
 import asyncio
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Annotated, Final
 
@@ -17,6 +18,7 @@ from conclave.methods.gcp.roles import GCE, JWT_SECONDS_MAX, Role
 from conclave.providers.google.api import Access, Google
 from conclave.providers.google.credentials import ACCOUNT_ID
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
+from conclave.sdk.connectors.deadlines import within
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.jwt import (
@@ -33,6 +35,11 @@ from conclave.sdk.jwt import (
 
 ISSUERS: Final = ("https://accounts.google.com", "accounts.google.com")
 KEYS_SECONDS_MAX: Final = 600
+"""Age at which Google's keys are refreshed."""
+OUTAGE_SECONDS_MAX: Final = 86_400
+"""Age up to which they are used if that fails."""
+REFRESH_SECONDS_MAX: Final = 2
+"""How long one login with a known key waits for the refresh."""
 PAUSE_SECONDS: Final = 2
 """The least time between two fetches of Google's keys, so that strangers cannot cause many."""
 _Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9.:-]{0,127}\Z")]
@@ -71,15 +78,22 @@ class _GoogleKeys:
     def __init__(self, _: Access) -> None:
         self._lock = asyncio.Lock()
         self._certificates: dict[str, str] = {}
-        self._fetched_ns = 0
+        self._fetched_ns = self._tried_ns = 0
 
     async def find(self, google: Google, key_id: str, now_ns: int) -> str | None:
-        if key_id not in self._certificates or now_ns - self._fetched_ns > KEYS_SECONDS_MAX * NANOSECONDS:
-            async with self._lock:
-                if now_ns - self._fetched_ns > PAUSE_SECONDS * NANOSECONDS:
-                    self._certificates = _certificates(await google.published("oauth2/v1/certs"))
-                    self._fetched_ns = now_ns
+        if key_id not in self._certificates or now_ns - self._fetched_ns > OUTAGE_SECONDS_MAX * NANOSECONDS:
+            await self._fetch(google, now_ns)
+        elif now_ns - self._tried_ns > KEYS_SECONDS_MAX * NANOSECONDS and not self._lock.locked():
+            with suppress(Unavailable), within(REFRESH_SECONDS_MAX):
+                await self._fetch(google, now_ns)
         return self._certificates.get(key_id)
+
+    async def _fetch(self, google: Google, now_ns: int) -> None:
+        async with self._lock:
+            if now_ns - self._fetched_ns > PAUSE_SECONDS * NANOSECONDS:
+                self._tried_ns = now_ns
+                self._certificates = _certificates(await google.published("oauth2/v1/certs"))
+                self._fetched_ns = now_ns
 
     async def aclose(self) -> None:
         """Nothing is open."""
@@ -98,7 +112,9 @@ async def proven(ctx: MountContext, google: Google, text: str, role_name: str, r
         account = _checked_subject(claims, role_name, role, ctx.wall_ns / NANOSECONDS)
         is_from_google = role.type == GCE or claims.get("iss") in ISSUERS
         if is_from_google:
-            pem = await ctx.resource("keys", google.access, _GoogleKeys).find(google, key_id, ctx.now_ns)
+            pem = await ctx.resource("keys", Access(endpoints=google.access.endpoints), _GoogleKeys).find(
+                google, key_id, ctx.now_ns
+            )
         else:
             pem = await _account_certificate(google, account, key_id)
         if pem is None:

@@ -5,7 +5,8 @@
 Rules it enforces:
 
 * A call goes to the service's own host, or to the mount's `custom_endpoint`. Paths are percent-encoded.
-* Throttled and failed calls are repeated with back-off; so are those for a new object, which Google shows only after a while.
+* Throttled calls are repeated until the deadline, and failed ones a few times if they are idempotent.
+* Google can respond with 403 for a new or a deleted object. So a 403 alone never proves that an object is gone.
 * A mount in a namespace never uses the node's default credentials.
 
 Source: Google's pages "Retry failed requests" and "Access change propagation" of IAM; AIP-193 (errors); RFC 7523.
@@ -13,7 +14,7 @@ Source: Google's pages "Retry failed requests" and "Access change propagation" o
 
 import asyncio
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Annotated, Any, Final, TypeVar
@@ -21,9 +22,10 @@ from urllib.parse import quote, urlencode
 
 from msgspec import Meta, Struct
 
-from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, default_token, library
+from conclave.providers.google.credentials import CLOUD_SCOPE, TOKEN_ADDRESS, Credentials, default_token, library
+from conclave.sdk.connectors.deadlines import clock
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClients, Reply
-from conclave.sdk.connectors.retries import is_transient, with_retries
+from conclave.sdk.connectors.retries import UNTIL_DEADLINE, is_transient, with_retries
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.formats import NANOSECONDS
@@ -35,14 +37,22 @@ TARGET: Final = "google"
 """The target that leases and tasks wait for while Google is unreachable."""
 SETTLE_SECONDS: Final = 600
 """How long a change may be invisible. Google names 60 seconds for accounts and keys, and 7 minutes for policies."""
+LAG_SECONDS: Final = 50
+"""How long a call waits for a new object. A mistake looks the same, and Vault's clients wait 60 seconds for its error."""
 ATTEMPTS_MAX: Final = 6
+"""For server errors and broken connections."""
+ACCOUNT_PAGES_MAX: Final = 100
 TOKEN_MARGIN_SECONDS: Final = 300
 DEFAULT_TOKEN_SECONDS: Final = 120
 """How long a token of the default credentials is used. One that the platform shares may have only minutes left."""
 _HOSTS: Final = {"api": "www", "crm": "cloudresourcemanager"}
-_ASSERTION_SECONDS: Final = 600
+_ASSERTION_SECONDS: Final = 3600
 _RATE_LIMIT: Final = re.compile(rb'"(rateLimitExceeded|userRateLimitExceeded)"')
 """The reasons with which Compute Engine and BigQuery throttle; their status is 403."""
+_MISCONFIGURED: Final = re.compile(
+    rb"SERVICE_DISABLED|ACCESS_TOKEN_SCOPE_INSUFFICIENT|SECURITY_POLICY_VIOLATED|constraints/"
+)
+"""The reasons of a 403 that has nothing to do with a missing object."""
 
 
 class Access(Struct, frozen=True, array_like=True):
@@ -74,6 +84,12 @@ class Access(Struct, frozen=True, array_like=True):
             return credentials.token_uri
         return f"{self.address('oauth2')}/token"
 
+    @property
+    def token_uri(self) -> str:
+        """That of new keys. A custom endpoint may be reachable only from this server."""
+        own = self.credentials.token_uri if self.credentials else ""
+        return TOKEN_ADDRESS if own in ("", self.token_address(None)) else own
+
 
 class ServiceAccount(Struct, frozen=True, rename="camel"):
     """A service account, as IAM returns it."""
@@ -82,6 +98,11 @@ class ServiceAccount(Struct, frozen=True, rename="camel"):
     unique_id: str
     project_id: str
     disabled: bool = False
+
+
+class _Accounts(Struct, rename="camel"):
+    accounts: list[ServiceAccount] = []
+    next_page_token: str = ""
 
 
 class AccessToken(Struct, frozen=True):
@@ -101,12 +122,20 @@ class _Nothing(Struct, frozen=True):
     """The connections need no settings."""
 
 
-class _Token:
+class SharedToken:
     """The access token of a mount; simultaneous requests share it."""
 
-    def __init__(self, _: Access) -> None:
-        self.lock = asyncio.Lock()
-        self.text, self.expires_ns = "", 0
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+        self._text, self.expires_ns = "", 0
+
+    async def current(self, now_ns: int, fetch: Callable[[], Awaitable[tuple[str, int]]]) -> str:
+        """Return the token. `fetch` gives a new one, and the seconds for which to use it."""
+        async with self._lock:
+            if now_ns >= self.expires_ns:
+                self._text, seconds = await fetch()
+                self.expires_ns = now_ns + seconds * NANOSECONDS
+            return self._text
 
     async def aclose(self) -> None:
         """Nothing is open."""
@@ -119,7 +148,62 @@ def is_temporary(reply: Reply) -> bool:
 
 def is_temporary_or_missing(reply: Reply) -> bool:
     """Tell whether a call for a new object may succeed later."""
-    return is_temporary(reply) or reply.status == HTTPStatus.NOT_FOUND
+    is_hidden = reply.status == HTTPStatus.FORBIDDEN and not _MISCONFIGURED.search(reply.body)
+    return is_temporary(reply) or is_hidden or reply.status == HTTPStatus.NOT_FOUND
+
+
+def lagging(
+    seconds: float = LAG_SECONDS, when: Callable[[Reply], bool] = is_temporary_or_missing
+) -> Callable[[Reply], bool]:
+    """Return `repeats` for an object that Google may not show for some time from now on."""
+    ends_at = clock.get().now() + seconds
+    return lambda reply: is_temporary(reply) or (when(reply) and clock.get().now() < ends_at)
+
+
+async def repeated(
+    send: Callable[[], Awaitable[Reply]], repeats: Callable[[Reply], bool] = is_temporary, *, is_idempotent: bool = True
+) -> Reply:
+    """Return the last response of a call. Unlike other responses, failures are not repeated until the deadline."""
+
+    async def despite_failures() -> Reply:
+        return await with_retries(
+            send,
+            when=lambda reply: reply.status >= 500 and repeats(reply),
+            attempts_max=ATTEMPTS_MAX,
+            is_idempotent=True,
+        )
+
+    return await with_retries(
+        despite_failures if is_idempotent else send,
+        when=lambda reply: reply.status < 500 and repeats(reply),
+        attempts_max=UNTIL_DEADLINE,
+    )
+
+
+def assertion_claims(account: str, scopes: Sequence[str], wall_ns: int, subject: str = "") -> dict[str, Any]:
+    """Return the claims that request an access token. The audience is the same for all addresses of the service."""
+    now_seconds = wall_ns // NANOSECONDS
+    times = {"iat": now_seconds, "exp": now_seconds + _ASSERTION_SECONDS}
+    return {
+        "iss": account,
+        "aud": TOKEN_ADDRESS,
+        "scope": " ".join(scopes),
+        **times,
+        **({"sub": subject} if subject else {}),
+    }
+
+
+async def exchange_assertion(
+    clients: HttpClients, address: str, assertion: str, is_awaited: Callable[[], bool] = lambda: False
+) -> AccessToken:
+    """Get an access token for signed claims, or raise `Rejected`. An unknown key is tried again while it `is_awaited`."""
+    form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": assertion}
+
+    def is_late(reply: Reply) -> bool:
+        return b"invalid_grant" in reply.body and is_awaited()
+
+    reply = await repeated(lambda: clients.call("POST", address, form=form), lagging(when=is_late))
+    return result(_without(reply, assertion), AccessToken, is_late=is_late(reply))
 
 
 class Google:
@@ -130,9 +214,9 @@ class Google:
 
     def __init__(self, ctx: MountContext, access: Access) -> None:
         self.access = access
-        self._ctx = ctx
+        self.ctx = ctx
         self._clients = ctx.resource("google", _Nothing(), lambda _: HttpClients())
-        self._token = ctx.resource("google token", access, _Token)
+        self._token = ctx.resource("google token", access, lambda _: SharedToken())
 
     async def get(self, service: str, path: str, as_type: type[T], query: Mapping[str, str] | None = None) -> T:
         """Return an object, or raise `Rejected`."""
@@ -145,6 +229,25 @@ class Google:
             result(reply, dict)
         return reply.is_success
 
+    async def lacks_account(self, name: str) -> bool:
+        """Tell whether Google confirms that the account with a resource name is gone; False if the mount may not ask."""
+        reply = await self.call("GET", "iam", f"v1/{name}")
+        if reply.status != HTTPStatus.FORBIDDEN:
+            return reply.status == HTTPStatus.NOT_FOUND
+        parent, _, wanted = name.rpartition("/")
+        query = {"pageSize": "100"}
+        for _ in range(ACCOUNT_PAGES_MAX):
+            try:
+                page = await self.get("iam", f"v1/{parent}", _Accounts, query)
+            except Rejected:
+                break
+            if any(wanted.lower() in (each.email.lower(), each.unique_id) for each in page.accounts):
+                break
+            if not page.next_page_token:
+                return True
+            query["pageToken"] = page.next_page_token
+        return False
+
     async def call(
         self,
         method: str,
@@ -156,6 +259,7 @@ class Google:
         verb: str = "",
         headers: Mapping[str, str] | None = None,
         repeats: Callable[[Reply], bool] = is_temporary,
+        is_idempotent: bool = True,
     ) -> Reply:
         """Send a request with the mount's token, and return the last response.
 
@@ -165,6 +269,7 @@ class Google:
             value: the body.
             verb: a custom method, which follows the path after a colon.
             repeats: whether to try again after a response.
+            is_idempotent: False if the call must not be repeated after it may have had an effect.
         """
         address = (
             self._address(service, path) + (f":{verb}" if verb else "") + (f"?{urlencode(query)}" if query else "")
@@ -178,11 +283,11 @@ class Google:
                 self._token.expires_ns = 0
             return _without(reply, token)
 
-        return await with_retries(send, when=repeats, attempts_max=ATTEMPTS_MAX)
+        return await repeated(send, repeats, is_idempotent=is_idempotent)
 
     async def published(self, path: str) -> Reply:
         """Read a public document of www.googleapis.com, without a token."""
-        return await with_retries(lambda: self._clients.call("GET", self._address("api", path)))
+        return await with_retries(lambda: self._clients.call("GET", self._address("api", path)), is_idempotent=True)
 
     async def token(self) -> str:
         """Return the mount's access token.
@@ -190,35 +295,32 @@ class Google:
         Raises:
             InvalidRequest: the mount has no credentials, and cannot use the node's.
         """
-        kept, now_ns = self._token, self._ctx.now_ns
-        async with kept.lock:
-            if now_ns >= kept.expires_ns:
-                kept.text, seconds = await self._new_token()
-                kept.expires_ns = now_ns + seconds * NANOSECONDS
-            return kept.text
+        return await self._token.current(self.ctx.now_ns, self._new_token)
 
-    async def exchange(self, key: Credentials, scopes: Sequence[str], *, is_new: bool = False) -> AccessToken:
-        """Get an access token with a key, or raise `Rejected`; Google may not know a key yet that `is_new`."""
-        address, now_seconds = self.access.token_address(key), self._ctx.wall_ns // NANOSECONDS
-        times = {"iat": now_seconds, "exp": now_seconds + _ASSERTION_SECONDS}
-        claims = {"iss": key.client_email, "aud": address, "scope": " ".join(scopes), **times}
-        assertion = await self._ctx.call(partial(key.signed, claims))
-        form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": assertion}
-
-        def repeats(reply: Reply) -> bool:
-            return is_temporary(reply) or (is_new and b"invalid_grant" in reply.body)
-
-        reply = await with_retries(lambda: self._clients.call("POST", address, form=form), when=repeats)
-        return result(_without(reply, assertion), AccessToken, is_late=repeats(reply))
+    async def exchange(
+        self,
+        key: Credentials,
+        scopes: Sequence[str],
+        *,
+        is_new: bool = False,
+        is_stored: Callable[[], bool] = lambda: True,
+    ) -> AccessToken:
+        """Get an access token with a key, or raise `Rejected`. A key that `is_new` is awaited while it `is_stored`."""
+        assertion = await self.ctx.call(
+            partial(key.signed, assertion_claims(key.client_email, scopes, self.ctx.wall_ns))
+        )
+        return await exchange_assertion(
+            self._clients, self.access.token_address(key), assertion, lambda: is_new and is_stored()
+        )
 
     async def _new_token(self) -> tuple[str, int]:
         """Return a token, and the seconds for which to use it."""
         if self.access.credentials is None:
-            if self._ctx.request.namespace:
+            if self.ctx.request.namespace:
                 raise InvalidRequest(
                     "in a namespace, the node's credentials cannot be used: write credentials to config"
                 )
-            token = await self._ctx.call(lambda: default_token(library("credentials", "gcp"), [CLOUD_SCOPE]))
+            token = await self.ctx.call(lambda: default_token(library("credentials", "gcp"), [CLOUD_SCOPE]))
             return token, DEFAULT_TOKEN_SECONDS
         for key in filter(None, (self.access.credentials, self.access.previous)):
             try:

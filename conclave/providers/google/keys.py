@@ -10,11 +10,17 @@ told from one that somebody else created at the same time. So the pair is genera
 
 Google may not show a new key at once. So a removal that finds none is repeated when the key would be visible.
 
+If an organization policy forbids uploads, Google generates the key, and it is recorded afterwards. A lost response then
+leaves a key whose private half nobody has.
+
 Source: IAM v1, `projects.serviceAccounts.keys`; Google's page "Upload service account keys".
 """
 
 import datetime as dt
 import hashlib
+import logging
+import re
+from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
@@ -22,22 +28,45 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import rsa
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+    load_pem_private_key,
+)
 from msgspec import Struct, structs
 
-from conclave.providers.google.api import SETTLE_SECONDS, TARGET, Google, Rejected, ServiceAccount, result
-from conclave.providers.google.credentials import KEY_ID, Credentials, account_name
-from conclave.sdk.engine import CALL_SECONDS_MAX, MountContext, Response, Step
+from conclave.providers.google.api import (
+    LAG_SECONDS,
+    SETTLE_SECONDS,
+    TARGET,
+    Google,
+    Rejected,
+    ServiceAccount,
+    lagging,
+    result,
+)
+from conclave.providers.google.credentials import KEY_ID, Credentials, account_name, read_credentials
+from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.http_client import Reply
+from conclave.sdk.engine import MountContext, Response, Step
 from conclave.sdk.errors import Unavailable
 from conclave.sdk.formats import NANOSECONDS
 
+log = logging.getLogger(__name__)
+
 KEY_TASK: Final = "key/"
 """The start of a removal's task, and of the path of its record."""
-ABANDONED_SECONDS: Final = 3 * CALL_SECONDS_MAX
-"""After this time, the request that has begun something cannot finish it any more."""
+ABANDONED_SECONDS: Final = 30
+"""This long after its deadline or failure, a request cannot finish what it has begun."""
+BRIEF_LAG_SECONDS: Final = 5
+"""As `LAG_SECONDS`, for an account that Google has shown before. A missing permission is the more likely cause."""
 LISTED_KEYS_MAX: Final = 100
 """Google allows 10 keys for an account."""
+_LEFT_BEHIND: Final = "a service account may have a new key that nobody can use"
 _NO_EXPIRY: Final = dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC)
+_NO_UPLOADS: Final = re.compile(rb"(?i)constraint|key ?upload")
 _BACKDATED_SECONDS: Final = 300
 
 
@@ -48,6 +77,7 @@ class Key(Struct, frozen=True, array_like=True):
         account: the resource name of its service account.
         id: empty until Google has responded.
         fingerprint: of its public half; empty for a key that Google has generated.
+        created_ns: the latest time of its creation, which is the deadline of its request.
     """
 
     account: str
@@ -79,6 +109,7 @@ class _Listed(Struct, rename="camel"):
     name: str
     key_origin: str = ""
     public_key_data: bytes = b""
+    private_key_data: bytes = b""
 
     @property
     def id(self) -> str:
@@ -92,31 +123,90 @@ class _List(Struct):
     keys: list[_Listed] = []
 
 
-async def create_key(ctx: MountContext, google: Google, account: ServiceAccount, bits: int = 2048) -> NewKey:
-    """Give a service account a new key; the caller's step must `adopt` it.
+async def create_key(
+    ctx: MountContext, google: Google, account: ServiceAccount, bits: int = 2048, *, is_new: bool = False
+) -> NewKey:
+    """Give a service account a new key; the caller's step must `adopt` it. An account that `is_new` is awaited.
 
     Raises:
         RequestError: Google rejects it, or cannot be reached.
     """
     await google.token()  # Without one, nothing needs to be recorded.
-    private_key, certificate = await ctx.in_thread(lambda: _new_pair(bits, ctx.wall_ns // NANOSECONDS))
-    key = Key(account_name(account.project_id, account.email), "", _fingerprint(certificate), ctx.now_ns)
-    await ctx.atomically(lambda step: retire(step, key, step.now_ns + ABANDONED_SECONDS * NANOSECONDS))
-    reply = await google.call(
-        "POST",
-        "iam",
-        f"v1/{key.account}/keys",
-        {"publicKeyData": certificate.public_bytes(Encoding.PEM)},
-        verb="upload",
-        repeats=lambda reply: reply.status in (HTTPStatus.NOT_FOUND, HTTPStatus.TOO_MANY_REQUESTS),
-    )
-    if 400 <= reply.status < 500:
-        await ctx.atomically(lambda step: _forget(step, key))
-    key = structs.replace(key, id=result(reply, _Listed, is_late=reply.status == HTTPStatus.NOT_FOUND).id)
+    name = account_name(account.project_id, account.email)
+    private_key = await ctx.in_thread(lambda: _generate(bits))
+    certificate = await ctx.in_thread(lambda: _certificate(private_key, ctx.wall_ns))
+    repeats = lagging(LAG_SECONDS if is_new else BRIEF_LAG_SECONDS)
+    key = await _upload(google, name, certificate, repeats)
+    if key is None:
+        key, private_key = await _generate_at_google(google, name, bits, repeats)
+        certificate = await ctx.in_thread(lambda: _certificate(private_key, ctx.wall_ns))
     pem = private_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
-    token_address = google.access.token_address(google.access.credentials)
-    credentials = Credentials(account.email, pem, key.id, account.project_id, account.unique_id, token_address)
+    credentials = Credentials(
+        account.email, pem, key.id, account.project_id, account.unique_id, google.access.token_uri
+    )
     return NewKey(key, credentials, private_key, certificate)
+
+
+async def _upload(
+    google: Google, account: str, certificate: x509.Certificate, repeats: Callable[[Reply], bool]
+) -> Key | None:
+    """Return the uploaded key; None if an organization policy may forbid it."""
+    ctx = google.ctx
+    key = await _record(ctx, Key(account, "", _fingerprint(certificate)), seconds_left())
+    try:
+        reply = await google.call(
+            "POST",
+            "iam",
+            f"v1/{account}/keys",
+            {"publicKeyData": certificate.public_bytes(Encoding.PEM)},
+            verb="upload",
+            repeats=lambda reply: repeats(reply) and not _forbids_upload(reply),
+            is_idempotent=False,
+        )
+        if not 400 <= reply.status < 500:
+            return structs.replace(key, id=result(reply, _Listed).id)
+    except Unavailable:
+        await _record(ctx, key, 0)
+        raise
+    await ctx.atomically(lambda step: _forget(step, key))
+    if not _forbids_upload(reply):
+        result(reply, dict, is_late=reply.status == HTTPStatus.NOT_FOUND)
+    return None
+
+
+def _forbids_upload(reply: Reply) -> bool:
+    is_policy = reply.status == HTTPStatus.FORBIDDEN and bool(_NO_UPLOADS.search(reply.body))
+    return is_policy or reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.PRECONDITION_FAILED)
+
+
+async def _generate_at_google(
+    google: Google, account: str, bits: int, repeats: Callable[[Reply], bool]
+) -> tuple[Key, rsa.RSAPrivateKey]:
+    value = {"keyAlgorithm": f"KEY_ALG_RSA_{bits}", "privateKeyType": "TYPE_GOOGLE_CREDENTIALS_FILE"}
+    try:
+        reply = await google.call("POST", "iam", f"v1/{account}/keys", value, repeats=repeats, is_idempotent=False)
+        created = result(reply, _Listed)
+    except Unavailable:
+        log.warning(_LEFT_BEHIND, extra={"account": account})
+        raise
+    key = await _record(google.ctx, Key(account, created.id), seconds_left())
+
+    def read() -> Any:
+        pem = read_credentials(created.private_key_data.decode(errors="replace")).private_key
+        return load_pem_private_key(pem.encode(), None, unsafe_skip_rsa_key_validation=True)  # It was just checked.
+
+    return key, await google.ctx.in_thread(read)
+
+
+async def _record(ctx: MountContext, key: Key, request_seconds: float) -> Key:
+    """Schedule the removal of a key whose request ends within this time."""
+
+    def record(step: MountContext) -> Key:
+        dated = structs.replace(key, created_ns=step.now_ns + int(request_seconds * NANOSECONDS))
+        retire(step, dated, dated.created_ns + ABANDONED_SECONDS * NANOSECONDS)
+        return dated
+
+    return await ctx.atomically(record)
 
 
 def adopt(step: MountContext, key: Key) -> None:
@@ -137,15 +227,27 @@ def retire(step: MountContext, key: Key, due_ns: int = 0) -> Response:
     return Response()
 
 
-async def remove_key(ctx: MountContext, google: Google, key: Key) -> Step:
+async def remove_key(ctx: MountContext, google: Google, key: Key, *, is_account_deleted: bool = False) -> Step:
     """Delete a key, and return the step that records the result.
 
     Raises:
         RequestError: Google rejects that, or cannot be reached.
     """
-    found = [key] if key.id else await _search(google, key)
-    deleted = [each for each in found if await google.delete("iam", each.path)]
     visible_ns = key.created_ns + SETTLE_SECONDS * NANOSECONDS
+    try:
+        found = [key] if key.id else await _search(google, key)
+        deleted = [each for each in found if await google.delete("iam", each.path)]
+    except Rejected as error:
+        if error.status != HTTPStatus.FORBIDDEN:
+            raise
+        if is_account_deleted:
+            return lambda step: _forget(step, key)
+        if key.id and not await _is_gone(google, key):
+            raise
+        # Nobody has the private half of a key without an id, so the permissions for the search are optional.
+        if not key.id and ctx.now_ns >= visible_ns:
+            log.warning(_LEFT_BEHIND, extra={"account": key.account})
+        deleted = []
     if not deleted and ctx.now_ns < visible_ns:
         return lambda step: retire(step, key, visible_ns)
     return lambda step: _forget(step, key)
@@ -155,6 +257,15 @@ def _forget(step: MountContext, key: Key) -> Response:
     step.storage.delete(key.task)
     step.unschedule(key.task)
     return Response()
+
+
+async def _is_gone(google: Google, key: Key) -> bool:
+    """Tell whether Google confirms that a key or its account does not exist."""
+    try:
+        listed = await _unless_missing(google, f"v1/{key.account}/keys", _List, {"keyTypes": "USER_MANAGED"})
+    except Rejected:
+        return await google.lacks_account(key.account)
+    return listed is None or all(each.id != key.id for each in listed.keys)
 
 
 async def _search(google: Google, key: Key) -> list[Key]:
@@ -179,12 +290,12 @@ async def _unless_missing(google: Google, path: str, as_type: type, query: dict[
         return None
 
 
-def _new_pair(bits: int, now_seconds: int) -> tuple[rsa.RSAPrivateKey, x509.Certificate]:
-    """Return a key with its certificate. Google publishes the certificate, so its subject says nothing."""
-    key, name = _generate(bits), x509.Name.from_rfc4514_string("CN=unused")
-    begins = dt.datetime.fromtimestamp(now_seconds - _BACKDATED_SECONDS, dt.UTC)
+def _certificate(key: rsa.RSAPrivateKey, wall_ns: int) -> x509.Certificate:
+    """Google publishes the certificate, so its subject says nothing."""
+    name = x509.Name.from_rfc4514_string("CN=unused")
+    begins = dt.datetime.fromtimestamp(wall_ns // NANOSECONDS - _BACKDATED_SECONDS, dt.UTC)
     builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), begins, _NO_EXPIRY)
-    return key, builder.sign(key, hashes.SHA256())
+    return builder.sign(key, hashes.SHA256())
 
 
 def _generate(bits: int) -> rsa.RSAPrivateKey:

@@ -14,16 +14,22 @@ from typing_extensions import override
 from conclave.providers.google.api import Access, Google, ServiceAccount
 from conclave.providers.google.credentials import CLOUD_SCOPE, Credentials, read_credentials
 from conclave.providers.google.keys import Key, adopt, create_key, remove_key, retire
+from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import check_address
-from conclave.sdk.engine import CALL_SECONDS_MAX, Context, Engine, Feature, MountContext, Response, Step, operation
+from conclave.sdk.connectors.locks import locked
+from conclave.sdk.engine import Context, Engine, Feature, MountContext, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable
 from conclave.sdk.fields.marks import HIDDEN, MULTILINE, confidential
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value
 from conclave.sdk.hints import hints
+from conclave.sdk.rotation import RESUME_SECONDS, Rotation
 
 ACCESS: Final = "access"
 ENDPOINT_CHARACTERS_MAX: Final = 1024
+REMOVAL_SECONDS_MAX: Final = 30
+"""How long a request that has succeeded waits for removals. Their tasks continue them."""
+_ROOT: Final = Rotation(ACCESS, "gcp/root-rotate", "config", subject="the mount's key")
 _FEDERATION: Final = Meta(description="Must be empty: workload identity federation is not supported.")
 
 
@@ -117,59 +123,77 @@ class GoogleMount(Engine):
     @hints(title="Rotate the mount's key", destroys="The configured key is deleted. Only this mount has the new one.")
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Replace the key in `credentials` with a new one of the same service account."""
-        google = google_of(ctx)
-        access, old = google.access, google.access.credentials
-        if old is None:
-            raise InvalidRequest("configuration does not have credentials: only a key in config can be rotated")
-        if access.previous:
-            raise Unavailable("the key from before the last rotation is not deleted yet; try again")
-        ctx.emit_on_failure("gcp/root-rotate-fail", "config")
-        new = await create_key(ctx, google, ServiceAccount(old.client_email, old.client_id, old.project_id))
-
-        def switch(step: MountContext) -> Response:
-            if access_of(step) != access:
-                raise Unavailable("the configuration has just been changed; try again")
-            adopt(step, new.key)
-            step.emit("gcp/root-rotate", "config")
-            step.storage.put(ACCESS, Access(new.credentials, access.endpoints, old, is_generated=True))
-            return retire(step, _key_of(old), step.now_ns + CALL_SECONDS_MAX * NANOSECONDS)
-
-        await ctx.atomically(switch)
-        warnings = await self.finish_now(ctx, [_key_of(old).task])
-        return Response({"private_key_id": new.key.id}, warnings=warnings)
+        async with _ROOT.lock(ctx):
+            if previous := access_of(ctx).previous:
+                await self.finish_now(ctx, [_key_of(previous).task])
+            old, new = await _switch_key(ctx)
+            return Response({"private_key_id": new.id}, warnings=await self.finish_now(ctx, [old.task]))
 
     async def finish_now(self, ctx: MountContext, tasks: Sequence[str]) -> list[str]:
         """Run scheduled removals in the time that a request has left; return a warning for each that stays scheduled."""
         warnings = []
-        for task in tasks:
-            try:
-                elapsed_ns = await ctx.atomically(lambda step: step.now_ns) - ctx.now_ns
-                async with asyncio.timeout(CALL_SECONDS_MAX - 1 - elapsed_ns / NANOSECONDS):
-                    await ctx.atomically(await self.run_task(ctx, task))
-            except (RequestError, TimeoutError) as error:
-                reason = str(error) or "Google does not respond in time"
-                warnings.append(f"something that is no longer used will be removed from Google later: {reason}")
+        with within(REMOVAL_SECONDS_MAX):
+            for task in tasks:
+                try:
+                    async with asyncio.timeout(seconds_left()):  # It may wait for the token of another request.
+                        await self.run_task(ctx, task)
+                except (RequestError, TimeoutError) as error:
+                    reason = str(error) or "Google does not respond in time"
+                    warnings.append(f"something that is no longer used will be removed from Google later: {reason}")
         return warnings
 
     @override
-    async def run_task(self, ctx: MountContext, task: str) -> Step:
+    async def run_task(self, ctx: MountContext, task: str) -> None:
         """Remove a key that has no owner."""
-        key, access = await ctx.atomically(lambda step: (step.storage.get(task, Key), access_of(step)))
-        if key is None or (access.credentials and access.credentials.private_key_id == key.id):
-            return lambda step: _dropped(step, task)  # An operator may have configured it again.
-        google = Google(ctx, access)
-        is_previous = access.previous is not None and access.previous.private_key_id == key.id
-        if is_previous and access.credentials:
-            await google.exchange(access.credentials, [CLOUD_SCOPE], is_new=True)
-        record = await remove_key(ctx, google, key)
+        async with locked(ctx, [task], "the key"):
+            await ctx.atomically(await _remove_unused(ctx, task))
 
-        def finish(step: MountContext) -> Response:
-            current = access_of(step)
-            if is_previous and current.previous == access.previous:
-                step.storage.put(ACCESS, structs.replace(current, previous=None))
-            return record(step)
 
-        return finish
+async def _switch_key(ctx: MountContext) -> tuple[Key, Key]:
+    """Store a new key of the mount beside the old one; return the old and the new key."""
+    access = await ctx.atomically(access_of)
+    old = access.credentials
+    if old is None:
+        raise InvalidRequest("configuration does not have credentials: only a key in config can be rotated")
+    _ROOT.emit_on_failure(ctx)
+    if access.previous:
+        raise Unavailable("the key from before the last rotation is not deleted yet; try again")
+    new = await create_key(ctx, Google(ctx, access), ServiceAccount(old.client_email, old.client_id, old.project_id))
+
+    def switch(step: MountContext) -> None:
+        if access_of(step) != access:
+            raise Unavailable("the configuration has just been changed; try again")
+        adopt(step, new.key)
+        _ROOT.emit(step)
+        step.storage.put(ACCESS, Access(new.credentials, access.endpoints, old, is_generated=True))
+        retire(step, _key_of(old), step.now_ns + RESUME_SECONDS * NANOSECONDS)
+
+    await ctx.atomically(switch)
+    return _key_of(old), new.key
+
+
+async def _remove_unused(ctx: MountContext, task: str) -> Step:
+    key, access = await ctx.atomically(lambda step: (step.storage.get(task, Key), access_of(step)))
+    if key is None or (access.credentials and access.credentials.private_key_id == key.id):
+        return lambda step: _dropped(step, task)  # An operator may have configured it again.
+    google = Google(ctx, access)
+    is_previous = access.previous is not None and access.previous.private_key_id == key.id
+    if is_previous and access.credentials:
+        await google.exchange(
+            access.credentials, [CLOUD_SCOPE], is_new=True, is_stored=lambda: access_of(ctx) == access
+        )
+    await google.token()
+    if await ctx.atomically(access_of) != access:  # These calls may have waited for a long time.
+        return await _remove_unused(ctx, task)
+    record = await remove_key(ctx, google, key)
+
+    def finish(step: MountContext) -> Response:
+        current = access_of(step)
+        if is_previous and current.previous == access.previous:
+            step.storage.put(ACCESS, structs.replace(current, previous=None))
+        return record(step)
+
+    return finish
 
 
 def _dropped(step: MountContext, task: str) -> Response:

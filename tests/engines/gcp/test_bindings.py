@@ -8,7 +8,7 @@ import pytest
 from conclave.engines.gcp.bindings import read_bindings
 from conclave.engines.gcp.resources import read_resource
 from conclave.sdk import InvalidRequest
-from tests.clients import is_done
+from tests.clients import is_done, rejection
 from tests.engines.gcp.world import BACKUP, KEYS, SHOP, STATIC, bindings
 
 TEXT = 'resource "projects/shop" {\n  roles = ["roles/b", "projects/shop/roles/a"]\n}\n'
@@ -120,3 +120,37 @@ def test_a_change_between_the_read_and_the_write_is_kept(world):
     world.create("static-account/a", STATIC | KEYS)
 
     assert world.made()[2] == [theirs, {"role": "roles/viewer", "members": [f"serviceAccount:{BACKUP}"]}]
+
+
+@pytest.mark.parametrize(
+    ("name", "service", "path"),
+    [
+        ("projects/p/locations/l/caPools/c", "privateca", "v1/{}"),
+        ("projects/p/locations/l/lakes/a/zones/z", "dataplex", "v1/{}"),
+        ("projects/p/locations/global/ekmConfig", "cloudkms", "v1/{}"),
+        ("projects/p/locations/l/endpoints/e", "aiplatform", "v1beta1/{}"),
+        ("projects/p/regions/r/clusters/c", "dataproc", "v1/{}"),
+        ("projects/p/regions/r/nodeTemplates/t", "compute", "compute/v1/{}"),
+        ("projects/p/images/i", "compute", "compute/v1/projects/p/global/images/i"),
+        ("projects/p/global/deployments/d", "deploymentmanager", "deploymentmanager/v2/{}"),
+        ("projects/p/tenants/t", "identitytoolkit", "v2/{}"),
+    ],
+)
+def test_a_relative_name_finds_its_only_service(name, service, path):
+    resource = read_resource(name)
+
+    assert (resource.service, "/".join(resource.path)) == (service, path.format(name))
+
+
+def test_a_name_that_older_nodes_cannot_read_waits_for_the_upgrade(world, monkeypatch):
+    pool = "locations/global/workforcePools/p"
+    world.google.policies[pool] = {"etag": "0"}
+    relative, full = ({"bindings": bindings("roles/a", resource=each + pool)} for each in ("", "//iam.googleapis.com/"))
+    with monkeypatch.context() as patch:
+        patch.setattr(world.vault.fake.replica, "cluster_version", lambda: 5)
+        world.create("static-account/a", STATIC | KEYS)
+        world.create("static-account/a", full)
+
+        assert "kind of resource name" in rejection(world.vault.write("gcp/static-account/a", relative))
+
+    world.create("static-account/a", relative)

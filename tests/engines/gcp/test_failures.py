@@ -3,6 +3,7 @@
 import asyncio
 import threading
 
+import msgspec
 import pytest
 
 from conclave.sdk import Operation
@@ -34,8 +35,8 @@ def test_a_write_whose_response_is_lost_leaves_nothing(world, path, fields, call
 
     assert rejection(world.vault.write(f"gcp/{path}", fields)).startswith("Unavailable")
 
-    assert world.made() != NOTHING
-    world.wait(601)
+    assert world.google.faults == []
+    world.wait(31)
     assert world.made() == NOTHING
 
 
@@ -43,7 +44,7 @@ def test_a_lost_key_is_removed_when_it_shows_and_other_keys_stay(world):
     world.create("static-account/a", STATIC | KEYS)
     data_of(world.vault.read("gcp/static-account/a/key"))
     world.google.key_file(BACKUP)
-    others, world.google.hides_new = world.keys(BACKUP), True
+    others, world.google.lag_seconds = world.keys(BACKUP), 600
     lose(world, "keys:upload")
 
     rejection(world.vault.read("gcp/static-account/a/key"))
@@ -79,17 +80,15 @@ def test_the_next_leader_removes_what_an_interrupted_request_has_made(world):
     assert world.made() == NOTHING
 
 
-def test_a_repeated_write_continues_with_the_account_that_google_did_not_show(world):
-    world.google.hides_new = True
-    for _ in range(2):
-        assert "may need a minute" in rejection(world.vault.write("gcp/roleset/a", ROLESET))
-    drafts = world.made()[0]
-    world.google.settle()
+def test_an_account_that_shows_too_late_is_removed(world):
+    world.google.lag_seconds = 300
 
-    email = world.create("roleset/a", ROLESET)
+    assert "may need a minute" in rejection(world.vault.write("gcp/roleset/a", ROLESET))
 
-    world.wait(601, 601)
-    assert world.made()[0] == drafts == [email]
+    world.wait(1)
+    assert world.made() != NOTHING
+    world.wait(601)
+    assert world.made() == NOTHING
 
 
 def test_a_rejected_change_keeps_the_old_account(world):
@@ -105,7 +104,7 @@ def test_a_rejected_change_keeps_the_old_account(world):
 
 def test_a_failed_write_leaves_the_roles_that_the_account_had(world):
     world.google.policies[SHOP]["bindings"] = [{"role": "roles/a", "members": [f"serviceAccount:{BACKUP}"]}]
-    world.google.faults = [("keys:upload", DENIED)]
+    world.google.denied = "keys:upload"
 
     rejection(world.vault.write("gcp/static-account/a", STATIC | {"bindings": bindings("roles/a", "roles/b")}))
 
@@ -136,7 +135,7 @@ def test_throttled_calls_are_repeated(world):
 
 
 def test_the_old_root_key_is_used_until_google_accepts_the_new_one(world):
-    (old,), world.google.hides_new = world.keys(ROOT), True
+    (old,), world.google.lag_seconds = world.keys(ROOT), 600
 
     rotated = world.vault.write("gcp/config/rotate-root", {})
 
@@ -145,7 +144,7 @@ def test_the_old_root_key_is_used_until_google_accepts_the_new_one(world):
     world.create("static-account/a", STATIC | KEYS)
     assert "not deleted yet" in rejection(world.vault.write("gcp/config/rotate-root", {}))
     world.google.settle()
-    world.wait(11)
+    world.wait(11, 120)
     assert world.keys(ROOT) == [new]
     newest = data_of(world.vault.write("gcp/config/rotate-root", {}))["private_key_id"]
     assert world.keys(ROOT) == [newest]
@@ -163,3 +162,48 @@ def test_a_root_key_that_the_mount_does_not_have_is_removed(world):
 
     world.wait(1)
     assert world.keys(ROOT) == []
+
+
+@pytest.mark.parametrize("denied", ["setIamPolicy", "keys:upload"])
+def test_a_rollback_leaves_a_role_that_somebody_grants_afterwards(world, denied):
+    world.google.denied = denied
+    rejection(world.vault.write("gcp/static-account/a", STATIC))
+    world.wait(1)
+    assert world.made() == NOTHING
+
+    world.google.denied = ""
+    grant_by_hand(world)
+
+    world.wait(120, 601)
+    assert world.google.roles(SHOP, BACKUP) == {"roles/viewer"}
+
+
+def test_a_rollback_leaves_a_role_that_somebody_has_granted_during_the_request(world):
+    world.google.denied, world.google.faults = "keys:upload", [("setIamPolicy", lambda: grant_by_hand(world))]
+
+    rejection(world.vault.write("gcp/static-account/a", STATIC))
+
+    world.wait(120, 601)
+    assert world.google.roles(SHOP, BACKUP) == {"roles/viewer"}
+
+
+def grant_by_hand(world):
+    binding = {"role": "roles/viewer", "members": [f"serviceAccount:{BACKUP}"]}
+    world.google.policies[SHOP] = {"etag": "theirs", "bindings": [binding]}
+
+
+def test_the_draft_of_an_older_release_is_removed(world, monkeypatch):
+    email = world.google.add_account("vaulta-0000000001")
+
+    def store_draft(step, *_):
+        step.storage.put("draft/a", b"cleanup/old")
+        step.storage.put("cleanup/old", msgspec.msgpack.encode([email, {SHOP: ["roles/a"]}, "shop", 1, 0, "draft/a"]))
+        step.schedule("cleanup/old", step.now_ns + 10**9, target="google", is_cleanup=True)
+        return []
+
+    monkeypatch.setattr("conclave.engines.gcp.accounts.replace", store_draft)
+    data_of(world.vault.delete("gcp/roleset/a"))
+
+    world.wait(2)
+
+    assert world.made() == NOTHING

@@ -35,6 +35,16 @@ class World:
     def keys(self, email):
         return list(self.google.accounts[email]["keys"])
 
+    def revoke(self, issued):
+        return self.vault.write("sys/leases/revoke", {"lease_id": issued.lease.lease_id, "sync": True})
+
+    def is_idle(self):
+        """Tell whether all removals come to an end."""
+        self.wait(60, 700, 3600, 3600)
+        self.google.asked.clear()
+        self.wait(86_400)
+        return not self.google.asked
+
     def made(self):
         """Return the accounts that tests have not created, the number of keys, and the bindings of the project."""
         accounts = self.google.accounts

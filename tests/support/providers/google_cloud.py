@@ -5,7 +5,8 @@ errors, delays, the token address, the published certificates or the metadata se
 
 It checks signatures, tokens, paths, queries and the fields of bodies. A request that Google would not understand is a
 `mistake`, and fails the test. New accounts and keys can stay invisible for a while, and any call can fail before or after
-it has had its effect.
+it has had its effect. The errors follow Google's page on organization policies, and reports of users: issues 10227 and 19624
+of terraform-provider-google, and issue 37 of vault-plugin-secrets-gcp. The lengths of delays are assumptions.
 """
 
 import base64
@@ -31,6 +32,7 @@ from tests.support.outside import outside_server
 PROJECT = "shop"
 ZONE = "europe-west1-b"
 SCOPE = "https://www.googleapis.com/auth/cloud-platform"
+DENIAL = "Permission denied on resource (or it may not exist)."
 ACCOUNT = r"v1/projects/([^/]+)/serviceAccounts/([^/:]+)"
 COMPUTE = r"compute/v1/projects/shop"
 IN_BODY, IN_QUERY = (None, {"options": {"requestedPolicyVersion": 3}}), ({"options.requestedPolicyVersion": "3"}, None)
@@ -78,8 +80,8 @@ def email_of(name, project=PROJECT):
 
 
 class Failure(Exception):
-    def __init__(self, status, message):
-        self.response = status, {"error": {"code": status, "message": message}}
+    def __init__(self, code, message, **more):
+        self.response = code, {"error": {"code": code, "message": message, **more}}
 
 
 def require(condition, message, status=400):
@@ -95,7 +97,10 @@ class GoogleCloud:
         policies: by the name of the resource.
         faults: pairs of a pattern for "METHOD /path" and a response, each used once. With a third item, the call has its
             effect first. A function is called instead, and the request goes on.
-        hides_new: whether accounts and keys that the API creates stay invisible until `settle`.
+        lag_seconds: how long accounts and keys that the API creates stay invisible, unless `settle` is called.
+        missing_status: for an account or a key that is invisible or deleted; Google uses both 404 and 403.
+        denied: a pattern of the requests for which the caller lacks the permission.
+        constraints: the organization policies that apply, such as "iam.disableServiceAccountKeyUpload".
     """
 
     def __init__(self):
@@ -103,7 +108,8 @@ class GoogleCloud:
         self.address, self.asked, self.mistakes, self.faults = "", [], [], []
         self.accounts, self.instances, self.groups, self.tokens = {}, {}, {}, {}
         self.policies = {f"projects/{PROJECT}": {"etag": "0"}}
-        self.hides_new, self._hidden = False, set()
+        self.lag_seconds, self._visible_at = 0, {}
+        self.missing_status, self.denied, self.constraints = 404, "", set()
         self._lock = threading.Lock()
 
     # -- for tests --
@@ -155,8 +161,15 @@ class GoogleCloud:
         return bound | {each["role"] for each in policy.get("access", ()) if each.get("userByEmail") == email}
 
     def settle(self):
-        self.hides_new = False
-        self._hidden.clear()
+        self.lag_seconds = 0
+        self._visible_at.clear()
+
+    def hide(self, name, seconds):
+        self._visible_at[name] = self.now() + seconds
+
+    @property
+    def _hidden(self):
+        return {name for name, visible_at in self._visible_at.items() if self.now() < visible_at}
 
     # -- requests --
 
@@ -187,6 +200,7 @@ class GoogleCloud:
         if service not in ("api", "oauth2", "computeMetadata"):
             require(asked.headers.get("authorization", "")[7:] in self.tokens, "Invalid credentials", 401)
             assert asked.body is None or asked.headers["content-type"] == "application/json"
+        require(not (self.denied and re.search(self.denied, request)), DENIAL, 403)
         for pattern, handler in (
             ("POST oauth2 token", self._token),
             ("GET api oauth2/v1/certs", lambda _: {"google-1": certificate(1)}),
@@ -195,6 +209,8 @@ class GoogleCloud:
             ("POST iam v1/projects/([^/]+)/serviceAccounts", self._create_account),
             (f"(GET|DELETE) iam {ACCOUNT}", self._account),
             (f"POST iam {ACCOUNT}/keys:upload", self._upload),
+            (f"POST iam {ACCOUNT}/keys", self._create_key),
+            ("GET iam v1/projects/([^/]+)/serviceAccounts", self._list_accounts),
             (f"GET iam {ACCOUNT}/keys", self._list_keys),
             (f"(GET|DELETE) iam {ACCOUNT}/keys/([0-9a-f]+)", self._key),
             ("POST iamcredentials v1/projects/-/serviceAccounts/([^/]+):generateAccessToken", self._impersonate),
@@ -223,8 +239,12 @@ class GoogleCloud:
     def _find(self, name, project="-"):
         account = next((each for each in self.accounts.values() if name in (each["email"], each["uniqueId"])), None)
         is_shown = account and account["email"] not in self._hidden and project in ("-", account["projectId"])
-        require(is_shown, f"Service account {name} does not exist.", 403 if project == "-" else 404)
+        self._require_shown(is_shown, project)
         return account
+
+    def _require_shown(self, is_shown, project):
+        status = 403 if project == "-" else self.missing_status
+        require(is_shown, DENIAL if status == 403 else "It does not exist.", status)
 
     def _keys(self, account):
         return {key_id: key for key_id, key in account["keys"].items() if key_id not in self._hidden}
@@ -239,7 +259,7 @@ class GoogleCloud:
         assert form["grant_type"] == "urn:ietf:params:oauth:grant-type:jwt-bearer"
         claims = jwt.decode(form["assertion"], options={"verify_signature": False})
         assert claims["iat"] - 60 <= self.now() < claims["exp"] <= claims["iat"] + 3600
-        assert claims["aud"] in (f"{self.address}/oauth2/token", "https://oauth2.googleapis.com/token")
+        assert claims["aud"] == "https://oauth2.googleapis.com/token"
         account = self.accounts.get(claims["iss"], {"keys": {}})
         key = self._keys(account).get(jwt.get_unverified_header(form["assertion"])["kid"])
         try:
@@ -267,8 +287,7 @@ class GoogleCloud:
         require(project == PROJECT, "Permission 'iam.serviceAccounts.create' denied", 403)
         require(email_of(asked.body["accountId"]) not in self.accounts, "Service account already exists", 409)
         email = self.add_account(asked.body["accountId"])
-        if self.hides_new:
-            self._hidden.add(email)
+        self.hide(email, self.lag_seconds)
         return self._shown_account(self.accounts[email])
 
     def _shown_account(self, account):
@@ -295,12 +314,37 @@ class GoogleCloud:
         uploaded = x509.load_pem_x509_certificate(pem)
         assert uploaded.version is x509.Version.v3
         assert uploaded.not_valid_before_utc.timestamp() <= self.now() < uploaded.not_valid_after_utc.timestamp()
-        require(len(account["keys"]) < 10, "Precondition check failed.")
+        self._check_new_key(account, "iam.disableServiceAccountKeyUpload", "iam.serviceAccountKeyExpiryHours")
         key_id = secrets.token_hex(20)
         account["keys"][key_id] = {"pem": pem.decode(), "keyOrigin": "USER_PROVIDED"}
-        if self.hides_new:
-            self._hidden.add(key_id)
+        self.hide(key_id, self.lag_seconds)
         return self._shown_key(account, key_id)
+
+    def _create_key(self, asked, project, name):
+        assert asked.body == {"keyAlgorithm": "KEY_ALG_RSA_2048", "privateKeyType": "TYPE_GOOGLE_CREDENTIALS_FILE"}
+        account = self._find(name, project)
+        self._check_new_key(account, "iam.disableServiceAccountKeyCreation")
+        file = self.key_file(account["email"])
+        key_id = json.loads(file)["private_key_id"]
+        self.hide(key_id, self.lag_seconds)
+        return self._shown_key(account, key_id) | {"privateKeyData": base64.b64encode(file.encode()).decode()}
+
+    def _check_new_key(self, account, *constraints):
+        if violated := [{"type": f"constraints/{each}"} for each in self.constraints.intersection(constraints)]:
+            message = "Key creation is not allowed on this service account."
+            raise Failure(400, message, status="FAILED_PRECONDITION", details=[{"violations": violated}])
+        require(len(account["keys"]) < 10, "Precondition check failed.")
+
+    def _list_accounts(self, asked, project):
+        """Return one account for each page."""
+        shown = [
+            each
+            for each in self.accounts.values()
+            if each["projectId"] == project and each["email"] not in self._hidden
+        ]
+        place = int(asked.query.get("pageToken", 0))
+        more = {"nextPageToken": str(place + 1)} if shown[place + 1 :] else {}
+        return {"accounts": [self._shown_account(shown[place])]} | more
 
     def _list_keys(self, asked, project, name):
         assert asked.query == {"keyTypes": "USER_MANAGED"}
@@ -310,7 +354,7 @@ class GoogleCloud:
 
     def _key(self, asked, method, project, name, key_id):
         account = self._find(name, project)
-        require(key_id in self._keys(account), "Service account key does not exist.", 404)
+        self._require_shown(key_id in self._keys(account), project)
         if method == "DELETE":
             del account["keys"][key_id]
             return {}

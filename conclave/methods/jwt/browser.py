@@ -7,7 +7,6 @@ address is an encrypted record of the login, so any node can finish it. The meth
 Source: OpenID Connect Core 1.0, sections 3.1 and 3.2; RFC 7636 (PKCE).
 """
 
-import asyncio
 import hashlib
 from base64 import b64encode, urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
@@ -25,6 +24,7 @@ from conclave.methods.jwt.settings import FORM_POST, Config
 from conclave.sdk import Unavailable
 from conclave.sdk.auth import redirect_uris
 from conclave.sdk.auth.identity_provider import USERINFO, Provider
+from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import rejected
 from conclave.sdk.jwt import BadToken, Leeways, audiences, check_audience, check_times
 
@@ -32,8 +32,6 @@ LOGIN_SECONDS_MAX: Final = 600
 """Time limit for the login at the provider."""
 ADDRESS_CHARACTERS_MAX: Final = 1024
 NONCE_CHARACTERS_MAX: Final = 256
-USERINFO_SECONDS_MAX: Final = 4.0
-"""A login goes on without the userinfo endpoint after this time."""
 _NONCE_BYTES: Final = 12
 _NAMESPACE: Final = ",ns="
 """In a `state`, the namespace follows it, for the client that sends the callback."""
@@ -152,7 +150,7 @@ async def exchanged(provider: Provider, config: Config, begun: BegunLogin, code:
         headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
     reply = await provider.call("POST", endpoints.token_endpoint, form=form, headers=headers)
     if not reply.is_success:
-        raise rejected(reply, "the identity provider rejects the code")
+        raise rejected(reply, "Error exchanging oidc code: the identity provider rejects the code")
     response = reply.read(dict[str, Any])
     id_token, access_token = response.get("id_token"), response.get("access_token")
     if not isinstance(id_token, str):
@@ -170,11 +168,8 @@ async def user_information(provider: Provider, access_token: str, subject: str) 
 
 
 async def _user_information(provider: Provider, address: str, access_token: str, subject: str) -> Mapping[str, Any]:
-    try:
-        async with asyncio.timeout(USERINFO_SECONDS_MAX):
-            reply = await provider.call("GET", address, headers={"Authorization": f"Bearer {access_token}"})
-    except TimeoutError:
-        raise Unavailable(f"no response within {USERINFO_SECONDS_MAX:g} seconds") from None
+    with within(seconds_left() / 2):  # The login goes on without it, and may still need a directory.
+        reply = await provider.call("GET", address, headers={"Authorization": f"Bearer {access_token}"})
     if not reply.is_success:
         raise Unavailable(f"the request for user information fails: {reply.status} {reply.reason}")
     told = reply.read(dict[str, Any])

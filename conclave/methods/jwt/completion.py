@@ -4,9 +4,8 @@ Fetched groups become the value of the role's `groups_claim`, and custom schemas
 `claim_mappings` see them. If a fetch fails, so does the login: it would take the user out of every external group.
 """
 
-import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from msgspec import Struct
@@ -19,7 +18,7 @@ from conclave.methods.jwt.provider_config import AZURE, GROUP_SEPARATORS, GSUITE
 from conclave.methods.jwt.roles import Role
 from conclave.methods.jwt.settings import Config
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
-from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients
+from conclave.sdk.connectors.http_client import HttpClients
 from conclave.sdk.jwt import Claims
 
 DIRECTORY: Final = "directory API"
@@ -53,15 +52,15 @@ async def from_directory(ctx: MountContext, config: Config, role: Role, claims: 
     """
     custom = config.custom
     if custom.provider != GSUITE:
-        async with _fetching(ctx, "groups"):
+        with _fetching(ctx, "groups"):
             return with_claim(claims, role.groups_claim, await _entra_groups(ctx, config, role, claims, access_token))
     user = user_name(claims, role.user_claim, is_pointer=role.is_user_claim_pointer)
     workspace = ctx.resource("workspace", custom, Workspace)
     if custom.fetches_schemas:
-        async with _fetching(ctx, "user info"):
+        with _fetching(ctx, "user info"):
             claims = {**claims, **await workspace.custom_schemas(ctx, user)}
     if custom.fetch_groups and role.groups_claim:
-        async with _fetching(ctx, "groups"):
+        with _fetching(ctx, "groups"):
             claims = with_claim(claims, role.groups_claim, await workspace.groups(ctx, user))
     return claims
 
@@ -77,15 +76,11 @@ async def _entra_groups(ctx: MountContext, config: Config, role: Role, claims: C
     return await entra.member_groups(clients, address, access_token)
 
 
-@asynccontextmanager
-async def _fetching(ctx: MountContext, what: str) -> AsyncIterator[None]:
+@contextmanager
+def _fetching(ctx: MountContext, what: str) -> Iterator[None]:
     try:
         with health(ctx).watching(DIRECTORY):
-            try:
-                async with asyncio.timeout(CALL_SECONDS_MAX):
-                    yield
-            except TimeoutError:
-                raise Unavailable(f"the directory does not respond within {CALL_SECONDS_MAX:g} seconds") from None
+            yield
     except Unavailable:
         raise InvalidRequest(f"failed to fetch {what}: {NO_RESPONSE}") from None
     except InvalidRequest as error:

@@ -14,6 +14,7 @@ from msgspec import Struct
 from conclave.methods.jwt.claims import pointed
 from conclave.sdk import InvalidRequest
 from conclave.sdk.connectors.http_client import HttpClients, rejected
+from conclave.sdk.connectors.retries import with_retries
 from conclave.sdk.jwt import Claims
 
 GRAPH_HOST: Final = "graph.microsoft.com"
@@ -65,7 +66,8 @@ async def member_groups(clients: HttpClients, address: str, access_token: str) -
             "or send distributed_claim_access_token with the jwt"
         )
     headers = {"Authorization": f"Bearer {access_token}"}
-    reply = await clients.call("POST", address, value={"securityEnabledOnly": False}, headers=headers)
+    value = {"securityEnabledOnly": False}
+    reply = await with_retries(lambda: clients.call("POST", address, value=value, headers=headers), is_idempotent=True)
     if not reply.is_success:
         raise rejected(reply, "Microsoft Graph rejects the request")
     return reply.read(_Memberships).value

@@ -10,59 +10,48 @@ finds the default credentials; a key needs no further library.
 Source: RFC 7523; Google's pages "Using OAuth 2.0 for server to server applications" and "Service Account Credentials API".
 """
 
-import asyncio
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
 import msgspec
-from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import rsa
-from cryptography.hazmat.primitives.serialization import load_pem_private_key
-from msgspec import Meta, Struct
+from msgspec import Struct
 
 from conclave.methods.jwt.provider_config import CONFIG_BYTES_MAX, ProviderConfig
-from conclave.providers.google.credentials import CLOUD_SCOPE, default_token, library
+from conclave.providers.google.api import (
+    DEFAULT_TOKEN_SECONDS,
+    TOKEN_MARGIN_SECONDS,
+    Bearer,
+    SharedToken,
+    assertion_claims,
+    exchange_assertion,
+    repeated,
+    result,
+)
+from conclave.providers.google.credentials import (
+    CLOUD_SCOPE,
+    TOKEN_ADDRESS,
+    Credentials,
+    default_token,
+    library,
+    read_credentials,
+)
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
-from conclave.sdk.connectors.http_client import HttpClients, Reply, check_address, rejected
-from conclave.sdk.formats import NANOSECONDS, TextError, clean_value, decode_text, read_file
+from conclave.sdk.connectors.http_client import HttpClients
+from conclave.sdk.formats import TextError, clean_value, decode_text, read_file
 
 T = TypeVar("T")
 
-TOKEN_ADDRESS: Final = "https://oauth2.googleapis.com/token"  # noqa: S105  (an address)
 SIGNING_ADDRESS: Final = "https://iamcredentials.googleapis.com/v1/projects/-/serviceAccounts"
 SCOPES: Final = (
     "https://www.googleapis.com/auth/admin.directory.group.readonly",
     "https://www.googleapis.com/auth/admin.directory.user.readonly",
 )
-KEPT_SECONDS: Final = 120
-"""How long a token is used. A shared token of the node's platform may have only a few minutes left."""
-_ASSERTION_SECONDS: Final = 600
-_Bearer = Annotated[str, Meta(pattern=r"\A[!-~]+\Z")]
-
-
-class _KeyFile(Struct):
-    type: Literal["service_account"]
-    client_email: str
-    private_key: str
-    private_key_id: str = ""
-    token_uri: str = ""
-
-
-class _Account(NamedTuple):
-    email: str
-    key: rsa.RSAPrivateKey
-    key_id: str
-    token_address: str
-
-
-class _Granted(Struct):
-    access_token: _Bearer
 
 
 class _Generated(Struct, rename="camel"):
-    access_token: _Bearer
+    access_token: Bearer
 
 
 class _Signed(Struct, rename="camel"):
@@ -96,8 +85,7 @@ class AccessTokens:
 
     def __init__(self, config: ProviderConfig, clients: HttpClients) -> None:
         self._config, self._clients = config, clients
-        self._lock = asyncio.Lock()
-        self._token, self._expires_ns = "", 0
+        self._token = SharedToken()
 
     async def current(self, ctx: MountContext) -> str:
         """Return a token.
@@ -105,65 +93,47 @@ class AccessTokens:
         Raises:
             Unavailable: the credentials cannot be read, or Google rejects them or cannot be reached.
         """
-        async with self._lock:
-            if ctx.now_ns >= self._expires_ns:
-                try:
-                    self._token = await self._new(ctx)
-                except InvalidRequest as error:
-                    raise Unavailable(*error.messages) from None
-                self._expires_ns = ctx.now_ns + KEPT_SECONDS * NANOSECONDS
-            return self._token
+        try:
+            return await self._token.current(ctx.now_ns, lambda: self._new(ctx))
+        except InvalidRequest as error:
+            raise Unavailable(*error.messages) from None
 
-    async def _new(self, ctx: MountContext) -> str:
-        config, now_seconds = self._config, ctx.wall_ns // NANOSECONDS
+    def forget(self) -> None:
+        """Drop a token that Google has rejected."""
+        self._token.expires_ns = 0
+
+    async def _new(self, ctx: MountContext) -> tuple[str, int]:
+        config, subject = self._config, self._config.gsuite_admin_impersonate
         if config.gsuite_service_account:
-            return await self._exchanged(*await ctx.call(partial(_signed_assertion, config, now_seconds)))
+            key = await ctx.call(partial(_account, config.gsuite_service_account))
+            claims = assertion_claims(key.client_email, SCOPES, ctx.wall_ns, subject)
+            return await self._exchanged(key.token_uri or TOKEN_ADDRESS, await ctx.call(partial(key.signed, claims)))
         if not config.impersonate_principal:
-            return await ctx.call(partial(_default_token, *SCOPES))
+            return await ctx.call(partial(_default_token, *SCOPES)), DEFAULT_TOKEN_SECONDS
+        if not subject:
+            generated = await self._as_principal(ctx, "generateAccessToken", {"scope": SCOPES}, _Generated)
+            return generated.access_token, DEFAULT_TOKEN_SECONDS
+        claims = assertion_claims(config.impersonate_principal, SCOPES, ctx.wall_ns, subject)
+        signed = await self._as_principal(ctx, "signJwt", {"payload": msgspec.json.encode(claims).decode()}, _Signed)
+        return await self._exchanged(TOKEN_ADDRESS, signed.signed_jwt)
+
+    async def _as_principal(self, ctx: MountContext, verb: str, value: object, as_type: type[T]) -> T:
         headers = {"Authorization": f"Bearer {await ctx.call(partial(_default_token, CLOUD_SCOPE))}"}
-        account = f"{SIGNING_ADDRESS}/{quote(config.impersonate_principal, safe='@')}"
-        if not config.gsuite_admin_impersonate:
-            reply = await self._clients.call(
-                "POST", f"{account}:generateAccessToken", value={"scope": SCOPES}, headers=headers
-            )
-            return _read(reply, _Generated).access_token
-        claims = _assertion(config, config.impersonate_principal, TOKEN_ADDRESS, now_seconds)
-        payload = {"payload": msgspec.json.encode(claims).decode()}
-        reply = await self._clients.call("POST", f"{account}:signJwt", value=payload, headers=headers)
-        return await self._exchanged(TOKEN_ADDRESS, _read(reply, _Signed).signed_jwt)
+        address = f"{SIGNING_ADDRESS}/{quote(self._config.impersonate_principal, safe='@')}:{verb}"
+        return result(
+            await repeated(lambda: self._clients.call("POST", address, value=value, headers=headers)), as_type
+        )
 
-    async def _exchanged(self, address: str, assertion: str) -> str:
-        form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": assertion}
-        return _read(await self._clients.call("POST", address, form=form), _Granted).access_token
-
-
-def _read(reply: Reply, as_type: type[T]) -> T:
-    if not reply.is_success:
-        raise rejected(reply, "Google rejects the service account")
-    return reply.read(as_type)
-
-
-def _assertion(config: ProviderConfig, account: str, address: str, now_seconds: int) -> dict[str, Any]:
-    claims = {"iss": account, "aud": address, "scope": " ".join(SCOPES)}
-    subject = {"sub": config.gsuite_admin_impersonate} if config.gsuite_admin_impersonate else {}
-    return {**claims, **subject, "iat": now_seconds, "exp": now_seconds + _ASSERTION_SECONDS}
-
-
-def _signed_assertion(config: ProviderConfig, now_seconds: int) -> tuple[str, str]:
-    """Return the address that grants tokens, and the assertion for it."""
-    import jwt  # noqa: PLC0415  # Only nodes with signed tokens load it.
-
-    account = _account(config.gsuite_service_account)
-    claims = _assertion(config, account.email, account.token_address, now_seconds)
-    header = {"kid": account.key_id} if account.key_id else {}
-    return account.token_address, jwt.encode(claims, account.key, "RS256", header)
+    async def _exchanged(self, address: str, assertion: str) -> tuple[str, int]:
+        granted = await exchange_assertion(self._clients, address, assertion)
+        return granted.access_token, granted.expires_in - TOKEN_MARGIN_SECONDS
 
 
 def _is_pasted(text: str) -> bool:
     return clean_value(text).startswith("{")
 
 
-def _account(given: str) -> _Account:
+def _account(given: str) -> Credentials:
     """Read a key, or the file that has it. No message quotes the text, which may be a corrupt key."""
     text = clean_value(given)
     try:
@@ -172,17 +142,9 @@ def _account(given: str) -> _Account:
     except (TextError, OSError, ValueError):
         raise InvalidRequest("gsuite_service_account is neither a JSON key nor a readable file of this node") from None
     try:
-        file = msgspec.json.decode(text, type=_KeyFile)
-        key = load_pem_private_key(file.private_key.encode(), None)
-    except (msgspec.DecodeError, RecursionError, TypeError, UnsupportedAlgorithm, ValueError):
-        key = None
-    if not isinstance(key, rsa.RSAPrivateKey):
-        raise InvalidRequest(
-            "error parsing service account JSON: the type service_account, a client_email and an RSA private_key "
-            "are expected"
-        )
-    address = check_address(file.token_uri or TOKEN_ADDRESS, "the key's token_uri")
-    return _Account(file.client_email, key, file.private_key_id, address)
+        return read_credentials(text, needs_id=False)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"error parsing service account JSON: {error}") from None
 
 
 def _default_token(*scopes: str) -> str:

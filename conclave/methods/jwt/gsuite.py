@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from conclave.methods.jwt.google_credentials import AccessTokens
 from conclave.methods.jwt.provider_config import ProviderConfig
+from conclave.providers.google.api import repeated
 from conclave.sdk import InvalidRequest, MountContext, Unavailable
 from conclave.sdk.connectors.http_client import HttpClients, rejected
 
@@ -91,8 +92,11 @@ class Workspace:
 
     async def _get(self, ctx: MountContext, path: str, query: dict[str, str], as_type: type[T]) -> T:
         headers = {"Authorization": f"Bearer {await self._tokens.current(ctx)}"}
-        reply = await self._clients.call("GET", f"{DIRECTORY_ADDRESS}/{path}?{urlencode(query)}", headers=headers)
+        address = f"{DIRECTORY_ADDRESS}/{path}?{urlencode(query)}"
+        reply = await repeated(lambda: self._clients.call("GET", address, headers=headers))
         if reply.is_success:
             return reply.read(as_type)
+        if reply.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):  # The key file may have been replaced.
+            self._tokens.forget()
         error = rejected(reply, "Google's directory rejects the request")
         raise error if reply.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND) else Unavailable(*error.messages)

@@ -11,6 +11,8 @@ from conclave.sdk.auth.identity_provider import Provider, ProviderSettings, fitt
 from conclave.sdk.auth.provider_health import ProviderHealth, health_of
 from conclave.sdk.jwt import BadToken, Claims, SignedToken, read_public_key, verified_claims
 
+STATUS_SECONDS_MAX: Final = 8
+"""How long a read of the configuration waits for keys. The fetch goes on."""
 NO_RESPONSE: Final = "the identity provider gave no valid response; the server's log has the reason"
 """For a client without a token, because the reason may have the provider's address."""
 
@@ -70,7 +72,11 @@ async def status_of(providers: Sequence[Provider]) -> str:
         with suppress(Unavailable):
             await provider.newest_keys()
 
-    await asyncio.gather(*(fill(provider) for provider in providers if not provider.keys))
+    try:
+        async with asyncio.timeout(STATUS_SECONDS_MAX):
+            await asyncio.gather(*(fill(provider) for provider in providers if not provider.keys))
+    except TimeoutError:
+        return f"the identity provider does not respond within {STATUS_SECONDS_MAX} seconds"
     return next((provider.status for provider in providers if provider.status != "valid"), "valid")
 
 

@@ -17,6 +17,7 @@ from conclave.sdk import InvalidRequest, Later, Login, MountContext, Response, S
 from conclave.sdk.auth.checks import check_unchanged
 from conclave.sdk.auth.identity_provider import LOGIN_ENDPOINTS, Provider
 from conclave.sdk.auth.named_roles import role_path
+from conclave.sdk.connectors.deadlines import clock
 from conclave.sdk.formats import NANOSECONDS
 from conclave.sdk.jwt import (
     ALGORITHMS,
@@ -130,6 +131,7 @@ async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned)
     ctx, config, name, role = attempt
     (provider,) = providers_of(ctx, config)
     id_token, access_token = returned.id_token, ""
+    began_at = clock.get().now()
     if returned.code:
         with provider.watching(LOGIN_ENDPOINTS):
             id_token, access_token = await browser.exchanged(provider, config, begun, returned.code)
@@ -140,7 +142,8 @@ async def browser_login(attempt: Attempt, begun: BegunLogin, returned: Returned)
         raise InvalidRequest("the identity provider is not the bound issuer")
     try:
         algorithm, claims = await proven_id_token(ctx, config, id_token)
-        browser.check_id_token(claims, config, role, begun, issuer, ctx.wall_ns / NANOSECONDS)
+        waited_seconds = int(clock.get().now() - began_at)  # The provider has issued the token meanwhile.
+        browser.check_id_token(claims, config, role, begun, issuer, ctx.wall_ns / NANOSECONDS + waited_seconds)
         browser.check_hashes(claims, algorithm, at_hash=access_token, c_hash=returned.code)
     except BadToken as error:
         raise InvalidRequest(f"id_token failed verification: {error}") from None

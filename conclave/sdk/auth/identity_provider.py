@@ -18,8 +18,10 @@ from msgspec import Struct
 from typing_extensions import override
 
 from conclave.sdk.auth.provider_health import ProviderHealth
+from conclave.sdk.connectors.deadlines import time_limit
 from conclave.sdk.connectors.http_client import HttpClients, Reply
 from conclave.sdk.connectors.resources import Copyable, Substitute
+from conclave.sdk.connectors.retries import is_throttled, is_transient, with_retries
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.sdk.formats import shown_address
 from conclave.sdk.jwt import BadToken, Claims, PublicKey, SignedToken, read_key_set, verified_claims
@@ -29,6 +31,8 @@ T = TypeVar("T")
 PAUSE_SECONDS: Final = 2.0
 KEYS_SECONDS_MAX: Final = 600.0
 """Age at which keys are refreshed."""
+FETCH_SECONDS_MAX: Final = 55.0
+"""Requests share a fetch, so it has its own deadline. Vault's clients wait 60 seconds."""
 PUBLISHED_KEYS_MAX: Final = 256
 """Further entries of a key set are ignored, so that a huge one cannot block the event loop."""
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
@@ -143,20 +147,12 @@ class Provider(Copyable):
         return verified_claims(token, fitting_keys(token, await self.newest_keys()), algorithms)
 
     async def endpoints(self) -> Discovered:
-        """Return the discovery document, which is fetched once.
+        """Return the discovery document, which stays known while the provider is down.
 
         Raises:
             Unavailable: as for `newest_keys`.
         """
-        if self._discovered is None:
-            address = self._settings.address
-            found = await self._document(address.rstrip("/") + DISCOVERY_PATH, Discovered)
-            if not self._settings.has_other_issuer and found.issuer.rstrip("/") != address.rstrip("/"):
-                raise Unavailable(
-                    f'issuer did not match: expected "{shown_address(address)}", got "{found.issuer[:200]}"'
-                )
-            self._discovered, self.issuer = found, found.issuer
-        return self._discovered
+        return self._discovered or await self._discover()
 
     async def login_page(self) -> str:
         """Return the address of the authorization endpoint; errors as for `newest_keys`."""
@@ -165,7 +161,12 @@ class Provider(Copyable):
 
     async def call(self, method: str, address: str, **more: Any) -> Reply:
         """Send a request to one of the provider's endpoints; arguments as for `HttpClient.call`."""
-        return await self._clients.call(method, address, **more)
+        is_read = method == "GET"  # A code can be exchanged only once.
+        return await with_retries(
+            lambda: self._clients.call(method, address, **more),
+            when=is_transient if is_read else is_throttled,
+            is_idempotent=is_read,
+        )
 
     def watching(self, part: str) -> AbstractContextManager[None]:
         """Record a call in the mount's health; the trial of a new configuration has none."""
@@ -188,16 +189,33 @@ class Provider(Copyable):
             await asyncio.sleep(self._fetched_seconds + PAUSE_SECONDS - _now_seconds())
             self._fetched_seconds = _now_seconds()
             with self.watching(self._settings.key_set):
-                address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address
-                self._published = PublishedKeys((await self._document(address, _KeySet)).keys[:PUBLISHED_KEYS_MAX])
+                self._published = PublishedKeys((await self._key_set()).keys[:PUBLISHED_KEYS_MAX])
         except RequestError as error:
-            self._discovered = None
             self.status = ", ".join(error.messages)
             return error
         finally:
             self._fetching = None
         self.status = "valid"
         return None
+
+    async def _key_set(self) -> _KeySet:
+        try:
+            async with time_limit(FETCH_SECONDS_MAX):
+                if self._discovered and self.status != "valid":  # The key set may have moved.
+                    with suppress(Unavailable):
+                        await self._discover()
+                address = (await self.endpoints()).jwks_uri if self._settings.is_discovered else self._settings.address
+                return await self._document(address, _KeySet)
+        except TimeoutError:
+            raise Unavailable(f"{shown_address(self._settings.address)} does not respond in time") from None
+
+    async def _discover(self) -> Discovered:
+        address = self._settings.address
+        found = await self._document(address.rstrip("/") + DISCOVERY_PATH, Discovered)
+        if not self._settings.has_other_issuer and found.issuer.rstrip("/") != address.rstrip("/"):
+            raise Unavailable(f'issuer did not match: expected "{shown_address(address)}", got "{found.issuer[:200]}"')
+        self._discovered, self.issuer = found, found.issuer
+        return found
 
     async def _document(self, address: str, as_type: type[T]) -> T:
         reply = await self.call("GET", address)

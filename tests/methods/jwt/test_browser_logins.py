@@ -15,6 +15,7 @@ from conclave.sdk.auth import identity_provider
 from conclave.sdk.auth.redirect_uris import is_allowed
 from conclave.sdk.engine import Operation, Response
 from tests.clients import Client, auth_of, client, is_done, rejection
+from tests.methods.jwt.faults import failing_once
 from tests.support.fakes import request_for
 from tests.support.identity_provider import CURVE, NOW, OTHER_RSA, IdentityProvider, packed
 from tests.support.outside import HttpResponse, outside_server
@@ -27,8 +28,8 @@ FAILED = "InvalidRequest: Conclave login failed. "
 class World:
     """A vault with the method at `auth/oidc/`, and a provider where alice is logged in."""
 
-    def __init__(self, vault: Client, idp: IdentityProvider) -> None:
-        self.vault, self.idp = vault, idp
+    def __init__(self, vault: Client, idp: IdentityProvider, server: Any = None) -> None:
+        self.vault, self.idp, self.server = vault, idp, server
 
     def configure(self, **fields: Any) -> Outcome:
         usual = {"oidc_discovery_url": self.idp.address, "oidc_client_id": "app", "oidc_client_secret": "app-secret"}
@@ -63,7 +64,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     with outside_server(idp.respond) as server, client() as vault:
         idp.address = server.address
         vault.write("sys/auth/oidc", {"type": "oidc"})
-        world = World(vault, idp)
+        world = World(vault, idp, server)
         assert is_done(world.configure())
         assert is_done(world.role())
         yield world
@@ -347,7 +348,7 @@ def test_the_provider_s_rejection_is_told(world: World) -> None:
         world.back(state=state, error="access_denied", error_description="not you")
     )
     state = world.idp.visit(world.page())["state"]
-    assert "rejects the code" in rejection(world.back(state=state, code="x"))
+    assert "Error exchanging oidc code" in rejection(world.back(state=state, code="x"))
     page = world.page()
     world.idp.broken = (500, b"<html>")
     assert rejection(world.back(**world.idp.visit(page))).startswith(FAILED)
@@ -417,3 +418,31 @@ def test_only_the_port_of_a_loopback_address_is_free(address: str, is_good: bool
     allowed = ["https://app.example/cb", "http://localhost/cb", "http://[::1]:8250/cb"]
 
     assert is_allowed(address, allowed) is is_good
+
+
+READS = (identity_provider.DISCOVERY_PATH, "/keys", "/userinfo")
+
+
+@pytest.mark.parametrize(("failure", "paths"), [((429, None), ()), ((503, None), READS), (None, READS)])
+def test_each_call_to_the_provider_may_fail_once(world, failure, paths):
+    world.role(claim_mappings={"team": "team"})
+    world.server.respond = failing_once(world.idp.respond, failure, paths)
+
+    assert auth_of(world.login()).metadata["team"] == "blue"
+
+
+def test_a_code_that_may_be_used_is_not_sent_again(world):
+    world.server.respond = failing_once(world.idp.respond, None, ["/token"])
+
+    assert rejection(world.login()).startswith(FAILED)
+
+
+def test_known_endpoints_and_keys_outlast_a_failed_fetch(world):
+    auth_of(world.login())
+    world.idp.more |= dict.fromkeys(READS[:2], (503, None))
+    world.vault.write("auth/oidc/role/job", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"})
+    unknown = {"role": "job", "jwt": world.idp.token(key=OTHER_RSA)}
+
+    assert "fetching keys" in rejection(world.vault.write("auth/oidc/login", unknown, token=""))
+
+    auth_of(world.login())

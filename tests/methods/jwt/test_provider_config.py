@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from conclave.core.request.outcomes import Outcome
 from conclave.methods.jwt import entra, google_credentials, gsuite
 from tests.clients import Client, auth_of, client, is_done, rejection
+from tests.methods.jwt.faults import failing_once
 from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.identity_provider import OTHER_RSA, RSA, IdentityProvider, pem, sign
 from tests.support.outside import Asked, HttpResponse, OutsideServer, outside_server
@@ -187,7 +188,7 @@ def google_response(asked: Asked) -> HttpResponse:
         assertion = dict(parse_qsl(asked.body))["assertion"]
         unchecked: Any = dict.fromkeys(("verify_aud", "verify_exp", "verify_iat"), False)
         claims = jwt.decode(assertion, pem(OTHER_RSA), ["RS256"], unchecked)
-        assert (claims["iss"], claims["aud"]) == (ACCOUNT, f"http://{asked.headers['host']}/token")
+        assert (claims["iss"], claims["aud"]) == (ACCOUNT, "https://oauth2.googleapis.com/token")
         return (200, {"access_token": "reader"}) if claims.get("sub") == "admin" else (401, {"error": "unauthorized"})
     if asked.path.startswith(f"/accounts/{ACCOUNT}:") and asked.headers["authorization"] == "Bearer node":
         if asked.path.endswith(":signJwt"):
@@ -292,7 +293,7 @@ def test_failures_of_google_are_reported_but_unknown_users_are_not(
 
     configure(vault, "gsuite", **with_key(google, gsuite_admin_impersonate="other"))
     assert rejection(login(vault)).endswith("the server's log has the reason")
-    assert "Google rejects the service account: 401" in caplog.records[-1].reason
+    assert "Google responds with 401" in caplog.records[-1].reason
     assert unhealthy(vault) == ["jwt"]
 
 
@@ -313,3 +314,14 @@ def test_a_directory_with_too_many_groups_is_left(vault, google):
     never_end(vault, google, groups_per_page=1001)
 
     assert "at most 1000 groups" in rejection(login(vault))
+
+
+@pytest.mark.parametrize("failure", [(429, None), (503, None), None])
+def test_each_call_to_a_directory_may_fail_once(vault, google, failure):
+    configure(vault, "gsuite", **with_key(google))
+    google.respond = failing_once(google_response, failure)
+    assert groups_of(login(vault)) == {"devs"}
+
+    configure(vault, "azure")
+    with outside_server(failing_once(graph, failure)) as server:
+        assert groups_of(login(vault, "access", **overage(server.address))) == {"devs"}

@@ -98,6 +98,21 @@ async def with_retries(
                 return reply
 
 
+async def with_default_retries(
+    call: Callable[[], Awaitable[Reply]],
+    *,
+    is_idempotent: bool,
+    throttled: Callable[[Reply], bool] = is_throttled,
+    transient: Callable[[Reply], bool] = is_transient,
+) -> Reply:
+    """Repeat a call of a mount without `max_retries`: while it is throttled, and a few times more if it is idempotent."""
+    return await with_retries(
+        lambda: with_retries(call, when=throttled, attempts_max=UNTIL_DEADLINE),
+        when=lambda reply: is_idempotent and transient(reply) and not throttled(reply),
+        is_idempotent=is_idempotent,
+    )
+
+
 class Backoff:
     """The pauses between the attempts of one call, in any protocol. The arguments are those of `with_retries`."""
 

@@ -26,6 +26,7 @@ class Action(Struct, frozen=True):
         overlaps: other actions that run during each of its calls. A copy of itself always does.
         is_rejected: it must fail, for example because somebody else's account has the name.
         deletes: the paths whose credentials may be gone afterwards.
+        is_idempotent: each of its calls can be repeated, so it must also succeed after a broken connection.
     """
 
     name: str
@@ -38,6 +39,7 @@ class Action(Struct, frozen=True):
     overlaps: Sequence[Action] = ()
     is_rejected: bool = False
     deletes: Sequence[str] = ()
+    is_idempotent: bool = False
 
     def __str__(self) -> str:
         return self.name
@@ -48,9 +50,9 @@ class Action(Struct, frozen=True):
         return cls("renew", "POST", "sys/leases/renew", lease_of=path, overlaps=[cls.revoke(path)])
 
     @classmethod
-    def revoke(cls, path: str) -> Action:
+    def revoke(cls, path: str, *, is_idempotent: bool = False) -> Action:
         """Return the revocation of a lease from this path."""
-        return cls("revoke", "POST", "sys/leases/revoke", {"sync": True}, lease_of=path)
+        return cls("revoke", "POST", "sys/leases/revoke", {"sync": True}, lease_of=path, is_idempotent=is_idempotent)
 
 
 class Contract(ABC):

@@ -148,9 +148,17 @@ class _Trial:
             await asyncio.gather(*self._tasks)
         finally:
             await self._cancel()
-        is_harmless = fault in {Fault.THROTTLE, Fault.DELAY} and self._relays.held and self._relays.held.route.is_http
-        if (fault is None or is_harmless) and not self._action.is_rejected:
+        if self._must_succeed(fault):
             _require(isinstance(acting.result(), Response), f"the request fails: {acting.result()}")
+
+    def _must_succeed(self, fault: Fault | None) -> bool:
+        if self._action.is_rejected:
+            return False
+        if self._relays.held is None:
+            return True
+        if fault in {Fault.CUT_BEFORE, Fault.CUT_AFTER}:
+            return self._action.is_idempotent
+        return fault in {Fault.THROTTLE, Fault.DELAY} and self._relays.held.route.is_http
 
     async def _inject(self, fault: Fault, call: Call, acting: asyncio.Task[Any]) -> None:
         match fault:

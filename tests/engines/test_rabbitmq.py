@@ -1,12 +1,16 @@
 """engines/rabbitmq, against a management API that keeps its accounts in memory."""
 
 import asyncio
+import base64
+import hashlib
 import re
 from collections.abc import Callable, Iterator
 
 import pytest
 
 from conclave.core.request.outcomes import Outcome
+from conclave.engines.rabbitmq.engine import DRAFT_KEPT_SECONDS, RabbitMq
+from conclave.sdk.connectors import retries
 from conclave.sdk.engine import Response
 from tests.clients import Client, client, is_done, rejection
 from tests.support.fakes import data_of
@@ -42,7 +46,14 @@ class Broker:
         return 201, None
 
     def _user(self, name: str) -> HttpResponse:
-        return (200, {"name": name}) if name in self.users else (404, {"error": "Object Not Found"})
+        if name not in self.users:
+            return 404, {"error": "Object Not Found"}
+        hashed = base64.b64encode(b"salt" + hashlib.sha256(b"salt" + self.users[name]["password"].encode()).digest())
+        return 200, {
+            "name": name,
+            "password_hash": hashed.decode(),
+            "hashing_algorithm": "rabbit_password_hashing_sha256",
+        }
 
 
 class World:
@@ -247,3 +258,39 @@ def test_an_earlier_lease_leaves_the_account_of_a_later_one(world):
     for lease, left in ((earlier, ["fixed"]), (later, [])):
         assert is_done(world.vault.write("sys/leases/revoke", {"lease_id": lease, "sync": True}))
         assert list(world.broker.users) == left
+
+
+def test_a_repeated_rollback_leaves_a_user_that_somebody_has_created_since(world):
+    world.configure(username_template="fixed")
+    world.vault.write("rabbitmq/roles/lost", {"vhosts": {"none": {"read": ".*"}}})
+    world.vault.read("rabbitmq/creds/lost")
+    world.wait(lambda: not world.broker.users)
+    world.broker.users["fixed"] = {"password": "own"}
+
+    world.vault.fake.clock.advance(200)
+    world.vault.run(world.vault.fake.vault.jobs.catch_up())
+
+    assert world.broker.users == {"fixed": {"password": "own"}}
+
+
+def test_only_the_password_of_a_failed_request_is_kept_until_a_sweep(world):
+    world.configure(username_template="{{.RoleName}}")
+    world.vault.write("rabbitmq/roles/lost", {"vhosts": {"none": {"read": ".*"}}})
+    world.vault.read("rabbitmq/creds/lost")
+    world.credentials()
+    uuid = world.vault.data("sys/mounts/rabbitmq")["uuid"]
+    view = world.vault.fake.view()
+    storage = view.mount_storage(uuid)
+    (name,) = storage.list("draft")
+
+    for seconds, is_kept in ((3600, True), (DRAFT_KEPT_SECONDS, False)):
+        RabbitMq().sweep(storage, f"draft/{name}", view.now_ns + seconds * 10**9)
+        assert storage.exists("draft/") == is_kept
+
+
+@pytest.mark.parametrize("status", [429, 503])
+def test_a_broker_that_stays_busy_is_unavailable(world, monkeypatch, status):
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0)
+    world.server.respond = lambda _: (status, None)
+
+    assert rejection(world.vault.read("rabbitmq/creds/app")).startswith("Unavailable")

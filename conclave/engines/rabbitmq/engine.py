@@ -4,11 +4,14 @@ The engine works with the broker's management API (HTTP). An account gets the ro
 topics. All leases of a mount have one lifetime, `config/lease`.
 
 A custom template may repeat names, and the broker replaces an existing user silently. So such a name must be free before its
-lease begins, and an earlier lease with that name does not delete the account of a later one (`Owner`).
+lease begins, and an earlier lease with that name does not delete the account of a later one (`Owner`). The rollback of a
+failed request deletes only a user with that request's password (`Draft`).
 
 Source: Vault's page "RabbitMQ secrets engine (API)"; the broker's own API reference.
 """
 
+import base64
+import hashlib
 from typing import Annotated, Any, Final
 from urllib.parse import quote
 
@@ -27,6 +30,8 @@ from conclave.sdk import (
     RequestError,
     Response,
     Step,
+    Storage,
+    Unavailable,
     common,
     confidential,
     hints,
@@ -35,15 +40,19 @@ from conclave.sdk import (
 )
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address, rejected
 from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.retries import is_throttled, with_default_retries
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.root_rotation import RootRotation, reject_schedule
-from conclave.sdk.formats import Seconds
+from conclave.sdk.formats import NANOSECONDS, Seconds
 
 NAME_TEMPLATE: Final = '{{ printf "%s-%s" (.DisplayName) (uuid) }}'
 RIGHTS_MAX: Final = 1_000
 """The most virtual hosts, and topics of one of them, that a role can name."""
+DRAFT_KEPT_SECONDS: Final = 30 * 86_400
+"""A rollback may have to wait for a broker that is down."""
+_SALT_BYTES: Final = 4
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 
 
@@ -91,9 +100,10 @@ ROLES: Final = Collection("roles/{name}", "role", Role)
 
 
 class Account(Struct, frozen=True, array_like=True):
-    """The data of a lease."""
+    """The data of a lease. `draft_path` is empty unless the name comes from a custom template."""
 
     name: str
+    draft_path: str = ""
 
     @property
     def owner_path(self) -> str:
@@ -105,6 +115,16 @@ class Owner(Struct, frozen=True, array_like=True):
 
     lease_id: str
     created_ns: int
+
+
+class Draft(Struct, frozen=True, array_like=True):
+    """The password of an account that no client has got."""
+
+    password: str
+    created_ns: int
+
+    def __repr__(self) -> str:
+        return "Draft()"
 
 
 @common("connection_uri", "username", "password", "verify_connection")
@@ -149,6 +169,7 @@ class RabbitMq(Engine):
     reported = (REPORTED_ROLES,)
     importer = "conclave.engines.rabbitmq.importing:RabbitMqImporter"
     calls_outside = True
+    swept = "draft/"
 
     @operation("config/connection", update=WriteConnection)
     async def configure(self, ctx: MountContext, body: WriteConnection) -> Response:
@@ -220,6 +241,8 @@ class RabbitMq(Engine):
         async with locked(ctx, [account.name], "the user"):
             if connection.username_template:
                 await _check_absent(_client(ctx, connection), account)
+                account = Account(account.name, f"draft/{ctx.random(16).hex()}")
+                await ctx.atomically(lambda step: step.storage.put(account.draft_path, Draft(password, step.now_ns)))
             lease = await ctx.begin_lease(
                 account, ttl_seconds=times.ttl_seconds, max_ttl_seconds=times.max_ttl_seconds, target="broker"
             )
@@ -229,6 +252,7 @@ class RabbitMq(Engine):
             """This runs before the next holder of the lock, because nothing is awaited in between."""
             if connection.username_template:
                 step.storage.put(account.owner_path, Owner(lease.lease_id, step.now_ns))
+                step.storage.delete(account.draft_path)
             return Response({"username": account.name, "password": password}, lease=lease)
 
         return respond
@@ -240,7 +264,8 @@ class RabbitMq(Engine):
             owner = ctx.storage.get(account.owner_path, Owner)
             is_replaced = owner is not None and owner.lease_id != lease.id and owner.created_ns >= lease.issued_ns
             if not is_replaced:
-                await _call_for_user(_client(ctx, _connection(ctx)), "DELETE", account, "deleting the user failed")
+                draft = ctx.storage.get(account.draft_path, Draft) if account.draft_path else None
+                await _delete(_client(ctx, _connection(ctx)), account, draft)
 
         def release(step: MountContext) -> Response:
             if (found := step.storage.get(account.owner_path, Owner)) and found.lease_id == lease.id:
@@ -248,6 +273,13 @@ class RabbitMq(Engine):
             return Response()
 
         return release
+
+    @override
+    def sweep(self, storage: Storage, path: str, now_ns: int) -> None:
+        """Remove the draft of a failed request. Its rollback runs more than once, and so cannot do that."""
+        draft = storage.get(path, Draft)
+        if draft is not None and draft.created_ns + DRAFT_KEPT_SECONDS * NANOSECONDS <= now_ns:
+            storage.delete(path)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -279,7 +311,7 @@ def _client(ctx: MountContext, connection: Connection) -> HttpClient:
 async def _verify(connection: Connection) -> None:
     client = HttpClient(_settings(connection))
     try:
-        reply = await client.call("GET", "/api/users")
+        reply = await _call(client, "GET", "/api/users")
     except RequestError as error:
         raise InvalidRequest(f"failed to validate the connection: {error}") from None
     finally:
@@ -294,11 +326,36 @@ async def _check_absent(client: HttpClient, account: Account) -> None:
         raise InvalidRequest(f"the broker already has the user {account.name!r}; username_template must give new names")
 
 
+async def _delete(client: HttpClient, account: Account, draft: Draft | None) -> None:
+    if draft is not None:
+        reply = await _call_for_user(client, "GET", account, "looking up the user failed")
+        if not reply.is_success or _has_other_password(reply.json(), draft.password):
+            return
+    await _call_for_user(client, "DELETE", account, "deleting the user failed")
+
+
+def _has_other_password(user: Any, password: str) -> bool:
+    """Compare with the broker's salted hash; False if the broker shows none, or has an unknown algorithm."""
+    try:
+        stored = base64.b64decode(user["password_hash"])
+        algorithm = str(user["hashing_algorithm"]).removeprefix("rabbit_password_hashing_")
+        return stored[_SALT_BYTES:] != hashlib.new(algorithm, stored[:_SALT_BYTES] + password.encode()).digest()
+    except (KeyError, TypeError, ValueError):
+        return False
+
+
+async def _call(client: HttpClient, method: str, path: str, value: Any = None) -> Reply:
+    reply = await with_default_retries(lambda: client.call(method, path, value), is_idempotent=True)
+    if is_throttled(reply):
+        raise Unavailable(f"the broker is busy: {reply.status} {reply.reason}")
+    return reply
+
+
 async def _call_for_user(client: HttpClient, method: str, account: Account, what: str) -> Reply:
     """Return a success, or a 404 that means that there is no such user."""
-    reply = checked = await client.call(method, f"/api/users/{quote(account.name, safe='')}")
+    reply = checked = await _call(client, method, f"/api/users/{quote(account.name, safe='')}")
     if reply.status == 404:  # A wrong address or a proxy without its route responds so, too.
-        checked = await client.call("GET", "/api/users?page=1&page_size=1")
+        checked = await _call(client, "GET", "/api/users?page=1&page_size=1")
     if not checked.is_success:
         raise rejected(checked, what)
     return reply
@@ -318,7 +375,7 @@ async def _create(client: HttpClient, account: Account, password: str, role: Rol
 
 
 async def _put(client: HttpClient, path: str, value: Any, what: str) -> None:
-    reply = await client.call("PUT", path, value)
+    reply = await _call(client, "PUT", path, value)
     if not reply.is_success:
         password = value.get("password", "") if isinstance(value, dict) else ""
         error = rejected(reply, what)

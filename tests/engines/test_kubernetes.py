@@ -63,7 +63,7 @@ class Api:
             return 403, {"message": f"{kind} is forbidden"}
         key = (kind, namespace or "", name)
         if name and key not in self.objects:
-            return 404, {"message": f'{kind} "{name}" not found'}
+            return 404, {"kind": "Status", "reason": "NotFound", "message": f'{kind} "{name}" not found'}
         if is_token:
             return self.token(asked.body["spec"])
         if asked.method == "POST":
@@ -241,6 +241,25 @@ def test_a_failed_request_leaves_no_objects(world: World, fault: str) -> None:
 
     assert "creating the ServiceAccount failed" in rejection(world.vault.write("kubernetes/creds/app", {}))
 
+    assert world.api.made() == {}
+
+
+@pytest.mark.parametrize("knows_uids", [True, False])
+@pytest.mark.parametrize(
+    "body",
+    [b"default backend - 404", {"reason": "NotFound", "message": "the server could not find the requested resource"}],
+)
+def test_a_lease_stays_while_the_address_does_not_lead_to_the_api(world, body, knows_uids):
+    world.role(kubernetes_role_name="view")
+    response = world.ask()
+    if not knows_uids:
+        world.forget_uids()
+    world.server.respond = lambda _: (404, body)
+    assert "404" in rejection(world.revoke(response))
+
+    world.server.respond = world.api.respond
+
+    assert is_done(world.revoke(response))
     assert world.api.made() == {}
 
 

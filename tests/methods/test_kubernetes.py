@@ -54,6 +54,11 @@ class World:
         self.vault.commit(view)
 
 
+@pytest.fixture(autouse=True)
+def no_pauses(monkeypatch):
+    monkeypatch.setattr("conclave.sdk.connectors.retries.FIRST_PAUSE_SECONDS", 0)
+
+
 @pytest.fixture
 def world() -> Iterator[World]:
     cluster = Cluster()
@@ -359,6 +364,28 @@ def test_a_token_is_renewed_while_the_cluster_cannot_be_asked(world: World, brok
 
     assert auth_of(response).lease_duration == 7200
     assert "API server is unavailable" in str(response)
+
+
+def test_a_renewal_does_not_wait_long_for_its_review(world):
+    token = auth_of(world.login()).client_token
+    world.server.asked.clear()
+    world.cluster.broken = 429, None, {"Retry-After": "30"}
+
+    assert "API server is unavailable" in str(world.renew(token))
+    assert len(world.server.asked) == 1
+
+
+def test_a_login_outlasts_throttling_an_error_and_a_broken_connection(world):
+    faults = [None, (500, {"message": "etcdserver: leader changed"}), *[(429, {"reason": "TooManyRequests"})] * 10]
+
+    def respond(asked):
+        if not (response := faults.pop() if faults else world.cluster.respond(asked)):
+            raise ConnectionResetError
+        return response
+
+    world.server.respond = respond
+
+    assert auth_of(world.login()).client_token
 
 
 def test_a_client_that_may_no_longer_ask_about_itself_is_not_renewed(world: World) -> None:

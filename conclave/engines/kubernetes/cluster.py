@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from conclave.engines.kubernetes.roles import Role
 from conclave.sdk import InvalidRequest, RequestError, Unavailable
-from conclave.sdk.connectors.http_client import rejected
+from conclave.sdk.connectors.http_client import Reply, rejected
 from conclave.sdk.connectors.kubernetes_client import ApiServer, Object
 
 TOKEN_SECONDS_MIN: Final = 600
@@ -29,6 +29,7 @@ LABELS: Final = {"app.kubernetes.io/managed-by": "conclave", "app.kubernetes.io/
 _NAME_PART: Final = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 _DRY_RUN: Final = {"dryRun": ["All"], "propagationPolicy": "Foreground"}
 """Options of a DELETE that changes nothing, and returns the whole object, because its deletion would be pending."""
+_UNKNOWN_PATH: Final = b"could not find the requested resource"
 _DIRECTORIES: Final = {
     "ServiceAccount": ("/api/v1", "serviceaccounts"),
     "Role": (f"/apis/{RBAC}/v1", "roles"),
@@ -109,7 +110,7 @@ class Cluster(ApiServer):
             uid = await self._marked_uid(kind, path, objects.mark)
         if uid:
             reply = await self.call("DELETE", path, {"preconditions": {"uid": uid}})
-            if not reply.is_success and reply.status not in {404, 409}:
+            if not (reply.is_success or reply.status == 409 or _is_missing(reply)):
                 raise rejected(reply, f"deleting the {kind} failed")
 
     async def _marked_uid(self, kind: str, path: str, mark: str) -> str:
@@ -117,7 +118,7 @@ class Cluster(ApiServer):
         reply = await self.call("GET", path)
         if reply.status == 403:  # the rights that Vault documents have no `get`
             reply = await self.call("DELETE", f"{path}?dryRun=All", _DRY_RUN)
-        if reply.status == 404:
+        if _is_missing(reply):
             return ""
         if not reply.is_success:
             raise rejected(reply, f"deleting the {kind} failed")
@@ -131,7 +132,7 @@ class Cluster(ApiServer):
         if audiences:
             spec["audiences"] = audiences
         value = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec}
-        reply = await self.call("POST", path, value)
+        reply = await self.call("POST", path, value, is_idempotent=True)  # Tokens are not stored.
         if not reply.is_success:
             raise rejected(reply, "creating the token failed")
         token = str(reply.json()["status"]["token"])
@@ -150,6 +151,11 @@ def object_name(text: str) -> str:
     if not name:
         raise InvalidRequest("name_template gives a name without a letter or digit")
     return name
+
+
+def _is_missing(reply: Reply) -> bool:
+    """Tell whether the API server lacks the object. A proxy without its route, or a wrong path, also gives a 404."""
+    return reply.status == 404 and b'"NotFound"' in reply.body and _UNKNOWN_PATH not in reply.body
 
 
 def _lifetime(token: str) -> int:

@@ -86,9 +86,8 @@ async def review(server: ApiServer, token: str, claims: Claims, audience: str) -
     except BadToken:
         raise PermissionDenied("permission denied") from None
     spec: dict[str, Any] = {"token": token} | ({"audiences": heard} if heard else {})
-    reply = await server.call(
-        "POST", REVIEWS, {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec}
-    )
+    value = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec}
+    reply = await server.call("POST", REVIEWS, value, is_idempotent=True)
     if not reply.is_success:
         raise rejected(reply, "the TokenReview request failed")
     status, account = reply.read(_Review).status, account_of(claims)

@@ -32,6 +32,7 @@ from conclave.sdk import (
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged
 from conclave.sdk.auth.named_roles import RoleMethod, role_at_renewal, role_path
 from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.deadlines import within
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings
 from conclave.sdk.connectors.kubernetes_client import (
     ApiServer,
@@ -60,6 +61,8 @@ from conclave.sdk.jwt import (
 log = logging.getLogger(__name__)
 
 DEFAULT_ISSUER: Final = "kubernetes/serviceaccount"
+RENEWAL_SECONDS_MAX: Final = 8.0
+"""A renewal can do without its review, and must succeed before its client gives up or its token expires."""
 _UNREVIEWED: Final = "the Kubernetes API server is unavailable; the token was renewed without its review"
 
 
@@ -232,11 +235,12 @@ class Kubernetes(RoleMethod):
             role = role_at_renewal(ctx, token, Role)
             check_same_policies(token, role.parameters)
             config = _configured(ctx)
-            if token.evidence:
-                claims = _claims(ctx, config, role, token.evidence, now_seconds=None)
-                await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
-            else:
-                await _check_imported(ctx, config, role, token)
+            with within(RENEWAL_SECONDS_MAX):
+                if token.evidence:
+                    claims = _claims(ctx, config, role, token.evidence, now_seconds=None)
+                    await (await _reviewer(ctx, config, token.evidence)).check(role, token.evidence, claims)
+                else:
+                    await _check_imported(ctx, config, role, token)
         except Unavailable:
             ctx.warn(_UNREVIEWED)
         except (InvalidRequest, PermissionDenied) as rejection:

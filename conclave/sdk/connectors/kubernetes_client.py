@@ -15,6 +15,7 @@ from msgspec import Struct
 import conclave
 from conclave.formats.text import clean_value
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply, check_address, rejected
+from conclave.sdk.connectors.retries import with_default_retries
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 T = TypeVar("T")
@@ -106,8 +107,10 @@ class ApiServer:
     def __init__(self, client: HttpClient, token: str) -> None:
         self._client, self._token = client, token
 
-    async def call(self, method: str, path: str, value: Any = None) -> Reply:
+    async def call(self, method: str, path: str, value: Any = None, *, is_idempotent: bool = False) -> Reply:
         """Send a request; arguments as for `HttpClient.call`. The value of a PATCH follows RFC 6902.
+
+        A throttled call is repeated. After other failures, only GET, DELETE and a call with `is_idempotent` are.
 
         Raises:
             InvalidRequest: the token is malformed.
@@ -118,7 +121,10 @@ class ApiServer:
             headers["Authorization"] = f"Bearer {token}"
         if method == "PATCH":
             headers["Content-Type"] = "application/json-patch+json"
-        reply = await self._client.call(method, path, value, headers=headers)
+        reply = await with_default_retries(
+            lambda: self._client.call(method, path, value, headers=headers),
+            is_idempotent=is_idempotent or method in {"GET", "DELETE"},
+        )
         if reply.status in _BUSY:
             raise Unavailable(f"the API server is busy: {reply.status} {reply.reason}")
         return reply

@@ -13,6 +13,11 @@ from conclave.sdk.errors import InvalidRequest, Unavailable
 from tests.support.outside import outside_server
 
 
+@pytest.fixture(autouse=True)
+def no_pauses(monkeypatch):
+    monkeypatch.setattr("conclave.sdk.connectors.retries.FIRST_PAUSE_SECONDS", 0)
+
+
 def test_the_address_comes_from_the_pod(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in kubernetes_client.HOST_VARIABLES:
         monkeypatch.delenv(name, raising=False)

@@ -3,7 +3,7 @@
 Rules it enforces:
 
 * The node's environment (`CONSUL_HTTP_TOKEN`, `NOMAD_ADDR` …), files and sockets are never used.
-* Only a throttled call is repeated, so no call creates two tokens.
+* A creation is repeated only if it was throttled, so no call creates two tokens.
 * Messages have the words of the products' Go clients, and no token that was sent.
 
 Source: Consul's "ACL HTTP API"; Nomad's "ACL Tokens HTTP API".
@@ -18,7 +18,7 @@ from conclave.formats import pem
 from conclave.formats.client_tls import Tls, TlsError, tls_context
 from conclave.formats.text import TextError, clean_value, printable
 from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClient, HttpSettings, Reply, check_address
-from conclave.sdk.connectors.retries import is_throttled, with_retries
+from conclave.sdk.connectors.retries import is_throttled, with_default_retries
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import InvalidRequest, Unavailable
@@ -28,6 +28,8 @@ Id: TypeAlias = Annotated[str, Meta(min_length=1, max_length=256)]
 
 BOOTSTRAP_PATH: Final = "config/bootstrap"
 _OUTAGES: Final = frozenset({429, 502, 503, 504})
+_NO_LEADER: Final = (b"No cluster leader", b"leadership lost")
+"""In responses with status 500, which both products also use for invalid requests."""
 
 
 class Access(Struct, frozen=True, array_like=True):
@@ -103,10 +105,13 @@ class AclClient:
             Unavailable: the server cannot be reached, or keeps throttling.
         """
         headers = {self._header: token or self._token} if token or self._token else {}
-        reply = await with_retries(
-            lambda: self._http.call(method, f"/v1/acl/{path}", value, headers=headers), when=is_throttled
+        reply = await with_default_retries(
+            lambda: self._http.call(method, f"/v1/acl/{path}", value, headers=headers),
+            is_idempotent=method != "PUT" or path.startswith("destroy/"),
+            throttled=_is_throttled,
+            transient=_is_outage,
         )
-        if reply.status in _OUTAGES:
+        if _is_outage(reply):
             raise Unavailable(self.complaint(reply, token))
         return reply
 
@@ -125,6 +130,15 @@ class AclClient:
     async def aclose(self) -> None:
         """Close the connections."""
         await self._http.aclose()
+
+
+def _is_throttled(reply: Reply) -> bool:
+    """Consul throttles writes with status 503."""
+    return is_throttled(reply) or (reply.status == 503 and b"rate limit exceeded" in reply.body)
+
+
+def _is_outage(reply: Reply) -> bool:
+    return reply.status in _OUTAGES or (reply.status == 500 and any(words in reply.body for words in _NO_LEADER))
 
 
 async def bootstrap(ctx: MountContext, header: str, access: Access) -> str:

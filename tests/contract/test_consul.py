@@ -1,17 +1,22 @@
-"""The consul engine keeps the contract with the real Consul."""
+"""The consul engine keeps the contract with the real Consul, and with only the right that its guide names."""
 
 import pytest
 
 from conclave.sdk.connectors.http_client import Reply
 from conclave.sdk.testing import Action, Contract, check_contract
 from tests.support.database_servers import running
-from tests.support.providers.services import MANAGEMENT_TOKEN, ConsulServer
+from tests.support.providers.acl_mocks import ConsulMock
+from tests.support.providers.services import ConsulServer
 
 pytestmark = pytest.mark.suite("contract")
 COVERS = ["engine consul"]
 CREDS = "consul/creds/app"
-THROTTLED = Reply(429, "Too Many Requests", b"rate limit exceeded, try again later")
-ACTIONS = [Action("issue", "GET", CREDS), Action.revoke(CREDS), Action("expire", lease_of=CREDS, after_seconds=3601)]
+THROTTLED = Reply(503, "Service Unavailable", ConsulMock.THROTTLED[1])
+ACTIONS = [
+    Action("issue", "GET", CREDS),
+    Action.revoke(CREDS, is_idempotent=True),
+    Action("expire", lease_of=CREDS, after_seconds=3601),
+]
 
 
 class Consul(Contract):
@@ -19,11 +24,13 @@ class Consul(Contract):
 
     def __init__(self, server):
         self.server = server
+        server.call("PUT", "acl/policy", {"Name": "mount", "Rules": 'acl = "write"'}).raise_for_status()
+        self.token = server.call("PUT", "acl/token", {"Policies": [{"Name": "mount"}]}).json()["SecretID"]
 
     def set_up(self, vault):
         vault.mount("consul")
         address = vault.relay(self.server.address, throttled=THROTTLED)
-        vault.write("consul/config/access", {"address": address, "token": MANAGEMENT_TOKEN})
+        vault.write("consul/config/access", {"address": address, "token": self.token})
         vault.write("consul/roles/app", {"consul_policies": "reader", "ttl": "1h"})
 
     def inventory(self):

@@ -54,6 +54,21 @@ def test_an_unknown_global_token_counts_as_deleted_only_after_its_replication(wo
     assert is_done(world.revoke(response))
 
 
+def test_the_global_token_of_a_slow_failed_request_is_deleted_after_its_replication(world):
+    world.vault.write("nomad/role/app", {"global": True})
+    world.mock.refusals = [(504, b"timeout")]
+    world.credentials()
+    for seconds in (60, 20):
+        world.vault.fake.clock.advance(seconds)
+        world.vault.run(world.vault.fake.vault.jobs.catch_up())
+
+    world.mock.create(world.server.asked[0].body)
+    world.vault.fake.clock.advance(60)
+    world.vault.run(world.vault.fake.vault.jobs.catch_up())
+
+    assert not world.mock.tokens
+
+
 def test_a_token_that_may_only_update_creates_no_role(world):
     world.vault.write("sys/policies/acl/edit", {"policy": 'path "nomad/role/*" { capabilities = ["update"] }'})
     token = world.vault.new_token(policies=["edit"]).client_token

@@ -9,7 +9,7 @@ from conclave.sdk.connectors import retries
 from tests.clients import is_done, rejection
 from tests.support.certificates import CA, LOOPBACK, issue
 from tests.support.outside import outside_server
-from tests.support.providers.acl_mocks import TOKEN, acl_world
+from tests.support.providers.acl_mocks import NO_LEADER, TOKEN, acl_world
 
 pytestmark = pytest.mark.usefixtures("loopback_only")
 
@@ -63,11 +63,29 @@ def test_a_lease_is_revoked_after_its_token_was_deleted(world):
 
 def test_a_throttled_creation_is_repeated(world, monkeypatch):
     monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0)
-    refusals = [(429, b"rate limit exceeded")] * 2
-    world.server.respond = lambda asked: refusals.pop() if refusals else world.mock.respond(asked)
+    world.mock.refusals = [(429, b"rate limit exceeded"), world.mock.THROTTLED] * 5
 
     assert world.credentials().lease
     assert len(world.mock.tokens) == 1
+
+
+def test_an_election_fails_a_creation_as_an_outage_and_only_delays_a_revocation(world, monkeypatch):
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0)
+    response = world.credentials()
+    world.mock.refusals = [NO_LEADER]
+    assert is_done(world.revoke(response))
+
+    world.mock.refusals = [NO_LEADER]
+
+    assert rejection(world.credentials()).startswith("Unavailable")
+    assert not world.mock.tokens
+
+
+def test_a_lease_stays_while_a_proxy_has_no_route_to_the_server(world):
+    response = world.credentials()
+    world.server.respond = lambda _: (404, b"404 page not found")
+
+    assert "404" in rejection(world.revoke(response))
 
 
 def test_a_message_does_not_repeat_the_engines_token(world):

@@ -37,6 +37,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, shown_address
+from conclave.sdk.messages import REQUEST_SECONDS_MAX
 
 HEADER: Final = "X-Nomad-Token"
 DEFAULT_ADDRESS: Final = "http://127.0.0.1:4646"
@@ -227,7 +228,9 @@ class Nomad(Engine):
         known = token.accessor or (ctx.storage.get(path) or b"").decode()
         accessors = [known] if known else await tokens.accessors_named(client, token.name)
         deleted = [await tokens.delete(client, accessor) for accessor in accessors]
-        if token.is_global and not any(deleted) and ctx.now_ns < lease.issued_ns + REPLICATION_SECONDS * NANOSECONDS:
+        # The lease of a failed request dates from its start, and the token perhaps from its end.
+        seconds = REPLICATION_SECONDS + (0 if known else REQUEST_SECONDS_MAX)
+        if token.is_global and not any(deleted) and ctx.now_ns < lease.issued_ns + seconds * NANOSECONDS:
             raise InvalidRequest("Nomad does not know this global token, which may not have reached its region yet")
 
         def forget(step: MountContext) -> Response:

@@ -8,18 +8,25 @@ from tests.clients import client, is_done
 from tests.support.outside import outside_server
 
 TOKEN = "management-token"
+NO_LEADER = 500, b"No cluster leader"
 
 
 class _Mock:
-    """Tokens by accessor. `spoil` replaces the responses to writes, after they had their effect."""
+    """Tokens by accessor. `spoil` replaces the responses to writes, after they had their effect.
+
+    The next calls get the responses in `refusals`, and have no effect.
+    """
 
     HEADER = ""
     UNKNOWN_CALLER_DELETES = 403, b"ACL token not found"
 
     def __init__(self):
         self.tokens, self.management, self.spoil = {}, TOKEN, None
+        self.refusals = []
 
     def respond(self, asked):
+        if self.refusals:
+            return self.refusals.pop()
         path, token = asked.path.removeprefix("/v1/acl/"), asked.headers.get(self.HEADER)
         if path == "token/self":
             known = [{"SecretID": self.management}, *self.tokens.values()]
@@ -44,6 +51,7 @@ class ConsulMock(_Mock):
 
     HEADER = "x-consul-token"
     UNKNOWN_CALLER_DELETES = 404, b"Cannot find token to delete"
+    THROTTLED = 503, b"rate limit exceeded for operation that can only be performed by the leader, try again later"
     has_legacy_api = True
 
     def serve(self, asked, path):
@@ -68,6 +76,7 @@ class NomadMock(_Mock):
     """A Nomad that ignores filters, as early versions do."""
 
     HEADER = "x-nomad-token"
+    THROTTLED = 429, b"Your IP is issuing too many concurrent connections, please rate limit your calls"
 
     def serve(self, asked, path):
         if asked.method == "GET":

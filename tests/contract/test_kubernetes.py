@@ -5,6 +5,7 @@ import ssl
 
 import pytest
 
+from conclave.engines.kubernetes import cluster
 from conclave.sdk.testing import Action, Contract, check_contract
 from tests.e2e.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.rights import documented
@@ -75,3 +76,14 @@ def kubernetes(tmp_path_factory):
 @pytest.mark.parametrize("action", ACTIONS, ids=str)
 def test_the_contract(kubernetes, action):
     check_contract(kubernetes, action)
+
+
+def test_it_fails_if_the_rollback_is_unconditional(kubernetes, monkeypatch):
+    async def delete(self, kind, objects, _uid):
+        await self.call("DELETE", f"{cluster._collection_path(kind, objects.namespace)}/{objects.name}")
+
+    monkeypatch.setattr(cluster.Cluster, "_delete", delete)
+    kubernetes.plane.run("kubectl", "create", "serviceaccount", "fixed")
+
+    with pytest.raises(AssertionError, match="fixed existed before, and was deleted"):
+        check_contract(kubernetes, Action("issue a taken name", "POST", "kubernetes/creds/fixed", is_rejected=True))

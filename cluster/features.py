@@ -57,6 +57,7 @@ class Feature(Enum):
     AUDIT_SPECIAL_FILES = 6, "an audit device on /dev/stdout, /dev/stderr or a FIFO"
     STATE_DIGESTS = 6, "comparing the members' states"
     STATE_REPAIR = 6, "repairing a member's state"
+    MONGODB_SETTINGS = 6, "this option of connection_url, or a password beside tls_certificate_key,"
     STORED_LOCKOUTS = 6, "lockouts that survive a failover"
     AZURE_CLEANUP = 6, "removing Azure role assignments after their lease"
     TIME_RESET = 6, "resetting the cluster's time"

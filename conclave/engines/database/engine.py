@@ -6,7 +6,8 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.engines import DATABASES
-from conclave.engines.database import rotation
+from conclave.engines.database import accounts, rotation
+from conclave.engines.database.calls import call, connection_of, settings_of, stored_connection, verify
 from conclave.engines.database.fields import (
     WriteConnection,
     WriteRole,
@@ -20,24 +21,24 @@ from conclave.engines.database.fields import (
     has_password_in_address,
     is_allowed,
 )
-from conclave.engines.database.plugins import check_name, load_plugin, open_plugin, plugin_class
+from conclave.engines.database.plugins import check_name, open_plugin, plugin_class
 from conclave.engines.database.records import (
     CONNECTIONS,
     ROLES,
     STATIC_ROLES,
     Account,
-    Connection,
     PreexistingAccount,
     Role,
+    StaticRole,
 )
-from conclave.engines.database.rotation import database, settings_of
+from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, RootPassword, StaticPassword
 from conclave.sdk import (
     Context,
     Engine,
     Feature,
     HeldLease,
-    InternalError,
     InvalidRequest,
+    Later,
     Lease,
     MountContext,
     RequestError,
@@ -47,18 +48,13 @@ from conclave.sdk import (
     hints,
     operation,
 )
-from conclave.sdk.connectors.external_calls import external_call
-from conclave.sdk.connectors.usernames import account_text
-from conclave.sdk.databases import NameTaken, Plugin, scanned
+from conclave.sdk.databases import NotReached
 from conclave.sdk.databases.pool import OPEN_MAX
-from conclave.sdk.databases.statements import has_statements, plain_name, takes_any_name
+from conclave.sdk.databases.statements import has_statements
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cron import is_new_form
-from conclave.sdk.formats import NANOSECONDS
 
 UNIQUE = "Role and Static Role names must be unique"
-PREEXISTING_SECONDS: Final = 30 * 86_400
-"""How long a `PreexistingAccount` record stays. It is needed for seconds, unless the cluster stops just then."""
 REPORTED_ROLES: Final = roles_in("role/", area="roles/")
 REPORTED_STATIC_ROLES: Final = roles_in("static-role/", area="static-roles/")
 
@@ -78,12 +74,15 @@ class Database(Engine):
     @operation("config/{name}", update=WriteConnection)
     async def configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Response:
         """Create or change a connection."""
-        async with rotation.lock(ctx, CONNECTIONS.path(name)):
+        async with RootPassword(name).lock(ctx):
             return await self._configure(ctx, name, body)
 
     async def _configure(self, ctx: MountContext, name: str, body: WriteConnection) -> Response:
         before = CONNECTIONS.get(ctx, name)
         await DATABASES.load(body.plugin_name or (before.plugin if before else ""))
+        if not (0 <= (body.max_open_connections or 0) <= OPEN_MAX or ctx.supports(Feature.VAULT_FIELDS)):
+            ctx.warn(f"max_open_connections is stored as {OPEN_MAX}, because older nodes accept no more.")
+            body.max_open_connections = OPEN_MAX
         connection = changed_connection(before, body)
         if (feature := plugin_class(connection.plugin).feature) is not None:
             ctx.require(feature)
@@ -91,15 +90,16 @@ class Database(Engine):
             opened = open_plugin(structs.replace(settings_of(ctx, connection), is_new=True))
         except InvalidRequest as error:
             raise InvalidRequest(f"error creating database object: {error}") from None
-        if opened.needs_upgrade or not 0 <= (body.max_open_connections or 0) <= OPEN_MAX:
-            ctx.require(Feature.VAULT_FIELDS)
+        if opened.needs_upgrade:
+            ctx.require(Feature.VAULT_FIELDS, "this connection_url, tls or tls_ca")
+        if opened.settings_feature is not None:
+            ctx.require(opened.settings_feature)
         if connection.password_policy:
             ctx.password(connection.password_policy)
-        account_name(ctx, connection, "role", "name")
+        accounts.account_name(ctx, connection, "role", "name")
         try:
             if connection.is_verified:
-                async with external_call("database", "verify"):
-                    await opened.verify()
+                await verify(opened)
         except RequestError as error:
             raise InvalidRequest(f"error creating database object: error verifying connection: {error}") from None
         finally:
@@ -128,7 +128,7 @@ class Database(Engine):
                 step.emit("database/config-delete", f"config/{name}", name=name)
             return Response()
 
-        async with rotation.lock(ctx, CONNECTIONS.path(name)):
+        async with RootPassword(name).lock(ctx):
             return await ctx.atomically(delete)
 
     list_connections = CONNECTIONS.lister("List the connections.", title="Connections")
@@ -170,8 +170,9 @@ class Database(Engine):
     )
     async def rotate_root(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of the engine's own account. Nobody can read the new one."""
-        async with rotation.lock(ctx, CONNECTIONS.path(name)):
-            return await rotation.rotate_root(ctx, name)
+        stored_connection(ctx, name)
+        await RootPassword(name).rotate(ctx)
+        return Response()
 
     # -- dynamic accounts --
 
@@ -206,49 +207,18 @@ class Database(Engine):
         if role is None:
             raise InvalidRequest(f"unknown role: {name}")
         ctx.note_use(REPORTED_ROLES, name)
-        connection = rotation.connection_of(ctx, role.db_name, name)
-        if role.credential_type != "password":
-            raise InvalidRequest(f'unsupported credential_type: "{role.credential_type}"')
-        plugin = await load_plugin(connection.plugin)
-        statements = role.creation_statements if has_statements(role.creation_statements) else plugin.default_creation
-        if not statements:
-            raise InternalError("empty creation statements")
-        username = account_name(ctx, connection, name, await _display_name(ctx, connection, role))
-        hosts = await scanned(statements, lambda: plugin.hosts_of(statements))
-        account = Account(role.db_name, username, name, role.revocation_statements, hosts)
-        password = ctx.password(role.credential_config.get("password_policy") or connection.password_policy)
-        lease = await ctx.begin_lease(
-            account, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=role.db_name
-        )
-        # Settings from before a rotation would close the connections that the rotation uses.
-        opened = await self._open(ctx, role.db_name)
-        try:
-            async with external_call("database", "create"):
-                await opened.create(account.name, password, ctx.to_wall(lease.expires_ns), statements)
-        except NameTaken:
-            await ctx.atomically(lambda step: _mark_preexisting(step, lease.lease_id))
-            raise
+        response = await accounts.issue(ctx, name, role)
 
         def respond(step: MountContext) -> Response:
             step.emit("database/creds-create", f"creds/{name}", name=name)
-            return Response({"password": password, "username": account.name}, lease=lease)
+            return response
 
         return respond
 
     @override
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> None:
         """Delete the account, with the current statements of its role."""
-        if ctx.storage.exists(_preexisting_path(lease.id)):
-            return
-        account = lease.read(Account)
-        role = ROLES.get(ctx, account.role)
-        if role is None or role.db_name != account.db_name:  # statements for another database do not count
-            role = Role(account.db_name, revocation_statements=account.revocation_statements)
-        opened, creation = await self._open(ctx, account.db_name), role.creation_statements
-        # The leases of older programs have no hosts.
-        hosts = account.hosts or await scanned(creation, lambda: opened.hosts_of(creation))
-        async with external_call("database", "delete"):
-            await opened.delete(account.name, role.revocation_statements, hosts)
+        await accounts.revoke(ctx, lease)
 
     @override
     async def extend_lease(self, ctx: MountContext, lease: HeldLease) -> Lease:
@@ -258,9 +228,8 @@ class Database(Engine):
             raise InvalidRequest(f'error during renew: could not find role with name "{account.role}"')
         renewed = ctx.renewed(lease, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl)
         statements = role.renew_statements if role.db_name == account.db_name else []
-        opened = await self._open(ctx, account.db_name)
-        async with external_call("database", "renew"):
-            await opened.renew(account.name, ctx.to_wall(renewed.expires_ns), statements)
+        expires_ns = ctx.to_wall(renewed.expires_ns)
+        await call(ctx, account.db_name, "renew", lambda db: db.renew(account.name, expires_ns, statements))
         return renewed
 
     @override
@@ -269,31 +238,33 @@ class Database(Engine):
         if marker is not None and marker.expires_ns <= now_ns:
             storage.delete(path)
 
-    async def _open(self, ctx: MountContext, name: str) -> Plugin:
-        connection = CONNECTIONS.get(ctx, name)
-        if connection is None:
-            raise InvalidRequest(f"failed to find entry for connection with name: {name!r}")
-        await load_plugin(connection.plugin)
-        return database(ctx, name, connection)
-
     # -- existing accounts --
 
     @operation("static-roles/{name}", update=WriteStaticRole)
     async def write_static_role(self, ctx: MountContext, name: str, body: WriteStaticRole) -> Response:
         """Create a static role, which takes over an account's password, or change it."""
-        async with rotation.lock(ctx, STATIC_ROLES.path(name)):
+        password = StaticPassword(name)
+
+        def save(step: MountContext, role: StaticRole, event: str) -> Response:
+            password.save(step, role)
+            step.emit(event, f"static-roles/{name}", name=name)
+            return Response()
+
+        async with password.lock(ctx):
             if ctx.storage.exists(ROLES.path(name)):
                 raise InvalidRequest(UNIQUE)
             before = STATIC_ROLES.get(ctx, name)
             role = changed_static_role(before, body)
             if is_new_form(body.rotation_schedule or ""):
-                ctx.require(Feature.VAULT_FIELDS)
+                ctx.require(Feature.VAULT_FIELDS, "this rotation_schedule")
             if before is not None and before.rotated_ns:
-                return await ctx.atomically(lambda step: rotation.keep_changed(step, name, role))
-            skips = rotation.connection_of(ctx, role.db_name, name).skips_import_rotation
+                return await ctx.atomically(lambda step: save(step, role, "database/static-role-update"))
+            skips = connection_of(ctx, role.db_name, name).skips_import_rotation
             if before is None and (skips if body.skip_import_rotation is None else body.skip_import_rotation):
-                return await ctx.atomically(lambda step: rotation.keep_imported(step, name, role))
-            return await rotation.rotate(ctx, name, new_role=role)
+                role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
+                return await ctx.atomically(lambda step: save(step, role, "database/static-role-create"))
+            await password.create(ctx, role)
+            return Response()
 
     @operation("static-roles/{name}", read=True)
     def read_static_role(self, ctx: Context, name: str) -> Response:
@@ -305,25 +276,29 @@ class Database(Engine):
         """Delete a static role. The account stays, with its last password."""
 
         def delete(step: MountContext) -> Response:
-            step.unschedule(rotation.STATIC_TASK + name)
+            step.unschedule(STATIC_TASK + name)
             if step.storage.delete(STATIC_ROLES.path(name)):
                 step.emit("database/static-role-delete", f"static-roles/{name}", name=name)
             return Response()
 
-        async with rotation.lock(ctx, STATIC_ROLES.path(name)):
+        async with StaticPassword(name).lock(ctx):
             return await ctx.atomically(delete)
 
     list_static_roles = STATIC_ROLES.lister("List the static roles.")
 
     @operation("static-creds/{name}", read=True)
     @hints(title="Show the credentials", belongs_to="static-roles")
-    def static_credentials(self, ctx: Context, name: str) -> Response:
+    def static_credentials(self, ctx: Context, name: str) -> Response | Later:
         """Return the current password of an account."""
-        role = STATIC_ROLES.get(ctx, name)
-        if role is None or not role.rotated_ns:
-            raise InvalidRequest(f"unknown role: {name}")
-        ctx.note_use(REPORTED_STATIC_ROLES, name)
-        return Response(rotation.shown_credentials(ctx, role))
+
+        def respond() -> Response:
+            role = STATIC_ROLES.get(ctx, name)
+            if role is None or not role.rotated_ns:
+                raise InvalidRequest(f"unknown role: {name}")
+            ctx.note_use(REPORTED_STATIC_ROLES, name)
+            return Response(rotation.shown_credentials(ctx, role))
+
+        return StaticPassword(name).read(ctx, respond)
 
     @operation("rotate-role/{name}", update=True)
     @hints(
@@ -331,24 +306,23 @@ class Database(Engine):
     )
     async def rotate_role(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of a static role now."""
-        async with rotation.lock(ctx, STATIC_ROLES.path(name)):
+        password = StaticPassword(name)
+        async with password.lock(ctx):
             role = STATIC_ROLES.get(ctx, name)
             if role is None or not role.rotated_ns:
                 raise InvalidRequest("no static role found for role name")
-            return await rotation.rotate(ctx, name)
+            try:
+                await password.rotate_locked(ctx)
+            except NotReached:
+                await ctx.atomically(password.retry_later)
+                raise
+            return Response()
 
     @override
     async def run_task(self, ctx: MountContext, task: str) -> None:
         """Change a password that is due, or finish what was interrupted."""
-        await rotation.run_task(ctx, task)
-
-
-def _preexisting_path(lease_id: str) -> str:
-    return f"spared/{lease_id.rpartition('/')[2]}"
-
-
-def _mark_preexisting(ctx: Context, lease_id: str) -> None:
-    ctx.storage.put(_preexisting_path(lease_id), PreexistingAccount(ctx.now_ns + PREEXISTING_SECONDS * NANOSECONDS))
+        kind = RootPassword if task.startswith(ROOT_TASK) else StaticPassword
+        await kind(task.partition("/")[2]).run_task(ctx)
 
 
 def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:
@@ -359,33 +333,6 @@ def _check_creation(ctx: Context, role: Role, sent: WriteRole) -> None:
     has_default = connection is not None and plugin_class(connection.plugin).default_creation
     if not has_default and (connection is not None or sent.creation_statements != []):
         raise InvalidRequest("empty creation statements: creation_statements contains no statement")
-
-
-async def _display_name(ctx: Context, connection: Connection, role: Role) -> str:
-    """Return the client's name, without the characters that the role's statements might not keep as text."""
-    name, syntax = ctx.token.display_name if ctx.token else "", plugin_class(connection.plugin).syntax
-    if syntax is None:
-        return "-".join(name.split())
-    if name == plain_name(name):
-        return name
-    statements = [*role.creation_statements, *role.renew_statements, *role.revocation_statements]
-    is_pattern = "%" in name  # in the name of a database in MySQL's grants
-    is_kept = (
-        name.isprintable() and not is_pattern and await scanned(statements, lambda: takes_any_name(statements, syntax))
-    )
-    return name if is_kept else plain_name(name)
-
-
-def account_name(ctx: Context, connection: Connection, role: str, display_name: str) -> str:
-    plugin = plugin_class(connection.plugin)
-    template = connection.details.get("username_template") or plugin.name_template
-    try:
-        name = account_text(template, {"DisplayName": display_name, "RoleName": role}, ctx.wall_ns, ctx.random)
-    except InvalidRequest as error:
-        raise InvalidRequest(f"invalid username template: {error}") from None
-    if not name:
-        raise InvalidRequest("invalid username template: it gives an empty name")
-    return name.encode()[: plugin.name_bytes_max or None].decode(errors="ignore")
 
 
 __all__ = ["Database", "is_allowed"]

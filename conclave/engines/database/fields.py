@@ -27,6 +27,7 @@ from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, 
 from conclave.sdk.formats import Seconds, matches_glob, rfc3339
 
 CREDENTIAL_TYPES: Final = frozenset({"password", "rsa_private_key", "client_certificate"})
+_KEY_BITS: Final = {"": 2048, "0": 2048, "2048": 2048, "3072": 3072, "4096": 4096}
 PERIOD_SECONDS_MIN: Final = 5
 WINDOW_SECONDS_MIN: Final = 3600
 _PLACEHOLDERS: Final = ("{{username}}", "{{password}}")
@@ -142,19 +143,19 @@ class WriteConnection(RootRotation):
     ] = None
     tls_skip_verify: Annotated[bool | None, Meta(description="MySQL: accept any certificate.")] = None
     write_concern: Annotated[
-        str | None, Meta(description='MongoDB: the write concern, as JSON or Base64; {"wmode": "majority"} by default.')
+        str | None, Meta(description="MongoDB: the write concern, as JSON or Base64; the server's by default.")
     ] = None
     connect_timeout: Annotated[
         str | int | None,
-        Meta(description="MongoDB: the longest wait for a new connection, in nanoseconds; at most 4 seconds."),
+        Meta(description="MongoDB: the longest wait for a new connection, in nanoseconds; a minute by default."),
     ] = None
     server_selection_timeout: Annotated[
         str | int | None,
-        Meta(description="MongoDB: the longest wait for a primary, in nanoseconds; at most 4 seconds."),
+        Meta(description="MongoDB: the longest wait for a primary, in nanoseconds; 30 seconds by default."),
     ] = None
     socket_timeout: Annotated[
         str | int | None,
-        Meta(description="MongoDB: the longest wait for a response, in nanoseconds; at most 4 seconds."),
+        Meta(description="MongoDB: the longest wait for a response, in nanoseconds; a minute by default."),
     ] = None
     host: Annotated[str | None, Meta(description="Redis: the server.")] = None
     port: Annotated[int | None, Meta(description="Redis: its port.")] = None
@@ -321,15 +322,38 @@ def changed_role(before: Role | None, sent: WriteRole) -> Role:
     if not role.db_name:
         raise InvalidRequest("database name is required")
     _checked_type(role.credential_type)
+    if fields.keys() & {"credential_type", "credential_config"} and (fault := _config_fault(role)):
+        raise InvalidRequest(f"credential_config validation failed: {fault}")
     if role.max_ttl and role.default_ttl > role.max_ttl:
         raise InvalidRequest("default_ttl cannot be greater than max_ttl")
     return role
 
 
+def _config_fault(role: Role) -> str:
+    """Return why Vault rejects a role's `credential_config`; empty if it does not."""
+    config = role.credential_config
+    if role.credential_type == "rsa_private_key":
+        if (config.get("format") or "pkcs8").lower() != "pkcs8":
+            return f"invalid format: {config['format']}"
+        if config.get("key_bits", "") not in _KEY_BITS:
+            return f"invalid key_bits: {config['key_bits']}"
+    if role.credential_type == "client_certificate":
+        if config.get("key_type") not in {"rsa", "ec", "ed25519"}:
+            return "invalid key_type"
+        for name in ("common_name_template", "ca_cert", "ca_private_key"):
+            if not config.get(name):
+                return f"missing required {name}"
+    return ""
+
+
 def described_role(role: Role) -> dict[str, Any]:
     """Return a role as clients see it."""
     described = structs.asdict(role)
-    if not role.credential_config:
+    config = role.credential_config
+    if role.credential_type == "rsa_private_key" and not _config_fault(role):
+        key_bits = _KEY_BITS[config.get("key_bits", "")]
+        described["credential_config"] = {"format": config.get("format") or "pkcs8", "key_bits": key_bits}
+    elif not config:
         del described["credential_config"]
     return described
 

@@ -6,7 +6,8 @@ from msgspec import structs
 from typing_extensions import override
 
 from conclave.engines import DATABASES
-from conclave.engines.database.engine import account_name
+from conclave.engines.database.accounts import account_name
+from conclave.engines.database.calls import settings_of
 from conclave.engines.database.fields import (
     OWN_FIELDS,
     TLS_FIELDS,
@@ -17,7 +18,7 @@ from conclave.engines.database.fields import (
 )
 from conclave.engines.database.plugins import check_driver, open_plugin, plugin_class
 from conclave.engines.database.records import CONNECTIONS, ROLES, STATIC_ROLES, Account, Connection, Role, StaticRole
-from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, due_ns, settings_of
+from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, due_ns
 from conclave.sdk.databases.statements import statement_list
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.fields.cron import next_ns

@@ -12,8 +12,8 @@ Source: Vault's page "MongoDB database plugin HTTP API"; MongoDB's "User Managem
 import asyncio
 import contextlib
 import logging
-import time
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -29,14 +29,19 @@ from conclave.engines.database.mongodb_address import (
     address_of,
     folded_json,
 )
-from conclave.sdk import InternalError, Unavailable
-from conclave.sdk.databases import NameTaken, NotReached, Plugin, Rejected, Settings, driver, hidden, reason
+from conclave.sdk import Feature, InternalError, Unavailable
+from conclave.sdk.connectors.deadlines import confirm_leadership, seconds_left
+from conclave.sdk.connectors.http_client import ConnectionLost
+from conclave.sdk.databases import NameTaken, NotReached, NotReady, Plugin, Rejected, Settings, driver, hidden, reason
 from conclave.sdk.databases.pool import CLOSED
 from conclave.sdk.databases.scram import limit_iterations
 from conclave.sdk.databases.statements import expanded
 from conclave.sdk.formats import pem
 
-REACH_SECONDS_MAX: Final = 5
+CLOSE_SECONDS_MAX: Final = 0.2
+"""The driver would wait for a primary, only to end sessions that expire anyway."""
+_UNCONFIRMED: Final = "the database did not confirm the command"
+_NOT_PRIMARY: Final = frozenset({10107, 13435, 13436})
 _AUTHENTICATION_FAILED: Final = 18
 _USER_NOT_FOUND: Final = "11"
 _USER_EXISTS: Final = frozenset({"11000", "51003"})
@@ -69,6 +74,8 @@ class MongoDb(Plugin):
         self._logins = list(self._address.logins)  # the last valid one comes first
         self._clients: dict[Login, _Client] = {}
         self._is_closed = False
+        self._running = 0  # The last running command closes the clients.
+        self.settings_feature = Feature.MONGODB_SETTINGS if self._address.is_new_form else None
 
     @override
     @classmethod
@@ -87,6 +94,13 @@ class MongoDb(Plugin):
         finally:
             for client in fresh.values():
                 await client.aclose()
+
+    @override
+    async def exists(self, name: str, hosts: Sequence[str]) -> bool | None:
+        try:
+            return bool((await self._run(hosts[0] if hosts else DEFAULT_DATABASE, {"usersInfo": name})).get("users"))
+        except Rejected:  # The engine's account need not have the right viewUser.
+            return None
 
     @override
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
@@ -111,13 +125,13 @@ class MongoDb(Plugin):
     @override
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
         """Drop the account where it was created, even if the statement is invalid or names another database."""
-        for database in hosts:
-            await self._drop(database, name)
+        dropped = [await self._drop(database, name) for database in hosts]
         texts = expanded(statements)
         if len(texts) > 1:
             raise Rejected(f"expected 0 or 1 revocation statements, got {len(texts)}")
         named = _statement(texts[0]).db if texts else ""
-        if (named or not hosts) and named not in hosts:
+        # An imported lease may have the wrong database. Otherwise, a user in the named one is somebody else's.
+        if not any(dropped) and (named or not hosts) and named not in hosts:
             await self._drop(named or DEFAULT_DATABASE, name)
 
     @override
@@ -130,30 +144,34 @@ class MongoDb(Plugin):
     @override
     async def aclose(self) -> None:
         self._is_closed = True
-        while self._clients:
+        while self._clients and not self._running:
             await self._clients.popitem()[1].aclose()
 
-    async def _drop(self, database: str, name: str) -> None:
+    async def _drop(self, database: str, name: str) -> bool:
         try:
             await self._run(database, {"dropUser": name})
         except Rejected as error:
             if error.code != _USER_NOT_FOUND:
                 raise
+            return False
+        return True
 
     async def _log_in(self, clients: dict[Login, "_Client"]) -> Login:
         """Return the first login that the primary accepts; its client is then in `clients`."""
         failure = ""
         for login in list(self._logins):
             if self._is_closed:
-                raise NotReached(CLOSED)
+                raise NotReady(CLOSED)
             client = clients.setdefault(login, _Client(self._address, login, is_confined=self._settings.is_confined))
             try:
-                async with asyncio.timeout(REACH_SECONDS_MAX):
+                async with asyncio.timeout(seconds_left()):
                     await (await client.opened()).admin.command("ping")
             except TimeoutError:
-                raise NotReached(f"the database does not respond within {REACH_SECONDS_MAX} seconds") from None
+                raise NotReached("the database did not respond in time") from None
             except client.errors as error:
                 failure = self._message(error)
+                if _is_broken(error):
+                    raise NotReady(failure) from None
                 if getattr(error, "code", None) != _AUTHENTICATION_FAILED:
                     break
             else:
@@ -161,24 +179,33 @@ class MongoDb(Plugin):
                 return login
         raise NotReached(failure)
 
-    async def _run(self, database: str, command: dict[str, Any]) -> None:
-        """Run a command, and wait for its write concern. It is never sent after the request's time is over."""
-        started_at = time.monotonic()
-        client = self._clients.get(await self._log_in(self._clients))
-        if client is None or time.monotonic() - started_at > REACH_SECONDS_MAX:  # closed, or this process was frozen
-            raise NotReached(CLOSED)
-        pymongo, opened = driver("pymongo", "mongodb"), await client.opened()
+    async def _run(self, database: str, command: dict[str, Any]) -> Any:
+        """Run a command on the primary. It is never sent after the request's time is over."""
+        self._running += 1
         try:
-            with pymongo.timeout(self._address.options["sockettimeoutms"] / 1000):
-                result = await opened[database].command(command | {"writeConcern": self._address.write_concern})
+            client = self._clients[await self._log_in(self._clients)]
+            await confirm_leadership()
+            if not seconds_left():
+                raise NotReached(CLOSED)
+            return await self._send(client, database, command)
+        finally:
+            self._running -= 1
+            if self._is_closed:
+                await self.aclose()
+
+    async def _send(self, client: "_Client", database: str, command: dict[str, Any]) -> Any:
+        opened = await client.opened()
+        if "usersInfo" not in command and (concern := self._address.write_concern or _default_concern(opened)):
+            command = command | {"writeConcern": concern}
+        seconds = min(seconds_left(), self._address.options["sockettimeoutms"] / 1000)
+        try:
+            with driver("pymongo", "mongodb").timeout(seconds):
+                result = await opened[database].command(command)
         except client.errors as error:
-            message = self._message(error, command.get("pwd", ""))
-            is_refusal = isinstance(error, pymongo.errors.OperationFailure) and error.code not in _UNCERTAIN
-            if is_refusal and "writeConcernError" not in (details := getattr(error, "details", None) or {}):
-                raise Rejected(message, str(details.get("code", ""))) from None
-            raise Unavailable(f"the database did not confirm the command: {message}") from None
+            raise _failure(error, self._message(error, command.get("pwd", ""))) from None
         if "writeConcernError" in result:
-            raise Unavailable("the database did not confirm the command: its write concern is not satisfied")
+            raise Unavailable(f"{_UNCONFIRMED}: its write concern is not satisfied")
+        return result
 
     def _message(self, error: Exception, new_password: str = "") -> str:
         details = getattr(error, "details", None)
@@ -220,6 +247,9 @@ class _Client:
         login = {name: value for name, value in msgspec.structs.asdict(self._login).items() if value is not None}
         confinement = {"_pool_class": _pool_without_sockets()} if self._is_confined else {}
         try:
+            if paths := self._address.certificate_files:  # The driver takes one file with both.
+                text = "\n".join(Path(path).read_text(encoding="utf-8") for path in paths)
+                files["tlscertificatekeyfile"] = self._files.enter_context(pem.as_file(text))
             return _client_class()(self._address.url, **self._address.options | files | login | confinement)
         except self.errors as error:
             self._files.close()
@@ -229,7 +259,29 @@ class _Client:
         async with self._opening:
             with self._files, contextlib.suppress(*self.errors):
                 if self._client is not None:
-                    await self._client.close()
+                    with driver("pymongo", "mongodb").timeout(CLOSE_SECONDS_MAX):
+                        await self._client.close()
+
+
+def _default_concern(client: Any) -> dict[str, Any]:
+    """Leave the write concern to a replica set. On a single server, a majority only makes a change survive a crash."""
+    servers = client.topology_description.server_descriptions().values()
+    return {"w": "majority"} if any(each.server_type_name == "Standalone" for each in servers) else {}
+
+
+def _is_broken(error: Exception) -> bool:
+    return isinstance(error, driver("pymongo", "mongodb").errors.AutoReconnect) and not getattr(error, "timeout", False)
+
+
+def _failure(error: Any, message: str) -> Exception:
+    """Return what the driver's error says about the effect of a command."""
+    details = found if isinstance(found := getattr(error, "details", None), dict) else {}
+    if "writeConcernError" not in details:
+        if details.get("code") in _NOT_PRIMARY:
+            return NotReady(message)
+        if isinstance(error, driver("pymongo", "mongodb").errors.OperationFailure) and error.code not in _UNCERTAIN:
+            return Rejected(message, str(details.get("code", "")))
+    return (ConnectionLost if _is_broken(error) else Unavailable)(f"{_UNCONFIRMED}: {message}")
 
 
 def _client_class() -> type:

@@ -23,8 +23,10 @@ from conclave.sdk.databases.tls import certificates_of, key_of
 from conclave.sdk.formats import clean_value
 
 DEFAULT_DATABASE: Final = "admin"
-TIMEOUT_MILLISECONDS_MAX: Final = 4_000
-"""For each of reaching the server and a command, so that a request ends in time to name the cause."""
+VERIFY_MILLISECONDS: Final = 4_000
+"""The default wait for a primary when a connection is written, so that a wrong address fails quickly."""
+TIMEOUT_MILLISECONDS_MAX: Final = 86_400_000
+"""The driver rejects huge values."""
 SOCKET_SUFFIX: Final = ".sock"
 """The driver takes a host with this end for a Unix socket."""
 DATABASE_NAME: Final = re.compile(r'\$external|[^/\\. "$\0]{1,63}')
@@ -38,22 +40,26 @@ _PLACEHOLDER: Final = re.compile(r"\{\{(username|password)\}\}")
 _X509: Final = "MONGODB-X509"
 _MECHANISMS: Final = ("SCRAM-SHA-256", "SCRAM-SHA-1", "PLAIN", _X509)
 _FILES: Final = frozenset({"tlscafile", "tlscertificatekeyfile", "tlscrlfile"})
+_FILE_PAIR: Final = ("tlscertificatefile", "tlsprivatekeyfile")
+_KEY_PASSWORD: Final = "tlscertificatekeyfilepassword"  # noqa: S105  # an option
 _INSECURE: Final = frozenset({"tlsinsecure", "tlsallowinvalidcertificates", "tlsallowinvalidhostnames"})
 _OPTIONS: Final = frozenset(
     {"appname", "authmechanism", "authsource", "directconnection", "loadbalanced", "replicaset", "srvmaxhosts"}
-    | {"srvservicename", "tls", *_FILES, *_INSECURE}
+    | {"srvservicename", "tls", _KEY_PASSWORD, *_FILES, *_INSECURE}
 )
 _ALIASES: Final = {
     "ssl": "tls",
     "sslinsecure": "tlsinsecure",
     "sslcertificateauthorityfile": "tlscafile",
     "sslclientcertificatekeyfile": "tlscertificatekeyfile",
+    "sslclientcertificatekeypassword": _KEY_PASSWORD,
 }
 _TIMEOUTS: Final = {
-    "connect_timeout": "connecttimeoutms",
-    "server_selection_timeout": "serverselectiontimeoutms",
-    "socket_timeout": "sockettimeoutms",
+    "connect_timeout": ("connecttimeoutms", 60_000),
+    "server_selection_timeout": ("serverselectiontimeoutms", 30_000),
+    "socket_timeout": ("sockettimeoutms", 60_000),
 }
+"""The option of each field, and Vault's default."""
 
 
 class Login(Struct, frozen=True):
@@ -75,6 +81,8 @@ class Address(Struct, frozen=True):
         options: of the driver, in lower case.
         pem_options: those that name files, with the content that the files need.
         logins: to try in order, each with the stored password that it comes from.
+        certificate_files: the paths of a client certificate and of its key, if they are apart.
+        is_new_form: whether programs before `Feature.MONGODB_SETTINGS` would misread it.
     """
 
     url: str
@@ -83,6 +91,8 @@ class Address(Struct, frozen=True):
     pem_options: dict[str, str]
     logins: dict[Login, str]
     write_concern: dict[str, Any]
+    certificate_files: list[str]
+    is_new_form: bool
 
     def __repr__(self) -> str:
         return "Address()"
@@ -111,24 +121,40 @@ def address_of(settings: Settings) -> Address:
     url = _parsed(clean_value(str(details.get("connection_url") or "")), is_confined=settings.is_confined)
     given = _parameters(url["query"] or "")
     pem_options = _pem_options(details)
-    options = _driver_options(given, is_confined=settings.is_confined) | _timeouts(details, given)
+    options = _driver_options(given, is_confined=settings.is_confined) | _timeouts(settings, given)
     options["maxpoolsize"] = limits(details).max_open
     if pem_options:  # as in Vault, the fields override the address
         options = {name: value for name, value in options.items() if name not in _INSECURE} | {"tls": "true"}
-    if "tlscertificatekeyfile" in pem_options:
+    foreign = _foreign_options(given, has_tls=options.get("tls", str("+" in url["scheme"])).lower() == "true")
+    database = unquote(url["database"] or "") or DEFAULT_DATABASE
+    logins = _logins("{{username}}:{{password}}" if settings.is_static else url["login"] or "", settings)
+    has_certificate = "tlscertificatekeyfile" in pem_options
+    if settings.is_static:
+        options |= {"authmechanism": "DEFAULT", "authsource": database}
+    elif has_certificate and not _uses_password(next(iter(logins)), options):
         options |= {"authmechanism": _X509, "authsource": "$external"}
-    logins = _logins(url["login"] or "", settings)
-    if options.get("authmechanism") == _X509:
+    is_x509 = options.get("authmechanism") == _X509
+    if is_x509:
         logins = {Login(settings.username or next(iter(logins)).username): settings.passwords[0]}
-    database = url["database"] or ""
     return Address(
-        f"{url['scheme']}://{url['hosts']}/{database}",
-        unquote(database) or DEFAULT_DATABASE,
+        f"{url['scheme']}://{url['hosts']}/{url['database'] or ''}",
+        database,
         options,
         pem_options,
         logins,
         _write_concern(str(details.get("write_concern") or ""), given),
+        [given[name] for name in _FILE_PAIR if name in given and not has_certificate],
+        is_new_form=bool(foreign or _KEY_PASSWORD in given) or (has_certificate and not is_x509),
     )
+
+
+def _uses_password(login: Login, options: dict[str, Any]) -> bool:
+    """Tell whether a client certificate only serves TLS. A name with `=` is a certificate's subject."""
+    if not (login.username and login.password):
+        return False
+    if mechanism := options.get("authmechanism"):
+        return bool(mechanism != _X509)
+    return "=" not in login.username and options.get("authsource") != "$external"
 
 
 def folded_json(text: str) -> Any:
@@ -180,24 +206,40 @@ def _parameters(query: str) -> dict[str, str]:
 
 
 def _driver_options(given: dict[str, str], *, is_confined: bool) -> dict[str, Any]:
-    """Return the options that the driver gets. Others tune Vault's driver, unless they concern TLS or the login."""
-    if is_confined and given.keys() & _FILES:
+    """Return the options that the driver gets."""
+    if is_confined and given.keys() & {*_FILES, *_FILE_PAIR}:
         raise InvalidRequest("in a namespace, connection_url cannot name files; use tls_ca and tls_certificate_key")
     if given.get("authmechanism", _X509).upper() not in _MECHANISMS:
         raise InvalidRequest(f"authMechanism must be one of {', '.join(_MECHANISMS)}")
-    for name in given.keys() - _OPTIONS - {"tlsdisableocspendpointcheck"}:
-        if name.startswith(("tls", "ssl", "auth")):
-            raise InvalidRequest(f"connection_url cannot have the option {name[:64]}")
     options = {name: value for name, value in given.items() if name in _OPTIONS}
+    if len(given.keys() & _FILE_PAIR) == 1:
+        raise InvalidRequest("connection_url needs both tlsCertificateFile and tlsPrivateKeyFile")
+    if given.keys() & {*_FILES, *_FILE_PAIR}:
+        options.setdefault("tls", "true")
+    if given.get("connect", "").lower() == "direct":
+        options.setdefault("directconnection", "true")
     return options | ({"authmechanism": given["authmechanism"].upper()} if "authmechanism" in given else {})
 
 
-def _timeouts(details: dict[str, Any], given: dict[str, str]) -> dict[str, int]:
+def _foreign_options(given: dict[str, str], *, has_tls: bool) -> list[str]:
+    """Return the options about TLS or the login that pymongo lacks. Reject those that may request a missing protection."""
+    others = given.keys() - _OPTIONS - {"tlsdisableocspendpointcheck"}
+    names = sorted(name for name in others if name.startswith(("tls", "ssl", "auth")))
+    for name in names:
+        if name == "authmechanismproperties":
+            raise InvalidRequest(f"connection_url cannot have the option {name}")
+        if not (has_tls or name.startswith("auth") or given[name].lower() in {"0", "false", "disable", "disabled"}):
+            raise InvalidRequest(f"connection_url cannot have the option {name[:64]} without tls=true")
+    return names
+
+
+def _timeouts(settings: Settings, given: dict[str, str]) -> dict[str, int]:
     found = {}
-    for field, option in _TIMEOUTS.items():
-        nanoseconds = _count(details.get(field), f"{field} must be >= 0, and a number of nanoseconds")
+    for field, (option, default) in _TIMEOUTS.items():
+        nanoseconds = _count(settings.details.get(field), f"{field} must be >= 0, and a number of nanoseconds")
         milliseconds = -(-nanoseconds // 10**6) or _count(given.get(option), f"{option} must be a number")
-        found[option] = min(milliseconds or TIMEOUT_MILLISECONDS_MAX, TIMEOUT_MILLISECONDS_MAX)
+        is_short = settings.is_new and field == "server_selection_timeout"
+        found[option] = min(milliseconds or (VERIFY_MILLISECONDS if is_short else default), TIMEOUT_MILLISECONDS_MAX)
     return found
 
 
@@ -222,7 +264,8 @@ def _logins(login: str, settings: Settings) -> dict[Login, str]:
     Vault puts the fields into the address unescaped, so its operators percent-encode them. Both readings are tried.
     """
     found: dict[Login, str] = {}
-    for read in (unquote,) if settings.details.get("disable_escaping") else (str, unquote):
+    readings = (unquote,) if settings.details.get("disable_escaping") else (str, unquote)
+    for read in (str,) if settings.is_static else readings:
         for password in settings.passwords:
             values = {"username": read(settings.username), "password": read(password)}
             name, _, secret = login.partition(":")
@@ -236,10 +279,7 @@ def _filled(text: str, values: dict[str, str]) -> str:
 
 
 def _write_concern(field: str, given: dict[str, str]) -> dict[str, Any]:
-    """Return the write concern of the field, or else of the address.
-
-    The default is a majority, because a deleted account must not come back after a crash or an election.
-    """
+    """Return the write concern of the field, or else of the address; empty if neither has one."""
     if texts := expanded([field]):
         try:
             concern = msgspec.convert(folded_json(texts[0]), _WriteConcern)
@@ -256,5 +296,6 @@ def _write_concern(field: str, given: dict[str, str]) -> dict[str, Any]:
         )
     if not (0 <= concern.w < 2**31 and 0 <= concern.wtimeout < 2**31):
         raise InvalidRequest("w and wtimeout of the write concern must be between 0 and 2147483647")
-    journal = {"j": True} if concern.j or concern.fsync else {}
-    return {"w": concern.w or concern.wmode or "majority", "wtimeout": concern.wtimeout, **journal}
+    members = concern.w or concern.wmode or ("majority" if texts else "")
+    parts = {"w": members, "wtimeout": concern.wtimeout, "j": concern.j or concern.fsync}
+    return {name: value for name, value in parts.items() if value}

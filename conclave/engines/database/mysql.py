@@ -10,6 +10,7 @@ Source: Vault's page "MySQL/MariaDB database plugin HTTP API".
 
 import asyncio
 import contextlib
+import re
 import ssl
 from collections.abc import Collection, Sequence
 from functools import cache
@@ -19,10 +20,12 @@ from typing_extensions import override
 
 from conclave.engines.database.mysql_address import Address, address_of, hosts_in
 from conclave.sdk import Unavailable
-from conclave.sdk.connectors.http_client import cause_of
+from conclave.sdk.connectors.http_client import ConnectionLost, cause_of
 from conclave.sdk.databases import (
     NameTaken,
     NotReached,
+    NotReady,
+    PartlyApplied,
     Plugin,
     Rejected,
     Settings,
@@ -37,13 +40,15 @@ from conclave.sdk.databases.pool import Pool, limits
 from conclave.sdk.databases.statements import expanded, expiration, has_statements
 from conclave.sdk.databases.tls import tls_context
 
-CONNECT_SECONDS_MAX: Final = 6
 ROTATION: Final = "ALTER USER '{{username}}'@'%' IDENTIFIED BY '{{password}}';"
 NO_TLS: Final = "TLS requested but server does not support TLS"
 _CAN_TLS: Final = 0x800
 """CLIENT_SSL among the capabilities of a handshake."""
 _DENIED: Final = frozenset({1045, 1698})
 _BROKEN: Final = frozenset({1053, 1927, 2006, 2013, 2055})
+_NOT_READY: Final = _BROKEN | {1040, 1203, 1226}
+"""Also the codes of too many connections."""
+_MAY_SET_PASSWORD: Final = re.compile(r"\b(?:identified|password|call|execute)\b", re.IGNORECASE)
 _CANNOT_USER: Final = 1396
 _NO_GRANT: Final = frozenset({"1141", "1147", "1403"})
 _NO_ACCOUNT: Final = frozenset({"1133", "1269", "1396", "1470"})
@@ -70,7 +75,7 @@ class MySql(Plugin):
         self._secrets = [self._address.password, *settings.passwords]
         self._password = ""
         self._context: ssl.SSLContext | None = None
-        self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost)
+        self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost, _ping)
 
     async def _connect(self) -> Any:
         pymysql = driver("pymysql", "mysql")
@@ -79,7 +84,7 @@ class MySql(Plugin):
         failure: Exception | None = None
         for password in dict.fromkeys((self._password or self._settings.passwords[0], *self._settings.passwords)):
             try:
-                async with asyncio.timeout(CONNECT_SECONDS_MAX):
+                async with asyncio.timeout(self._address.connect_seconds):
                     opened = await self._log_in(password)
             except (OSError, ValueError, pymysql.MySQLError) as error:
                 failure = error
@@ -90,7 +95,8 @@ class MySql(Plugin):
                 return opened
         assert failure is not None, "there is at least one password"
         cause = f": {cause_of(failure.__cause__)}" if failure.__cause__ else ""
-        raise NotReached(hidden(_message_of(failure) + cause, self._secrets)) from None
+        kind = NotReady if failure.args and failure.args[0] in _NOT_READY else NotReached
+        raise kind(hidden(_message_of(failure) + cause, self._secrets)) from None
 
     async def _log_in(self, password: str) -> Any:
         address = self._address
@@ -132,25 +138,40 @@ class MySql(Plugin):
         rejections: list[Rejected] = []
         try:
             async with self._pool.connection() as connection, connection.cursor() as cursor:
-                for number, single in enumerate(await prepared(statements, values, connection.syntax)):
+                singles = await prepared(statements, values, connection.syntax)
+                for number, single in enumerate(singles):
                     try:
-                        await cursor.execute(single)
+                        await asyncio.wait_for(cursor.execute(single), self._address.statement_seconds)
                     except pymysql.MySQLError as error:
                         if isinstance(error, pymysql.InterfaceError) or not error.args or error.args[0] in _BROKEN:
                             raise
                         text = hidden(_message_of(error), self._secrets, [values.get("password", "")])
-                        is_taken = number == 0 and error.args[0] == _CANNOT_USER and "CREATE USER" in text
-                        rejections.append((NameTaken if is_taken else Rejected)(text, str(error.args[0])))
+                        rejections.append(_rejection(text, error.args[0], singles[:number]))
                         if rejections[-1].code not in skipped:
                             raise rejections[-1] from None
                 rows = [] if rejections else list(await cursor.fetchall())
+        except TimeoutError:
+            raise Unavailable("the database did not respond in time") from None
         except (pymysql.MySQLError, OSError) as error:
-            raise Unavailable(
+            raise ConnectionLost(
                 f"the connection to the database broke: {hidden(_message_of(error), self._secrets)}"
             ) from None
         if rejections:
             raise next((each for each in rejections if each.code not in _NO_GRANT), rejections[0])
         return rows
+
+    @override
+    async def exists(self, name: str, hosts: Sequence[str]) -> bool | None:
+        if (listed := await self._listed_hosts(name)) is not None:
+            return bool(listed)
+        try:
+            for host in dict.fromkeys(("%", *hosts)):
+                # This changes nothing, and needs only the right to create accounts.
+                if await self._try("ALTER USER '{{name}}'@'{{host}}'", name, host):
+                    return True
+        except Rejected:
+            return None
+        return False
 
     @override
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
@@ -204,10 +225,14 @@ class MySql(Plugin):
 
     async def _hosts(self, name: str, known: Sequence[str]) -> list[str]:
         """Return where an account may log in from: as the server says, or else as its creation has named them."""
+        listed = await self._listed_hosts(name)
+        return list(dict.fromkeys(("%", *known))) if listed is None else listed
+
+    async def _listed_hosts(self, name: str) -> list[str] | None:
         try:
             rows = await self._run(["SELECT Host FROM mysql.user WHERE User = '{{name}}'"], {"name": name})
         except Rejected:  # the engine's account need not have this right
-            return list(dict.fromkeys(("%", *known)))
+            return None
         return [row[0].decode() if isinstance(row[0], bytes) else str(row[0]) for row in rows]
 
     @override
@@ -277,6 +302,16 @@ def _connection_class() -> Any:
                 raise NotReached("the server requests mysql_native_password, which allowNativePasswords forbids")
 
     return Connection
+
+
+def _rejection(text: str, code: int, applied: Sequence[str]) -> Rejected:
+    if not applied and code == _CANNOT_USER and "CREATE USER" in text:
+        return NameTaken(text, str(code))
+    return (PartlyApplied if any(map(_MAY_SET_PASSWORD.search, applied)) else Rejected)(text, str(code))
+
+
+async def _ping(connection: Any) -> None:
+    await connection.ping(reconnect=False)
 
 
 async def _close(connection: Any) -> None:

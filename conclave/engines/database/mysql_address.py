@@ -21,7 +21,7 @@ from conclave.sdk import InvalidRequest
 from conclave.sdk.databases import Settings
 from conclave.sdk.databases.statements import expanded
 from conclave.sdk.databases.tls import certificates_of, key_of
-from conclave.sdk.formats import Tls, clean_value
+from conclave.sdk.formats import NANOSECONDS, Tls, clean_value, parse_duration_ns
 
 PORT: Final = 3306
 HOSTS_MAX: Final = 16
@@ -68,6 +68,8 @@ class Address(Struct, frozen=True):
         allows_native_password: whether the plugin mysql_native_password may be used.
         variables: of the session, with their values as SQL.
         needs_upgrade: see `Plugin`.
+        connect_seconds: the limit of a login; None: the request's deadline.
+        statement_seconds: that of a statement.
     """
 
     server: dict[str, Any]
@@ -80,6 +82,8 @@ class Address(Struct, frozen=True):
     allows_native_password: bool
     variables: dict[str, str]
     needs_upgrade: bool
+    connect_seconds: float | None
+    statement_seconds: float | None
 
     def __repr__(self) -> str:
         return f"Address({self.server!r})"
@@ -109,6 +113,8 @@ def address_of(settings: Settings) -> Address:
         raise InvalidRequest("connection_url has several values of tls")
     given = {name: unquote_plus(value) for name, value in pairs}
     user, _, password = account.partition(":")
+    if settings.is_static:  # It may have no rights on the connection's database.
+        user, password, database = "{{username}}", "{{password}}", ""
     tls, may_fall_back = _tls(given, settings.details)
     is_padded = not (written.startswith(text) if query else written == text)
     return Address(
@@ -122,6 +128,8 @@ def address_of(settings: Settings) -> Address:
         given.get("allowNativePasswords", "true").lower() in _TRUE,
         _variables(given, is_new=settings.is_new),
         is_padded or "%" in database or not _RELEASED_SERVER.fullmatch(server),
+        _seconds(given.get("timeout", "")),
+        _seconds(given.get("readTimeout", "")),
     )
 
 
@@ -129,6 +137,13 @@ def hosts_in(statements: Sequence[str]) -> list[str]:
     """Return the hosts from which an account may log in: those that follow `{{name}}@` in statements."""
     found = (host[1] for statement in expanded(statements) for host in _HOST_OF_NAME.finditer(statement))
     return list(dict.fromkeys(found))[:HOSTS_MAX]
+
+
+def _seconds(duration: str) -> float | None:
+    try:
+        return max(0, parse_duration_ns(duration)) / NANOSECONDS or None
+    except ValueError:  # Stored addresses may have any value.
+        return None
 
 
 def _server(net: str, text: str) -> dict[str, Any]:

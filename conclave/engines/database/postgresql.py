@@ -15,8 +15,8 @@ import contextlib
 import hashlib
 import hmac
 import os
+import re
 import ssl
-import time
 import unicodedata
 from collections.abc import AsyncIterator, Sequence
 from contextvars import ContextVar
@@ -25,10 +25,14 @@ from typing import Any, ClassVar, Final
 from typing_extensions import override
 
 from conclave.engines.database.postgresql_address import Address, address_of
-from conclave.sdk import InvalidRequest, Unavailable
+from conclave.sdk import InvalidRequest
+from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.http_client import ConnectionLost
 from conclave.sdk.databases import (
     NameTaken,
     NotReached,
+    NotReady,
+    PartlyApplied,
     Plugin,
     Rejected,
     Settings,
@@ -46,7 +50,8 @@ from conclave.sdk.databases.tls import tls_context
 
 GRACE_NS: Final = 5 * 10**9
 """How much longer than its lease the database lets an account live."""
-CONNECT_SECONDS_MAX: Final = 6
+HOST_SECONDS: Final = 3
+"""The default of `connect_timeout` for a host that is not the last."""
 TRIES_MAX: Final = 20
 RENEWAL: Final = """ALTER ROLE "{{name}}" VALID UNTIL '{{expiration}}';"""
 ROTATION: Final = """ALTER ROLE "{{username}}" WITH PASSWORD '{{password}}';"""
@@ -55,6 +60,10 @@ _CONFLICTS: Final = frozenset({"40001", "40P01", "XX000"})
 """Serialization failure, deadlock, and "tuple concurrently updated", which has no code of its own."""
 _AWAY: Final = ("08", "25006", "53", "57P", "58")
 """Prefixes of the error codes of a server that is stopping, starting, out of resources or a replica."""
+_READ_ONLY: Final = "25006"
+_NOT_READY: Final = frozenset({"08003", "53300", "57P03"})
+"""Codes of a login that broke off, of too many connections, and of a server that is starting."""
+_COMMIT: Final = re.compile(r"^[ \t]*+(?:commit|end)(?: work| transaction)?\Z", re.IGNORECASE | re.MULTILINE)
 _DENIED: Final = ("28", "08P01")
 """How the codes of a rejected login begin; the second is PgBouncer's."""
 _WRONG_PASSWORD: Final = "28P01"  # noqa: S105  # a code
@@ -120,7 +129,7 @@ class PostgreSql(Plugin):
             raise InvalidRequest("password_authentication must be password or scram-sha-256")
         self._is_scram = authentication == "scram-sha-256"
         self._context: ssl.SSLContext | None = None
-        self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost)
+        self._pool: Pool[Any] = Pool(self._connect, _close, limits(settings.details), _is_lost, _ping)
 
     # -- connecting --
 
@@ -139,7 +148,8 @@ class PostgreSql(Plugin):
                 return opened
             if not any(_code(failure).startswith(_DENIED) for failure in failures):
                 break
-        raise NotReached(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
+        kind = NotReady if any(map(_is_transient, failures)) else NotReached
+        raise kind(hidden("; ".join(dict.fromkeys(map(reason, failures))), self._secrets))
 
     async def _first_host(self, address: Address, failures: list[Exception]) -> Any:
         """Return a connection to the first host that accepts the engine's login; None if there is none."""
@@ -147,11 +157,11 @@ class PostgreSql(Plugin):
         wanted = address.parameters.get("target_session_attrs", "any")
         kinds = ("standby", "any") if wanted == "prefer-standby" else (wanted,)
         candidates = [(host, kind) for kind in kinds for host in address.hosts]
-        deadline = time.monotonic() + CONNECT_SECONDS_MAX
         for number, (host, kind) in enumerate(candidates):
-            share_seconds = (deadline - time.monotonic()) / (
-                len(candidates) - number
-            )  # an unresponsive host leaves time for the rest
+            remaining = len(candidates) - number
+            share_seconds = seconds_left() / remaining  # An unresponsive host leaves time for the rest.
+            if remaining > 1 and not address.connect_seconds:
+                share_seconds = min(share_seconds, HOST_SECONDS)
             for uses_tls in address.uses_tls:
                 try:
                     async with _limited_login():
@@ -215,7 +225,9 @@ class PostgreSql(Plugin):
                     await connection.execute("ROLLBACK")  # a statement may have begun a transaction of its own
         except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
             text = hidden(reason(error), self._secrets, new_passwords)
-            raise Unavailable(f"the connection to the database broke: {text}") from None
+            if _code(error) == _READ_ONLY:  # A replica has changed nothing.
+                raise NotReached(text) from None
+            raise ConnectionLost(f"the connection to the database broke: {text}") from None
         if rejection is not None:
             raise rejection
 
@@ -229,6 +241,7 @@ class PostgreSql(Plugin):
         They are one message, so that all of them arrive or nothing: a node that stops half way leaves nothing open.
         """
         for attempt in range(1, TRIES_MAX + 1):
+            singles: Sequence[str] = ()
             try:
                 async with self._connection(new_passwords) as connection:
                     singles = statements if values is None else await prepared(statements, values, _syntax(connection))
@@ -236,9 +249,11 @@ class PostgreSql(Plugin):
                     if connection.is_in_transaction():  # a statement has begun one of its own
                         await connection.execute("COMMIT")
             except Rejected as rejection:
+                if new_passwords and any(map(_COMMIT.search, singles[:-1])):
+                    raise PartlyApplied(str(rejection), rejection.code) from None
                 if rejection.code not in _CONFLICTS or attempt == TRIES_MAX:
                     raise
-                await asyncio.sleep(0.005 * attempt)
+                await asyncio.sleep(0.005 * attempt)  # A conflict lasts milliseconds, far less than `Backoff` pauses.
             else:
                 return
 
@@ -273,23 +288,23 @@ class PostgreSql(Plugin):
 
     @override
     async def delete(self, name: str, statements: Sequence[str], hosts: Sequence[str]) -> None:
-        del hosts
         if not has_statements(statements):
-            if await self._exists(name):
+            if await self.exists(name, hosts):
                 await self._drop(name)
             return
         try:
             # They stop at an error: DROP OWNED must not follow a REASSIGN OWNED that has failed.
             await self._run([_LOCK_TIMEOUT, *statements], {"name": name, "username": name})
         except Rejected as rejection:
-            if await self._exists(name):
+            if await self.exists(name, hosts):
                 await self._lock_out(name)
                 raise
             if not (rejection.code == _NO_SUCH_OBJECT or is_about_accounts(expanded(statements))):
                 raise
 
-    async def _exists(self, role: str) -> bool:
-        return bool(await self._column(_ROLE, role))
+    @override
+    async def exists(self, name: str, hosts: Sequence[str]) -> bool:
+        return bool(await self._column(_ROLE, name))
 
     async def _drop(self, role: str) -> None:
         drop = f"DROP ROLE IF EXISTS {_identifier(role)}"
@@ -360,6 +375,15 @@ def _syntax(connection: Any) -> Syntax:
 
 def _code(error: Exception) -> str:
     return str(getattr(error, "sqlstate", ""))
+
+
+def _is_transient(error: Exception) -> bool:
+    is_broken = isinstance(error, (ConnectionResetError, BrokenPipeError)) or "connection_lost" in str(error)
+    return is_broken or _code(error) in _NOT_READY
+
+
+async def _ping(connection: Any) -> None:
+    await connection.execute("SELECT 1")
 
 
 def _is_lost(connection: Any) -> bool:

@@ -53,6 +53,8 @@ def _address(text: str, settings: Settings, password: str) -> Address:
         name: _TEMPLATE.sub(lambda found: values[found[1]], value)
         for name, value in libpq.parse(text, has_templates=True).items()
     }
+    if settings.is_static:
+        written |= {"user": settings.username, "password": password}
     if settings.is_confined:
         _check_confined(written, has_certificate=bool(details.get("tls_certificate")))
     given = written if settings.is_confined else libpq.with_defaults(written)

@@ -65,6 +65,8 @@ class Account(Struct, frozen=True, array_like=True):
     Attributes:
         revocation_statements: those of the role when the account was created; they apply if the role is gone.
         hosts: from which the account may log in, in MySQL; its database, in MongoDB.
+        is_unique: whether no other account can have its name.
+        may_preexist: whether it may have existed before the lease.
     """
 
     db_name: str
@@ -72,6 +74,14 @@ class Account(Struct, frozen=True, array_like=True):
     role: str
     revocation_statements: list[str] = []
     hosts: list[str] = []
+    is_unique: bool = True
+    may_preexist: bool = False
+
+
+class Holders(Struct, frozen=True, array_like=True):
+    """The leases that have got an account whose name is not unique, by the last parts of their ids."""
+
+    leases: list[str]
 
 
 class PreexistingAccount(Struct, frozen=True, array_like=True):
@@ -89,7 +99,7 @@ class StaticRole(Struct, frozen=True, array_like=True):
         window_seconds: how long after a scheduled time it may still happen; 0: any time.
         password: the one that is shown.
         next_password: stored before it is sent to the database; either may be the valid one until it is empty again.
-        attempts: how often `next_password` was tried.
+        attempts: not 0 if a rotation has failed, and is due whatever the schedule says.
         rotated_ns: when the password was last changed; 0: the role is not complete yet, and nobody sees it.
         skips_import_rotation: whether the account kept its password at first; `password` is empty until the first change.
     """

@@ -6,6 +6,7 @@ Source: Vault's page "Redis database plugin HTTP API"; the page "ACL" of Redis' 
 """
 
 import contextlib
+import re
 import ssl
 from collections.abc import Sequence
 from typing import Any, ClassVar, Final
@@ -13,14 +14,16 @@ from urllib.parse import parse_qsl, urlsplit
 
 from typing_extensions import override
 
-from conclave.sdk import InvalidRequest, Unavailable
-from conclave.sdk.databases import NotReached, Plugin, Rejected, Settings, driver, hidden, reason
-from conclave.sdk.databases.pool import limits
+from conclave.sdk import InvalidRequest
+from conclave.sdk.connectors.http_client import ConnectionLost
+from conclave.sdk.databases import NotReached, NotReady, Plugin, Rejected, Settings, driver, hidden, reason
+from conclave.sdk.databases.pool import Pool, limits
 from conclave.sdk.databases.statements import expanded
 from conclave.sdk.databases.tls import certificates_of
 from conclave.sdk.formats import clean_value
 
-CALL_SECONDS_MAX: Final = 6
+_NOT_READY: Final = re.compile("closed by server|reset by peer|max number of clients|loading the dataset")
+"""The driver has one type for these errors and for an unreachable server."""
 _SCHEMES: Final = {"redis": False, "valkey": False, "rediss": True, "valkeys": True}
 
 
@@ -56,67 +59,67 @@ class Redis(Plugin):
         if not 0 < int(details["port"]) < 65_536:
             raise InvalidRequest("port must be between 1 and 65535")
         self._authorities = certificates_of(details, "ca_cert") if details.get("tls") else None
-        self._settings, self._details, self._limits = settings, details, limits(details)
+        self._settings, self._details = settings, details
         self.needs_upgrade = bool(details.get("tls") and url.lower().startswith(("redis:", "valkey:")))
-        self._clients: dict[str, Any] = {}
-        self._password = ""
+        self._password = settings.passwords[0]
+        self._pool: Pool[Any] = Pool(self._connect, _close, limits(details), _is_lost, _ping)
 
-    def _client(self, password: str) -> Any:
-        if password not in self._clients:
-            details = self._details
-            tls = {
-                "ssl": True,
-                "ssl_ca_data": self._authorities,
-                "ssl_cert_reqs": "none" if details.get("insecure_tls") else "required",
-                "ssl_check_hostname": not details.get("insecure_tls"),
-                # On from Python 3.13; many private authorities lack an extension.
-                "ssl_exclude_verify_flags": [ssl.VERIFY_X509_STRICT],
-            }
-            self._clients[password] = driver("redis.asyncio", "redis").Redis(
-                host=str(details["host"]),
-                port=int(details["port"]),
-                username=self._settings.username,
-                password=password,
-                socket_timeout=CALL_SECONDS_MAX,
-                socket_connect_timeout=CALL_SECONDS_MAX,
-                max_connections=self._limits.max_open + 4,
-                decode_responses=True,
-                # Once, for a connection that the server has closed. The driver's default would delay every error for seconds.
-                retry=driver("redis.asyncio.retry", "redis").Retry(driver("redis.backoff", "redis").NoBackoff(), 1),
-                **(tls if details.get("tls") else {}),
-            )
-        return self._clients[password]
+    def _new_connection(self, password: str) -> Any:
+        redis, details = driver("redis.asyncio", "redis"), self._details
+        arguments = {
+            "host": str(details["host"]),
+            "port": int(details["port"]),
+            "username": self._settings.username,
+            "password": password,
+            "socket_timeout": None,
+            "socket_connect_timeout": None,
+            "decode_responses": True,
+        }
+        if not details.get("tls"):
+            return redis.Connection(**arguments)
+        return redis.SSLConnection(
+            ssl_ca_data=self._authorities,
+            ssl_cert_reqs="none" if details.get("insecure_tls") else "required",
+            ssl_check_hostname=not details.get("insecure_tls"),
+            # On from Python 3.13; many private authorities lack an extension.
+            ssl_exclude_verify_flags=[ssl.VERIFY_X509_STRICT],
+            **arguments,
+        )
+
+    async def _connect(self) -> Any:
+        errors, text = driver("redis.exceptions", "redis"), ""
+        for password in dict.fromkeys((self._password, *self._settings.passwords)):
+            connection = self._new_connection(password)
+            try:
+                await connection.connect()
+            except BaseException as error:
+                await _close(connection)
+                if not isinstance(error, (OSError, errors.RedisError)):
+                    raise
+                text = hidden(reason(error), self._settings.passwords)
+                if not isinstance(error, errors.AuthenticationError):
+                    raise (NotReady if _NOT_READY.search(text) else NotReached)(text) from None
+            else:
+                self._password = password
+                return connection
+        raise NotReached(text)
 
     @override
     async def verify(self) -> str:
-        errors = driver("redis.exceptions", "redis")
-        failure: Exception | None = None
-        for password in dict.fromkeys((self._password or self._settings.passwords[0], *self._settings.passwords)):
-            try:
-                with contextlib.suppress(errors.NoPermissionError):  # the account needs only +@admin, which lacks PING
-                    await self._client(password).ping()
-            except errors.AuthenticationError as error:
-                failure = error
-            except (OSError, TimeoutError, errors.RedisError) as error:
-                failure = error
-                break
-            else:
-                self._password = password
-                return password
-        assert failure is not None, "there is at least one password"
-        raise NotReached(hidden(reason(failure), self._settings.passwords)) from None
+        async with self._pool.connection(is_fresh=True):
+            return self._password
 
     async def _run(self, *words: str, secret: str = "") -> Any:
         errors = driver("redis.exceptions", "redis")
-        if not self._password or len(self._settings.passwords) > 1:
-            await self.verify()
         try:
-            return await self._client(self._password).execute_command("ACL", *words)
+            async with self._pool.connection() as connection:
+                await connection.send_command("ACL", *words)
+                return await connection.read_response()
         except errors.ResponseError as error:
             raise Rejected(hidden(reason(error), self._settings.passwords, [secret])) from None
-        except (OSError, TimeoutError, errors.RedisError) as error:
+        except (OSError, errors.RedisError) as error:
             text = hidden(reason(error), self._settings.passwords, [secret])
-            raise Unavailable(f"the connection to the database broke: {text}") from None
+            raise ConnectionLost(f"the connection to the database broke: {text}") from None
 
     @override
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
@@ -142,9 +145,22 @@ class Redis(Plugin):
 
     @override
     async def aclose(self) -> None:
-        for client in self._clients.values():
-            await client.aclose()
-        self._clients.clear()
+        await self._pool.aclose()
+
+
+async def _ping(connection: Any) -> None:
+    await connection.send_command("PING")
+    with contextlib.suppress(driver("redis.exceptions", "redis").NoPermissionError):  # +@admin lacks PING
+        await connection.read_response()
+
+
+def _is_lost(connection: Any) -> bool:
+    reader = connection._reader  # noqa: SLF001  # The driver's own check is a coroutine.
+    return reader is None or bool(reader.at_eof() or reader.exception())
+
+
+async def _close(connection: Any) -> None:
+    await connection.disconnect(nowait=True)
 
 
 def _server_of(url: str, *, requires_tls: bool) -> dict[str, Any]:

@@ -1,71 +1,206 @@
-"""Password rotation for existing accounts. No password is lost, whichever process crashes.
+"""The passwords of static roles and of the engine's own accounts. `sdk/rotation.py` has the order of the steps."""
 
-1. The new password is stored beside the old one, and a task is scheduled that finishes the work.
-2. The database changes it.
-3. The new password replaces the old one.
-
-If the work stops after step 1, either password may be valid. The task then sets the new password again. After two failures it
-takes another one, because a database may reject a password for good. The engine's own account tries both passwords.
-
-A rotation holds the lock of its role or connection through all three steps. Writes and deletions take it, too.
-"""
-
-from contextlib import AbstractAsyncContextManager
+from contextlib import aclosing
 from typing import Any, Final
 
 from msgspec import structs
+from typing_extensions import override
 
+from conclave.engines.database.calls import call, connection_of, settings_of, stored_connection, verify
 from conclave.engines.database.fields import has_password_in_address, is_allowed, last_rotation
-from conclave.engines.database.plugins import load_plugin, open_plugin
-from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, Connection, StaticRole
-from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound, Response
-from conclave.sdk.connectors.external_calls import external_call
-from conclave.sdk.connectors.locks import locked
-from conclave.sdk.databases import NotReached, Plugin, Rejected, Settings
+from conclave.engines.database.plugins import load_plugin
+from conclave.engines.database.records import CONNECTIONS, STATIC_ROLES, StaticRole
+from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, NotFound
+from conclave.sdk.databases import NotReached, PartlyApplied, Rejected, Settings
 from conclave.sdk.fields.cron import next_ns
 from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.rotation import PasswordRotation, Passwords
 
 STATIC_TASK: Final = "static/"
 ROOT_TASK: Final = "root/"
-RESUME_NS: Final = 10 * NANOSECONDS
-"""How long after its start an interrupted rotation is resumed."""
-SAME_ATTEMPTS_MAX: Final = 2
-LOCK_SECONDS_MAX: Final = 7.0
-"""Longer than an attempt to connect, so that an operator can correct a connection whose rotation keeps failing."""
+RETRY_SECONDS: Final = 10
+"""When a requested rotation is tried again if the database was unreachable."""
 
 
-def lock(ctx: MountContext, path: str) -> AbstractAsyncContextManager[None]:
-    """Lock a stored connection or static role. Read the record only after that."""
-    return locked(ctx, [path], seconds_max=LOCK_SECONDS_MAX)
+class RootPassword(PasswordRotation):
+    """The password of a connection's own account."""
+
+    is_root = True
+
+    def __init__(self, name: str) -> None:
+        super().__init__(
+            ROOT_TASK + name, "database/root-rotate", f"config/{name}", metadata={"name": name}, target=name
+        )
+        self._name = name
+
+    @override
+    def load(self, ctx: Context) -> Passwords:
+        connection = CONNECTIONS.get(ctx, self._name)
+        return Passwords(connection.password, connection.next_password) if connection else Passwords()
+
+    @override
+    async def prepare(self, ctx: MountContext) -> None:
+        connection = stored_connection(ctx, self._name)
+        if not connection.username or not connection.password:
+            raise InvalidRequest("unable to rotate root credentials: no username and password in configuration")
+        if has_password_in_address(connection) and "{{password}}" not in connection.details["connection_url"]:
+            raise InvalidRequest(
+                "unable to rotate root credentials: write {{password}} for the password in connection_url"
+            )
+        await _reach(ctx, self._name)
+
+    @override
+    def generate(self, step: MountContext) -> str:
+        return step.password(stored_connection(step, self._name).password_policy)
+
+    @override
+    def store_next(self, step: MountContext, password: str) -> None:
+        self._store(step, next_password=password)
+
+    @override
+    def commit(self, step: MountContext) -> None:
+        self._store(step, password=self.load(step).next, next_password="")
+
+    @override
+    async def set_password(self, ctx: MountContext, password: str) -> None:
+        own = stored_connection(ctx, self._name)
+        await _set_password(ctx, self._name, own.username, password, own.root_rotation_statements)
+
+    @override
+    async def logs_in(self, ctx: MountContext, password: str) -> bool:
+        return await _logs_in(ctx, settings_of(ctx, stored_connection(ctx, self._name)), password)
+
+    def _store(self, step: MountContext, **changes: str) -> None:
+        step.storage.put(CONNECTIONS.path(self._name), structs.replace(stored_connection(step, self._name), **changes))
 
 
-def settings_of(ctx: Context, connection: Connection) -> Settings:
-    """Return what a connection is opened with."""
-    passwords = tuple(dict.fromkeys((connection.password, connection.next_password or connection.password)))
-    is_confined = bool(ctx.request.namespace)
-    return Settings(
-        connection.plugin, connection.details, connection.username, passwords, connection.opened, is_confined
-    )
+class StaticPassword(PasswordRotation):
+    """The password of a static role."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(STATIC_TASK + name, "database/rotate", f"static-creds/{name}", metadata={"name": name})
+        self._name = name
+        self._new_role: StaticRole | None = None
+
+    async def create(self, ctx: MountContext, role: StaticRole) -> None:
+        """Store a new role with its first password; the caller holds the lock. If the account is unchanged, no role stays."""
+        self._new_role = role
+        if earlier := STATIC_ROLES.get(ctx, self._name):  # Its first rotation is unconfirmed.
+            if (earlier.db_name, earlier.username) == (role.db_name, role.username):
+                await ctx.atomically(lambda step: self.save(step, role))
+            else:
+                await ctx.atomically(lambda step: self.store_next(step, ""))
+        try:
+            await self.rotate_locked(ctx)
+        except (NotReached, Rejected) as error:
+            raise InvalidRequest(f"cannot change the password of {role.username!r}: {error}") from None
+
+    def save(self, step: MountContext, role: StaticRole) -> None:
+        """Store the role, and schedule its task."""
+        step.storage.put(STATIC_ROLES.path(self._name), role)
+        self.schedule(step)
+
+    def retry_later(self, step: MountContext) -> None:
+        """Leave a requested rotation to the task."""
+        self._store(step, attempts=1)
+        self.resume_later(step, RETRY_SECONDS)
+
+    @override
+    def load(self, ctx: Context) -> Passwords:
+        role = STATIC_ROLES.get(ctx, self._name)
+        if role is None:
+            return Passwords()
+        self.target = role.db_name  # A write can change it until the lock is held.
+        return Passwords(role.password, role.next_password)
+
+    @override
+    async def rotate_locked(self, ctx: MountContext) -> None:
+        role = self._role(ctx)
+        self.target = role.db_name
+        if not role.rotated_ns:
+            self.event = "database/static-creds-create"
+        await super().rotate_locked(ctx)
+
+    @override
+    async def prepare(self, ctx: MountContext) -> None:
+        connection_of(ctx, self.target, self._name)
+        await _reach(ctx, self.target)
+
+    @override
+    def generate(self, step: MountContext) -> str:
+        policy = self._role(step).credential_config.get("password_policy")
+        return step.password(policy or stored_connection(step, self.target).password_policy)
+
+    @override
+    def store_next(self, step: MountContext, password: str) -> None:
+        if password or self._role(step).rotated_ns:
+            self._store(step, next_password=password)
+        else:
+            step.storage.delete(STATIC_ROLES.path(self._name))
+
+    @override
+    def commit(self, step: MountContext) -> None:
+        role = self._role(step)
+        if not role.rotated_ns:
+            step.emit("database/static-role-create", f"static-roles/{self._name}", name=self._name)
+        self._store(step, password=role.next_password, next_password="", attempts=0, rotated_ns=step.now_ns)
+
+    @override
+    async def set_password(self, ctx: MountContext, password: str) -> None:
+        role = self._role(ctx)
+        if not is_allowed(stored_connection(ctx, role.db_name), self._name):
+            raise InvalidRequest(f'"{self._name}" is not an allowed role')
+        await _set_password(ctx, role.db_name, role.username, password, role.rotation_statements)
+
+    @override
+    async def logs_in(self, ctx: MountContext, password: str) -> bool:
+        role = self._role(ctx)
+        own = settings_of(ctx, stored_connection(ctx, role.db_name))
+        if await _logs_in(ctx, structs.replace(own, username=role.username, is_static=True), password):
+            return True
+        await _reach(ctx, role.db_name)  # Plugins have one error for a denied login and an outage.
+        return False
+
+    @override
+    def due_ns(self, ctx: Context) -> int | None:
+        role = STATIC_ROLES.get(ctx, self._name)
+        if role is None:
+            return None
+        return ctx.now_ns if role.attempts else _next_change_ns(ctx, role)
+
+    def _role(self, ctx: Context) -> StaticRole:
+        role = STATIC_ROLES.get(ctx, self._name) or self._new_role
+        assert role is not None, "the lock keeps a role from being deleted"
+        return role
+
+    def _store(self, step: MountContext, **changes: str | int) -> None:
+        step.storage.put(STATIC_ROLES.path(self._name), structs.replace(self._role(step), **changes))
 
 
-def database(ctx: MountContext, name: str, connection: Connection) -> Plugin:
-    """Return the open database of a connection."""
-    return ctx.resource(CONNECTIONS.path(name), settings_of(ctx, connection), open_plugin)
+async def _set_password(ctx: MountContext, name: str, username: str, password: str, statements: list[str]) -> None:
+    try:
+        await call(ctx, name, "set_password", lambda db: db.set_password(username, password, statements))
+    except PartlyApplied as error:
+        message = f"only some of the rotation statements were applied: {error}"
+        ctx.warn(message)
+        raise InternalError(message) from None
 
 
-def connection_of(ctx: Context, name: str, role: str) -> Connection:
-    """Return the connection of a role.
+async def _reach(ctx: MountContext, name: str) -> None:
+    await call(ctx, name, "verify", lambda db: db.verify())
 
-    Raises:
-        InvalidRequest: there is none.
-        InternalError: the role may not use it.
-    """
-    connection = CONNECTIONS.get(ctx, name)
-    if connection is None:
-        raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
-    if not is_allowed(connection, role):
-        raise InternalError(f'"{role}" is not an allowed role')
-    return connection
+
+async def _logs_in(ctx: Context, settings: Settings, password: str) -> bool:
+    """Tell whether a password logs in, and a wrong one does not: the database may trust the node or its certificate."""
+    plugin = await load_plugin(settings.plugin)
+    for passwords in (password,), (ctx.random(16).hex(), password):
+        async with aclosing(plugin(structs.replace(settings, passwords=passwords))) as opened:
+            try:
+                if await verify(opened) != password:
+                    return False
+            except NotReached:
+                return False
+    return True
 
 
 def static_role(ctx: Context, name: str) -> StaticRole:
@@ -78,97 +213,6 @@ def static_role(ctx: Context, name: str) -> StaticRole:
     if role is None or not role.rotated_ns:
         raise NotFound
     return role
-
-
-# -- static roles --
-
-
-async def rotate(
-    ctx: MountContext, name: str, *, new_role: StaticRole | None = None, is_task: bool = False
-) -> Response:
-    """Change the password of a static role, whose lock the caller holds.
-
-    Args:
-        ctx: of the request or task.
-        name: of the role.
-        new_role: a role that begins with this change; it is removed if nothing was sent to the database.
-        is_task: whether the task itself runs, which is called again after a failure.
-    """
-
-    def write_down(step: MountContext) -> StaticRole:
-        role = new_role or STATIC_ROLES.get(step, name)
-        if role is None:
-            raise InvalidRequest("no static role found for role name")
-        connection = connection_of(step, role.db_name, name)
-        if role.next_password and role.attempts < SAME_ATTEMPTS_MAX:
-            role = structs.replace(role, attempts=role.attempts + 1)
-        else:
-            policy = role.credential_config.get("password_policy") or connection.password_policy
-            role = structs.replace(role, next_password=step.password(policy), attempts=1)
-        step.storage.put(STATIC_ROLES.path(name), role)
-        if not is_task:
-            step.schedule(STATIC_TASK + name, step.now_ns + RESUME_NS, target=role.db_name)
-        return role
-
-    known = new_role or STATIC_ROLES.get(ctx, name)
-    if known is not None:  # without its plugin, a rotation does not even begin
-        ctx.emit_on_failure(
-            "database/rotate-fail" if known.rotated_ns else "database/static-creds-create-fail",
-            f"static-creds/{name}",
-            name=name,
-        )
-        await load_plugin(connection_of(ctx, known.db_name, name).plugin)
-    role = await ctx.atomically(write_down)
-    try:
-        opened = database(ctx, role.db_name, connection_of(ctx, role.db_name, name))
-        async with external_call("database", "set_password"):
-            await opened.set_password(role.username, role.next_password, role.rotation_statements)
-    except (NotReached, Rejected) as error:
-        if new_role is not None:
-            await ctx.atomically(lambda step: _forget(step, name, role))
-            raise InvalidRequest(f"cannot change the password of {role.username!r}: {error}") from None
-        raise
-    return await ctx.atomically(lambda step: _finish(step, name, role))
-
-
-def _forget(ctx: MountContext, name: str, role: StaticRole) -> None:
-    """Remove a role whose account was not touched."""
-    if STATIC_ROLES.get(ctx, name) == role:
-        ctx.storage.delete(STATIC_ROLES.path(name))
-        ctx.unschedule(STATIC_TASK + name)
-
-
-def _finish(ctx: MountContext, name: str, changed: StaticRole) -> Response:
-    """Replace the old password with the new one, and schedule the next rotation."""
-    role = STATIC_ROLES.get(ctx, name)
-    if role is not None and role.next_password == changed.next_password:
-        if not role.rotated_ns:
-            ctx.emit("database/static-role-create", f"static-roles/{name}", name=name)
-        ctx.emit(
-            "database/rotate" if role.rotated_ns else "database/static-creds-create", f"static-creds/{name}", name=name
-        )
-        role = structs.replace(role, password=role.next_password, next_password="", attempts=0, rotated_ns=ctx.now_ns)
-        ctx.storage.put(STATIC_ROLES.path(name), role)
-        ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
-    return Response()
-
-
-def keep_changed(ctx: MountContext, name: str, role: StaticRole) -> Response:
-    """Store a role whose fields have changed."""
-    ctx.storage.put(STATIC_ROLES.path(name), role)
-    ctx.emit("database/static-role-update", f"static-roles/{name}", name=name)
-    if not role.next_password:
-        ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
-    return Response()
-
-
-def keep_imported(ctx: MountContext, name: str, role: StaticRole) -> Response:
-    """Store a new role whose account keeps its password until the first change is due."""
-    role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
-    ctx.storage.put(STATIC_ROLES.path(name), role)
-    ctx.emit("database/static-role-create", f"static-roles/{name}", name=name)
-    ctx.schedule(STATIC_TASK + name, due_ns(ctx, role), target=role.db_name)
-    return Response()
 
 
 def due_ns(ctx: Context, role: StaticRole) -> int:
@@ -189,105 +233,18 @@ def shown_credentials(ctx: Context, role: StaticRole) -> dict[str, Any]:
     if role.schedule:
         times = {"rotation_schedule": role.schedule}
         times |= {"rotation_window": role.window_seconds} if role.window_seconds else {}
-    is_missed = due_ns(ctx, role) < ctx.now_ns and _is_too_late(role, ctx.wall_ns)
-    next_change_ns = _scheduled_ns(ctx, role, ctx.now_ns) if is_missed else due_ns(ctx, role)
     return {
         "last_vault_rotation": last_rotation(ctx, role),
         "password": role.password,
-        "ttl": max(0, (next_change_ns - ctx.now_ns) // NANOSECONDS),
+        "ttl": max(0, (_next_change_ns(ctx, role) - max(ctx.now_ns, role.rotated_ns)) // NANOSECONDS),
         "username": role.username,
         **times,
     }
 
 
-# -- the engine's own account --
-
-
-async def rotate_root(ctx: MountContext, name: str) -> Response:
-    """Rotate the password of the engine's own account. The caller holds the connection's lock."""
-    connection = CONNECTIONS.get(ctx, name)
-    if connection is None:
-        raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
-    if not connection.username or not connection.password:
-        raise InvalidRequest("unable to rotate root credentials: no username and password in configuration")
-    if has_password_in_address(connection) and "{{password}}" not in connection.details["connection_url"]:
-        raise InvalidRequest("unable to rotate root credentials: write {{password}} for the password in connection_url")
-    ctx.emit_on_failure("database/root-rotate-fail", f"config/{name}", name=name)
-    await load_plugin(connection.plugin)
-    async with external_call("database", "verify"):
-        valid = await database(ctx, name, connection).verify()
-
-    def write_down(step: MountContext) -> Connection:
-        found = CONNECTIONS.get(step, name)
-        if found != connection:
-            raise InvalidRequest("the connection has changed meanwhile; try again")
-        changed = structs.replace(found, password=valid, next_password=step.password(found.password_policy))
-        step.storage.put(CONNECTIONS.path(name), changed)
-        step.schedule(ROOT_TASK + name, step.now_ns + RESUME_NS, target=name)
-        return changed
-
-    changed = await ctx.atomically(write_down)
-    opened = database(ctx, name, changed)
-    async with external_call("database", "set_password"):
-        await opened.set_password(changed.username, changed.next_password, changed.root_rotation_statements)
-    return await ctx.atomically(lambda step: _commit_root(step, name, changed, changed.next_password))
-
-
-def _commit_root(ctx: MountContext, name: str, changed: Connection, valid: str) -> Response:
-    """Keep the one password of the engine's account that is valid."""
-    found = CONNECTIONS.get(ctx, name)
-    if found is not None and found.next_password == changed.next_password:
-        settled = structs.replace(found, password=valid, next_password="", opened=found.opened + 1)
-        ctx.storage.put(CONNECTIONS.path(name), settled)
-        if valid == changed.next_password:
-            ctx.emit("database/root-rotate", f"config/{name}", name=name)
-    ctx.unschedule(ROOT_TASK + name)
-    return Response()
-
-
-# -- tasks --
-
-
-async def run_task(ctx: MountContext, task: str) -> None:
-    """Do what is due: change a static role's password, or find out which password of the engine's account is valid."""
-    if task.startswith(ROOT_TASK):
-        name = task.removeprefix(ROOT_TASK)
-        async with lock(ctx, CONNECTIONS.path(name)):
-            await _resume_root(ctx, name)
-    else:
-        name = task.removeprefix(STATIC_TASK)
-        async with lock(ctx, STATIC_ROLES.path(name)):
-            await _rotate_if_due(ctx, name)
-
-
-async def _resume_root(ctx: MountContext, name: str) -> None:
-    connection = CONNECTIONS.get(ctx, name)
-    if connection is not None and connection.next_password:
-        ctx.emit_on_failure("database/root-rotate-fail", f"config/{name}", name=name)
-        await load_plugin(connection.plugin)
-        async with external_call("database", "verify"):
-            valid = await database(ctx, name, connection).verify()
-        await ctx.atomically(lambda step: _commit_root(step, name, connection, valid))
-
-
-async def _rotate_if_due(ctx: MountContext, name: str) -> None:
-    role = STATIC_ROLES.get(ctx, name)
-    if role is None:
-        return
-    if not role.next_password and due_ns(ctx, role) > ctx.now_ns:  # A request had the lock first.
-        await ctx.atomically(lambda step: _schedule(step, name, role, due_ns(step, role)))
-    elif _is_too_late(role, ctx.wall_ns):
-        await ctx.atomically(lambda step: _schedule(step, name, role, _scheduled_ns(step, role, step.now_ns)))
-    else:
-        await rotate(ctx, name, is_task=True)
-
-
-def _is_too_late(role: StaticRole, now_ns: int) -> bool:
-    """Whether no window of a scheduled change is open."""
-    if not role.schedule or not role.window_seconds or role.next_password:
-        return False
-    return next_ns(role.schedule, now_ns - role.window_seconds * NANOSECONDS - 1) > now_ns
-
-
-def _schedule(ctx: MountContext, name: str, role: StaticRole, time_ns: int) -> None:
-    ctx.schedule(STATIC_TASK + name, time_ns, target=role.db_name)
+def _next_change_ns(ctx: Context, role: StaticRole) -> int:
+    """Return `due_ns`, or the start of the next window if the last one was missed."""
+    planned_ns = due_ns(ctx, role)
+    if role.schedule and role.window_seconds and planned_ns < ctx.now_ns:
+        return _scheduled_ns(ctx, role, ctx.now_ns - role.window_seconds * NANOSECONDS - 1)
+    return planned_ns

@@ -8,7 +8,7 @@ REDACTION: Final = "xxxxx"
 _TEMPLATE: Final = "{{password}}"
 _KEYWORDS: Final = re.compile(r"[\s\ufeff]*+\w++\s*+=")
 _IN_KEYWORDS: Final = re.compile(r"((?<!\w)(?:ssl)?password\s*+=\s*+)('(?:[^'\\]|\\.)*'?|(?:[^\s\\]|\\.)+)", re.DOTALL)
-_IN_QUERY: Final = re.compile(r"([?&](?:ssl)?password=)([^&]++)", re.IGNORECASE)
+_IN_QUERY: Final = re.compile(r"([?&;](?:(?:ssl|tls)\w{0,32})?password=)([^&]++)", re.IGNORECASE)
 _SCHEME: Final = re.compile(r"[\s\ufeff]*+[a-zA-Z+]++://")
 _HOSTS_FIRST: Final = re.compile(r"[^/?@]*:\d++(?:/[^?@]*+)?\?")
 

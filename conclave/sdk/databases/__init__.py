@@ -13,7 +13,8 @@ from typing import Any, ClassVar, Final, TypeVar
 
 from msgspec import Struct
 
-from conclave.sdk import Feature, InvalidRequest, RequestError, Unavailable
+from conclave.sdk import Feature, InvalidRequest, RequestError
+from conclave.sdk.connectors.http_client import NotSent
 from conclave.sdk.databases.placeholders import Syntax
 from conclave.sdk.databases.statements import filled
 
@@ -36,6 +37,7 @@ class Settings(Struct, frozen=True):
         opened: see `records.Connection`.
         is_confined: whether it is in a namespace, and so must not use the node's files, sockets and passwords.
         is_new: whether it is being written. Stored connections keep working with parameters that a write rejects.
+        is_static: whether the login is that of a static role, which only `verify` uses.
     """
 
     plugin: str
@@ -45,13 +47,18 @@ class Settings(Struct, frozen=True):
     opened: int = 0
     is_confined: bool = False
     is_new: bool = False
+    is_static: bool = False
 
     def __repr__(self) -> str:
         return f"Settings({self.plugin!r})"
 
 
-class NotReached(Unavailable):
+class NotReached(NotSent):
     """Nothing was sent to the database: it is unreachable, or rejects the engine's login."""
+
+
+class NotReady(NotReached):
+    """The call had no effect, and is repeated: the database is starting or has no free connection, or the login broke off."""
 
 
 class Rejected(InvalidRequest):
@@ -64,6 +71,10 @@ class Rejected(InvalidRequest):
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
         self.code = code
+
+
+class PartlyApplied(Rejected):
+    """The database rejects a statement, but keeps the effect of an earlier one, which may have set a password."""
 
 
 class NameTaken(Rejected):
@@ -91,6 +102,8 @@ class Plugin(ABC):
     """What every member of the cluster needs before a connection can use it."""
     needs_upgrade: bool = False
     """Whether programs before `Feature.VAULT_FIELDS` would misread its settings."""
+    settings_feature: Feature | None = None
+    """What every member needs before these settings can be written."""
 
     @abstractmethod
     def __init__(self, settings: Settings) -> None:
@@ -109,6 +122,11 @@ class Plugin(ABC):
     @abstractmethod
     async def verify(self) -> str:
         """Log in, and return the password that is valid."""
+
+    async def exists(self, name: str, hosts: Sequence[str]) -> bool | None:
+        """Tell whether `delete` would find an account; None if that is unknown. Only names that can repeat are checked."""
+        del name, hosts
+        return None
 
     @abstractmethod
     async def create(self, name: str, password: str, expires_ns: int, statements: Sequence[str]) -> None:
@@ -131,7 +149,7 @@ class Plugin(ABC):
 
     @abstractmethod
     async def set_password(self, name: str, password: str, statements: Sequence[str]) -> None:
-        """Give an existing account another password."""
+        """Give an existing account another password. After `Rejected`, except `PartlyApplied`, it has the old one."""
 
     @abstractmethod
     async def aclose(self) -> None:

@@ -12,13 +12,17 @@ from typing import Any, Final, Generic, TypeVar
 
 from msgspec import Struct
 
-from conclave.sdk import CALL_SECONDS_MAX, InvalidRequest, Unavailable
+from conclave.sdk import CALL_SECONDS_MAX, InvalidRequest
+from conclave.sdk.connectors.deadlines import confirm_leadership, seconds_left
+from conclave.sdk.databases import NotReached, NotReady
 from conclave.sdk.formats import parse_seconds
 
 C = TypeVar("C")
 OPEN_MAX: Final = 100
 WAIT_SECONDS_MAX: Final = CALL_SECONDS_MAX
-"""The longest wait for a connection. A request is cancelled by then, unless its process could not run at all."""
+"""The longest wait for the response to a ping."""
+IDLE_SECONDS_MAX: Final = 1.0
+"""A connection that was idle for longer is pinged first: a firewall may have dropped it without notice."""
 CLOSED: Final = "this request waited too long for a connection to the database; try again"
 
 
@@ -54,6 +58,7 @@ class Pool(Generic[C]):
         close: closes one, at once.
         bounds: how many.
         is_lost: tells whether the database has closed one that was idle.
+        ping: sends a request without an effect.
     """
 
     def __init__(
@@ -62,10 +67,12 @@ class Pool(Generic[C]):
         close: Callable[[C], Awaitable[None]],
         bounds: Limits,
         is_lost: Callable[[C], bool] = lambda _: False,
+        ping: Callable[[C], Awaitable[object]] | None = None,
     ) -> None:
         self._connect, self._close, self._bounds, self._is_lost = connect, close, bounds, is_lost
         self._free = asyncio.Semaphore(bounds.max_open)
-        self._idle: list[tuple[C, float]] = []
+        self._idle: list[tuple[C, float, float]] = []  # with the times of opening and of the last use
+        self._ping = ping
         self._is_closed = False
 
     @contextlib.asynccontextmanager
@@ -73,16 +80,21 @@ class Pool(Generic[C]):
         """Yield a connection; `is_fresh`: one that was just opened.
 
         Raises:
-            Unavailable: it is too late to send a statement. The pool was closed meanwhile, perhaps because another node
-                leads, or this process was frozen for longer than a request can last.
+            NotReached: there is none before the deadline, or the pool was closed meanwhile.
+            Unavailable: this node no longer leads.
         """
-        requested_at = time.monotonic()
-        async with self._free:
-            held, opened_at = await self._take(is_fresh=is_fresh)
-            if self._is_closed or time.monotonic() - requested_at > WAIT_SECONDS_MAX:
-                await self._dropped(held)
-                raise Unavailable(CLOSED)
+        async with contextlib.AsyncExitStack() as stack:
+            ends_at = time.monotonic() + seconds_left()
             try:
+                async with asyncio.timeout(seconds_left()):
+                    await stack.enter_async_context(self._free)
+                    self._check_usable(ends_at)
+                    held, opened_at = await self._take(is_fresh=is_fresh)
+            except TimeoutError:
+                raise NotReached(CLOSED) from None
+            try:
+                await confirm_leadership()
+                self._check_usable(ends_at)
                 yield held
             except BaseException:
                 await self._dropped(held)
@@ -90,16 +102,39 @@ class Pool(Generic[C]):
             if self._is_closed or len(self._idle) >= self._bounds.max_idle:
                 await self._dropped(held)
             else:
-                self._idle.append((held, opened_at))
+                self._idle.append((held, opened_at, time.monotonic()))
+
+    def _check_usable(self, ends_at: float) -> None:
+        if self._is_closed:
+            raise NotReady(CLOSED)
+        if time.monotonic() >= ends_at:  # This process may have been frozen.
+            raise NotReached(CLOSED)
 
     async def _take(self, *, is_fresh: bool) -> tuple[C, float]:
+        if is_fresh and self._idle:  # The new one must not exceed `max_open`.
+            await self._dropped(self._idle.pop(0)[0])
         while self._idle and not is_fresh:
-            held, opened_at = self._idle.pop()
-            lifetime_seconds = self._bounds.lifetime_seconds
-            if not self._is_lost(held) and (not lifetime_seconds or time.monotonic() - opened_at < lifetime_seconds):
+            held, opened_at, used_at = self._idle.pop()
+            if self._is_lost(held) or 0 < self._bounds.lifetime_seconds <= time.monotonic() - opened_at:
+                await self._dropped(held)
+            elif time.monotonic() - used_at < IDLE_SECONDS_MAX or await self._responds(held):
                 return held, opened_at
-            await self._dropped(held)
+            else:
+                await self._drop_idle()  # They were idle for even longer.
         return await self._connect(), time.monotonic()
+
+    async def _responds(self, held: C) -> bool:
+        """Ping a connection, and close it unless it responds."""
+        try:
+            if self._ping is not None:
+                async with asyncio.timeout(min(WAIT_SECONDS_MAX, seconds_left() / 2)):
+                    await self._ping(held)
+        except BaseException as error:  # any error of any driver
+            await self._dropped(held)
+            if not isinstance(error, Exception):
+                raise
+            return False
+        return True
 
     async def _dropped(self, held: C) -> None:
         with contextlib.suppress(Exception):  # a driver may complain about a connection that is broken already
@@ -108,5 +143,8 @@ class Pool(Generic[C]):
     async def aclose(self) -> None:
         """Close the idle connections, and those in use once they are given back."""
         self._is_closed = True
+        await self._drop_idle()
+
+    async def _drop_idle(self) -> None:
         while self._idle:
             await self._dropped(self._idle.pop()[0])

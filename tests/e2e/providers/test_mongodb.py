@@ -5,6 +5,7 @@ import contextlib
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 
+import pymongo
 import pytest
 
 from conclave.engines.database.mongodb import MongoDb
@@ -14,7 +15,9 @@ from tests.e2e.providers.pairs import started_pair
 from tests.engines.database.world import AUTHORITY, OTHER_AUTHORITY, WILD, database_world
 from tests.support.certificates import LOOPBACK, issue
 from tests.support.database_servers import running
+from tests.support.programs import program
 from tests.support.providers.services import MongoDbServer
+from tests.support.servers import Server
 
 pytestmark = pytest.mark.suite("providers")
 SERVER, HOLDER = issue("CN=server,O=Servers", AUTHORITY, LOOPBACK), issue("CN=holder,O=Clients", AUTHORITY)
@@ -195,7 +198,7 @@ def test_a_root_rotation_whose_response_is_lost_keeps_the_new_password(world, mo
 
     with monkeypatch.context() as patch:
         patch.setattr(MongoDb, "set_password", lost)
-        assert rejection(world.vault.write("database/rotate-root/db")) == "Unavailable: lost"
+        assert is_done(world.vault.write("database/rotate-root/db"))
 
     assert is_done(world.vault.write("database/rotate-root/db"))
 
@@ -205,7 +208,9 @@ def test_a_root_rotation_whose_response_is_lost_keeps_the_new_password(world, mo
 
 def test_a_hanging_server_delays_no_other_request(pair, mongodb):
     conclave = pair.servers[1]
-    conclave.write("db/roles/hanging", db_name="main", creation_statements=READER)
+    limits = {"socket_timeout": 4 * 10**9, "server_selection_timeout": 4 * 10**9, "connect_timeout": 4 * 10**9}
+    conclave.write("db/config/hanging", **connection(mongodb, **limits))
+    conclave.write("db/roles/hanging", db_name="hanging", creation_statements=READER)
     with ThreadPoolExecutor() as threads, contextlib.ExitStack() as stack:
         mongodb.freeze()
         stack.callback(mongodb.thaw)
@@ -214,3 +219,59 @@ def test_a_hanging_server_delays_no_other_request(pair, mongodb):
         assert conclave.read("db/roles/hanging")
         assert not waiting.done()
         assert waiting.result().status_code == 503
+
+
+def test_a_password_logs_in_beside_a_client_certificate(world):
+    stranger = issue("CN=stranger,O=Clients", AUTHORITY)
+
+    assert is_done(world.configure(tls_ca=AUTHORITY.pem, tls_certificate_key=stranger.pem + stranger.key_pem))
+
+    assert world.server.roles(world.credentials()[0]) == ["read@shop"]
+
+
+def test_a_certificate_and_its_key_may_be_in_two_files(world):
+    files = {"tlsCAFile": AUTHORITY.pem, "tlsCertificateFile": HOLDER.pem, "tlsPrivateKeyFile": HOLDER.key_pem}
+    query = "&".join(f"{name}={world.server.write(name, text)}" for name, text in files.items())
+    url = f"mongodb://127.0.0.1:{world.server.port}/?authMechanism=MONGODB-X509&{query}"
+
+    assert is_done(world.configure(connection_url=url, username="", password=""))
+
+    assert world.server.roles(world.credentials()[0]) == ["read@shop"]
+
+
+class Member(MongoDbServer):
+    """A member of a replica set, which checks logins but does not require them."""
+
+    def __init__(self):
+        Server.__init__(self)
+        self.start(
+            program("mongod"), "--replSet=set", "--bind_ip=127.0.0.1", f"--port={self.port}", "--nounixsocket",
+            f"--dbpath={self.directory}", "--wiredTigerCacheSizeGB=0.25",
+        )  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def lone_primary():
+    """Yield the primary of a set whose secondary is down, and whose arbiter is up."""
+    with running(Member()) as primary, running(Member()) as secondary, running(Member()) as arbiter:
+        kinds = {primary: {}, secondary: {"priority": 0}, arbiter: {"arbiterOnly": True}}
+        members = [{"_id": number, "host": f"127.0.0.1:{each.port}"} | kinds[each] for number, each in enumerate(kinds)]
+        with pymongo.MongoClient("127.0.0.1", primary.port, directConnection=True) as direct:
+            direct.admin.command("replSetInitiate", {"_id": "set", "members": members})
+        with pymongo.MongoClient("127.0.0.1", primary.port, serverSelectionTimeoutMS=90_000) as client:
+            for name in ("keeper", "app"):
+                client.admin.command("createUser", name, pwd=f"{name}-0", roles=[], writeConcern={"w": 2})
+        secondary.stop()
+        yield primary
+
+
+@pytest.mark.parametrize("concern", ["", '{"wmode": "majority", "wtimeout": 100}'])
+def test_without_its_secondary_a_set_with_an_arbiter_has_valid_passwords(lone_primary, concern):
+    with database_world(lone_primary, "mongodb", lone_primary.url(), READER) as world:
+        assert lone_primary.roles(world.credentials()[0]) == ["read@shop"]
+        world.configure(write_concern=concern)
+
+        world.vault.write("database/static-roles/s", {"db_name": "db", "username": "app", "rotation_period": "1h"})
+        assert is_done(world.vault.write("database/rotate-role/s"))
+
+        assert lone_primary.roles(("app", world.vault.data("database/static-creds/s")["password"])) == []

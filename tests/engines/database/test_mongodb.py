@@ -14,7 +14,7 @@ from conclave.engines.database.shown_address import shown_address
 from conclave.sdk import InvalidRequest
 from conclave.sdk.databases import NotReached, Settings
 from tests.clients import is_done, rejection
-from tests.engines.database.world import AUTHORITY, database_world
+from tests.engines.database.world import AUTHORITY, HOLDER, database_world
 from tests.support.providers.mongodb_mock import mongodb_mock
 
 pytestmark = pytest.mark.usefixtures("loopback_only")
@@ -93,6 +93,7 @@ def test_in_a_namespace_a_replica_set_cannot_lead_to_a_socket(tmp_path_factory):
         "db/?a=b;TLS%43ertificateKeyFile=/key.pem",
         "db/?sslCertificateAuthorityFile=/ca.pem",
         "db,%2Fown%2Fmongodb.sock",
+        "db/?tlsCertificateFile=/own.pem&tlsPrivateKeyFile=/key.pem",
         "own.SOCK:27017",
     ],
 )
@@ -112,6 +113,8 @@ def test_files_and_sockets_are_only_for_the_root_namespace(rest):
         ("mongodb://db/a.b", {}, "name of a database"),
         ("mongodb://db/?authMechanism=mongodb-aws", {}, "authMechanism must be"),
         ("mongodb://db/?authMechanismProperties=ENVIRONMENT:k8s", {}, "cannot have the option"),
+        ("mongodb://db/?sslmode=require", {}, "without tls=true"),
+        ("mongodb://db/?tlsCertificateFile=/own.pem", {}, "needs both"),
         ("mongodb://db/?tls=true&ssl=false", {}, "several values"),
         (TEMPLATED, {"write_concern": '{"w": "all"}'}, "error unmarshalling write_concern"),
         (TEMPLATED, {"write_concern": "[" * 50_000}, "error unmarshalling write_concern"),
@@ -156,3 +159,53 @@ def test_the_write_concern_comes_from_the_field_or_the_address(query, field):
 @pytest.mark.parametrize(("password", "shown"), [("{{password}}", "{{password}}"), ("secret", "xxxxx")])
 def test_an_srv_address_is_shown_without_its_password(password, shown):
     assert shown_address(f"mongodb+srv://a:{password}@db/admin") == f"mongodb+srv://a:{shown}@db/admin"
+
+
+def test_the_password_of_a_key_is_not_shown():
+    assert "secret" not in shown_address("mongodb://db/?tls=true;tlsCertificateKeyFilePassword=secret")
+
+
+def test_a_replica_set_has_its_own_write_concern(world):
+    world.server.hello = {"setName": "set", "hosts": [world.server.place]}
+    world.configure()
+
+    world.credentials()
+
+    assert "writeConcern" not in world.server.commands[0]
+
+
+def test_a_command_that_a_former_primary_refuses_is_repeated(world):
+    world.server.replies.append({"ok": 0, "code": 10107, "errmsg": "not primary"})
+
+    (name, _), _ = world.credentials()
+
+    assert [each["createUser"] for each in world.server.commands] == [name, name]
+
+
+@pytest.mark.parametrize(("details", "expected"), [({}, 30_000), ({"server_selection_timeout": 45 * 10**9}, 45_000)])
+def test_the_wait_for_a_primary_outlasts_an_election(details, expected):
+    assert address_of(settings(TEMPLATED, **details)).options["serverselectiontimeoutms"] == expected
+
+
+@pytest.mark.parametrize(
+    ("url", "is_login"),
+    [
+        (TEMPLATED, False),
+        ("mongodb://db", True),
+        ("mongodb://CN=a:b@db", True),
+        (f"{TEMPLATED}/?authSource=$external", True),
+    ],
+)
+def test_a_certificate_is_the_login_unless_there_is_a_user_with_a_password(url, is_login):
+    address = address_of(settings(url, tls_certificate_key=HOLDER.pem + HOLDER.key_pem))
+
+    assert (address.options.get("authmechanism") == "MONGODB-X509") == is_login != address.is_new_form
+
+
+def test_options_of_other_tools_are_accepted_once_all_nodes_do(world):
+    url = f"mongodb://{world.server.place}/?authenticationDatabase=admin&sslVerifyCertificate=false"
+    assert is_done(world.configure(connection_url=url))
+
+    world.vault.fake.replica.cluster_version = lambda: 5
+
+    assert "upgraded" in rejection(world.configure(connection_url=url))

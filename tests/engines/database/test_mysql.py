@@ -182,3 +182,29 @@ def test_a_request_for_a_name_that_is_taken_leaves_that_account(world: World) ->
     assert "taken" in rejection(world.vault.read("database/creds/app"))
 
     assert world.is_served(login)
+
+
+def test_a_password_is_kept_if_a_later_rotation_statement_is_rejected(world):
+    world.server.ask("CREATE USER partly")
+    statements = "ALTER USER '{{name}}' IDENTIFIED BY '{{password}}'; FLUSH PRIVILEGES"
+    fields = {"db_name": "db", "username": "partly", "rotation_period": 3600, "rotation_statements": statements}
+
+    assert "RELOAD" in world.vault.write("database/static-roles/p", fields).warnings[0]
+
+    assert world.is_served(("partly", world.vault.data("database/static-creds/p")["password"]))
+
+
+def test_an_existing_account_is_not_taken_over_by_statements_that_accept_it(world):
+    world.configure(username_template="keeper")
+    world.role(creation_statements=CREATE.replace("USER", "USER IF NOT EXISTS"))
+
+    assert "already exists" in rejection(world.vault.read("database/creds/app"))
+
+    assert world.is_served(("keeper", "keeper-0"))
+
+
+def test_the_read_timeout_of_the_address_applies(world):
+    world.configure(connection_url=world.server.url("?readTimeout=200ms"))
+    world.role(creation_statements="SELECT SLEEP(30)")
+
+    assert "did not respond" in rejection(world.vault.read("database/creds/app"))

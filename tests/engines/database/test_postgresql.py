@@ -537,3 +537,47 @@ def test_a_role_that_is_created_again_during_a_rotation_has_the_valid_password(w
     )
 
     assert world.is_served(("again", world.vault.data("database/static-creds/again")["password"]))
+
+
+def test_a_password_is_kept_if_a_statement_after_its_commit_is_rejected(world):
+    world.configure(root_rotation_statements=["BEGIN", SLOW_ROTATION[1], "COMMIT", "SELECT nothing"])
+
+    assert "nothing" in world.vault.write("database/rotate-root/db").warnings[0]
+
+    assert is_done(world.vault.write("database/config/db", {}))
+
+
+def test_a_lease_leaves_the_account_that_a_later_lease_has_under_its_name(world):
+    world.configure(username_template="reused")
+    _, first = world.credentials()
+    world.server.ask("DROP ROLE reused")
+    login, second = world.credentials()
+
+    assert is_done(world.revoke(first))
+    assert world.is_served(login)
+    assert is_done(world.revoke(second))
+    assert not world.is_served(login)
+
+
+def test_a_role_with_its_own_revocation_can_lend_out_an_existing_account(world):
+    world.server.ask("CREATE ROLE lent")
+    world.configure(username_template="lent")
+    world.role(creation_statements=CREATE.replace("CREATE", "ALTER"), revocation_statements="ALTER ROLE lent NOLOGIN")
+    login, lease = world.credentials()
+    assert world.is_served(login)
+    world.role(revocation_statements=[])
+
+    assert is_done(world.revoke(lease))
+
+    assert world.server.ask("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'lent'") == "f"
+
+
+def test_requests_that_wait_for_a_connection_survive_a_root_rotation(world):
+    async def send():
+        fake = world.vault.fake
+        reads = (fake.ask(Operation.READ, "database/creds/app") for _ in range(12))
+        return await asyncio.gather(fake.write("database/rotate-root/db"), *reads)
+
+    world.configure(max_open_connections=1)
+
+    assert set(map(type, world.vault.run(send()))) == {Response}

@@ -1,9 +1,11 @@
 """The database engine with a real Redis; its account has only `+@admin`, as Vault's documentation requires."""
 
+import asyncio
 from collections.abc import Iterator
 
 import pytest
 
+from conclave.sdk.engine import Operation, Response
 from tests.clients import is_done, rejection
 from tests.engines.database.world import AUTHORITY, CERTIFICATE, OTHER_AUTHORITY, WILD, World, database_world
 from tests.support.database_servers import RedisServer, running
@@ -62,3 +64,10 @@ def test_settings_that_would_be_ignored_are_rejected(world: World, fields: dict[
 
     assert cause in said
     assert "hunter" not in said
+
+
+def test_requests_beyond_the_limit_of_connections_wait(world):
+    async def send():
+        return await asyncio.gather(*(world.vault.fake.ask(Operation.READ, "database/creds/app") for _ in range(30)))
+
+    assert set(map(type, world.vault.run(send()))) == {Response}

@@ -20,9 +20,9 @@ def test_sql_databases_verify_certificates_but_not_strictly() -> None:
 
 def test_redis_verifies_certificates_but_not_strictly() -> None:
     details = {"connection_url": "rediss://127.0.0.1", "ca_cert": AUTHORITY}
-    client = Redis(Settings("redis-database-plugin", details, "admin", ("password",)))._client("password")
+    connection = Redis(Settings("redis-database-plugin", details, "admin", ("password",)))._new_connection("password")
 
-    context = client.connection_pool.make_connection().ssl_context.get()
+    context = connection.ssl_context.get()
 
     assert context.verify_mode == ssl.CERT_REQUIRED
     assert ssl.VERIFY_X509_STRICT not in context.verify_flags

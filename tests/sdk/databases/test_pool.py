@@ -6,7 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from conclave.sdk.databases.pool import WAIT_SECONDS_MAX, Limits, Pool
+from conclave.sdk.databases import NotReached
+from conclave.sdk.databases.pool import Limits, Pool
 from conclave.sdk.errors import Unavailable
 from tests.support.fakes import on_loop
 
@@ -68,7 +69,7 @@ async def test_whoever_waits_for_a_connection_gets_none_once_the_pool_is_closed(
 async def test_a_process_that_was_frozen_gives_no_order_that_is_too_old(monkeypatch: pytest.MonkeyPatch) -> None:
     driver = Driver()
     pool = driver.pool(Limits())
-    clock = iter((0.0, 1.0, WAIT_SECONDS_MAX + 2))  # asked, connected, and then it is looked at
+    clock = iter((0.0, 0.0, 1.0, 100.0))  # asked, admitted, connected, and then it is looked at
     monkeypatch.setattr("conclave.sdk.databases.pool.time", SimpleNamespace(monotonic=lambda: next(clock)))
 
     with pytest.raises(Unavailable):
@@ -76,3 +77,26 @@ async def test_a_process_that_was_frozen_gives_no_order_that_is_too_old(monkeypa
             raise AssertionError("an order is given too late")
 
     assert driver.closed == [0]
+
+
+@on_loop
+async def test_the_wait_for_a_connection_ends_at_the_deadline(call_seconds):
+    pool = Driver().pool(Limits(max_open=1))
+    async with pool.connection():
+        call_seconds(0.01)
+        with pytest.raises(NotReached):
+            async with pool.connection():
+                pass
+
+
+@on_loop
+async def test_idle_connections_that_a_firewall_has_dropped_are_replaced(monkeypatch):
+    monkeypatch.setattr("conclave.sdk.databases.pool.IDLE_SECONDS_MAX", 0)
+    monkeypatch.setattr("conclave.sdk.databases.pool.WAIT_SECONDS_MAX", 0.01)
+    driver = Driver()
+    pool = Pool(driver.connect, driver.close, Limits(), ping=lambda _: asyncio.Event().wait())
+    async with pool.connection(), pool.connection():
+        pass
+
+    async with pool.connection() as held:
+        assert (held, sorted(driver.closed)) == (2, [0, 1])

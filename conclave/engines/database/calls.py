@@ -1,0 +1,88 @@
+"""Calls to the database of a connection, for all plugins: their deadline, and when they are repeated."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+from conclave.engines.database.fields import is_allowed
+from conclave.engines.database.plugins import load_plugin, open_plugin
+from conclave.engines.database.records import CONNECTIONS, Connection
+from conclave.sdk import Context, InternalError, InvalidRequest, MountContext, Unavailable
+from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.external_calls import external_call
+from conclave.sdk.connectors.http_client import ConnectionLost
+from conclave.sdk.connectors.retries import UNTIL_DEADLINE, Backoff
+from conclave.sdk.databases import NotReached, NotReady, Plugin, Settings
+
+T = TypeVar("T")
+GRACE_SECONDS: Final = 0.05
+"""A plugin's own timeout comes first, because it knows whether anything was sent."""
+RETRY_SECONDS_MAX: Final = 15
+"""Long enough for a database's restart or election."""
+_IDEMPOTENT: Final = frozenset({"verify", "exists", "renew", "delete"})
+
+
+async def call(ctx: MountContext, name: str, operation: str, work: Callable[[Plugin], Awaitable[T]]) -> T:
+    """Call a method of a connection's plugin; `operation` is its name. Each attempt has the latest settings."""
+
+    async def attempt() -> T:
+        await load_plugin(stored_connection(ctx, name).plugin)
+        settings = settings_of(ctx, stored_connection(ctx, name))
+        try:
+            return await work(ctx.resource(CONNECTIONS.path(name), settings, open_plugin))
+        except NotReached as error:
+            if settings != settings_of(ctx, stored_connection(ctx, name)):  # A rotation has overtaken the login.
+                raise NotReady(*error.messages) from None
+            raise
+
+    return await _repeated(operation, attempt, Backoff(UNTIL_DEADLINE, RETRY_SECONDS_MAX))
+
+
+async def verify(opened: Plugin) -> str:
+    """Log in with settings that are not stored, and return the valid password."""
+    return await _repeated("verify", opened.verify, Backoff())
+
+
+async def _repeated(operation: str, attempt: Callable[[], Awaitable[T]], backoff: Backoff) -> T:
+    while True:
+        try:
+            async with external_call("database", operation), asyncio.timeout(seconds_left() + GRACE_SECONDS):
+                return await attempt()
+        except TimeoutError:
+            raise Unavailable("the database did not respond in time") from None
+        except NotReady as error:
+            if not await backoff.pause():
+                raise NotReached(*error.messages) from None
+        except ConnectionLost as error:
+            if not (operation in _IDEMPOTENT and await backoff.pause()):
+                raise Unavailable(*error.messages) from None
+
+
+def stored_connection(ctx: Context, name: str) -> Connection:
+    """Return a connection, or raise `InvalidRequest`."""
+    connection = CONNECTIONS.get(ctx, name)
+    if connection is None:
+        raise InvalidRequest(f'failed to find entry for connection with name: "{name}"')
+    return connection
+
+
+def connection_of(ctx: Context, name: str, role: str) -> Connection:
+    """Return the connection of a role.
+
+    Raises:
+        InvalidRequest: there is none.
+        InternalError: the role may not use it.
+    """
+    connection = stored_connection(ctx, name)
+    if not is_allowed(connection, role):
+        raise InternalError(f'"{role}" is not an allowed role')
+    return connection
+
+
+def settings_of(ctx: Context, connection: Connection) -> Settings:
+    """Return what a connection is opened with."""
+    passwords = tuple(dict.fromkeys((connection.password, connection.next_password or connection.password)))
+    is_confined = bool(ctx.request.namespace)
+    return Settings(
+        connection.plugin, connection.details, connection.username, passwords, connection.opened, is_confined
+    )

@@ -1,4 +1,4 @@
-"""Reads and writes `.env` files, in the syntax of python-dotenv. Pure.
+"""Reads and writes `.env` files. python-dotenv splits the statements; the escapes are Docker Compose's. Pure.
 
 `export`, quotes, comments and values over several lines are understood. Nothing is interpolated: `$HOME` stays as it is.
 A line that is not understood raises a `TextError` with its number, but never with its text, which may be secret.
@@ -6,8 +6,8 @@ A line that is not understood raises a `TextError` with its number, but never wi
 
 import io
 import re
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Iterator, Mapping
+from typing import Final, NamedTuple
 
 from dotenv.parser import Binding, parse_stream
 
@@ -20,6 +20,13 @@ SPACES_MAX: Final = 128
 _MANY_SPACES: Final = re.compile(rf"(?<![^\S\n])[^\S\n]{{{SPACES_MAX + 1}}}")
 _KEY: Final = re.compile(r"\w[\w.:/@-]*")
 _TYPOGRAPHIC_QUOTE: Final = re.compile(r"[^=]*=\s*[\u2018-\u201f]")
+_QUOTED: Final = re.compile(r"""[^=]*=\s*(['"])((?:\\.|[^\\])*?)\1""", re.DOTALL)
+_UNESCAPED: Final = {"": {}, "'": {"'": "'"}, '"': dict(zip('abfnrtv"$\\', '\a\b\f\n\r\t\v"$\\', strict=True))}
+_ENCRYPTED: Final = {
+    "sops": re.compile(r"[^=]*=ENC\[AES256_GCM,"),
+    "dotenvx": re.compile(r"[^=]*=encrypted:[A-Za-z0-9+/]{64}"),
+    "dotenv-vault": re.compile(r"DOTENV_VAULT_\w+=[A-Za-z0-9+/]{32}"),
+}
 _ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\""})
 _NOT_IN_SINGLE_QUOTES: Final = re.compile(r"'|\\(?:\\|\Z)")
 """Shells have no escapes there, while python-dotenv has two."""
@@ -33,16 +40,46 @@ _EVALUATED_KEY: Final = re.compile(
 """Bash evaluates these variables, as arithmetic or later, and runs the commands in them despite any quotes."""
 
 
+class Assignment(NamedTuple):
+    """A statement.
+
+    Attributes:
+        number: of its first line.
+        text: the value as written, without quotes.
+        rest: what follows the first "=", without the value and its quotes: white space and a comment.
+    """
+
+    number: int
+    key: str
+    quote: str
+    text: str
+    rest: str
+
+
 def parse_dotenv(text: str, source: str) -> dict[str, str]:
     """Return the variables of a decoded file, in its order.
 
     Raises:
-        TextError: a line is not understood, a key has two different values, or the text exceeds a limit.
+        TextError: as for `assignments`, or a key has two different values.
+    """
+    variables: dict[str, str] = {}
+    first_lines: dict[str, int] = {}
+    for line, key, quote, written, _ in assignments(text, source):
+        value = unescaped(written, quote)
+        if variables.setdefault(key, value) != value:
+            raise TextError(source, f"lines {first_lines[key]} and {line} give {key} different values; remove one")
+        first_lines.setdefault(key, line)
+    return variables
+
+
+def assignments(text: str, source: str) -> Iterator[Assignment]:
+    """Yield the statements of a decoded file.
+
+    Raises:
+        TextError: a line is not understood or is encrypted, or the text exceeds a limit.
     """
     text = plain_lines(text)
     _check_limits(text, source)
-    variables: dict[str, str] = {}
-    first_lines: dict[str, int] = {}
     for binding in parse_stream(io.StringIO(text)):
         written = binding.original.string
         if not clean_value(written) or (binding.key is None and not binding.error):
@@ -51,10 +88,14 @@ def parse_dotenv(text: str, source: str) -> dict[str, str]:
         key = clean_value(binding.key or "")
         if problem := _problem_of(binding, key):
             raise TextError(source, f"line {line} {problem}")
-        if variables.setdefault(key, binding.value or "") != binding.value:
-            raise TextError(source, f"lines {first_lines[key]} and {line} give {key} different values; remove one")
-        first_lines.setdefault(key, line)
-    return variables
+        quoted = _QUOTED.match(written)
+        quote, value = quoted.groups() if quoted else ("", binding.value or "")
+        yield Assignment(line, key, quote, value, written.partition("=")[2].replace(quote + value + quote, "", 1))
+
+
+def unescaped(text: str, quote: str) -> str:
+    """Return what a text means within a quote; an unknown escape keeps its backslash."""
+    return re.sub(r"\\(.)", lambda escape: _UNESCAPED[quote].get(escape[1], escape[0]), text)
 
 
 def _check_limits(text: str, source: str) -> None:
@@ -76,6 +117,9 @@ def _problem_of(binding: Binding, key: str) -> str:
         return "has a key with other characters than letters, digits and _ . : / @ -"
     if _TYPOGRAPHIC_QUOTE.match(binding.original.string):
         return "has typographic quotes; use straight ones"
+    for tool, pattern in _ENCRYPTED.items():
+        if pattern.match(f"{key}={binding.value}"):
+            return f"has a value that {tool} has encrypted; decrypt the file first"
     return ""
 
 

@@ -5,10 +5,11 @@ import json
 import pytest
 
 from conclave.migration import remote
-from conclave.migration.kv import inputs
+from conclave.migration.kv import inputs, manifests
 
 SECRET = "apiVersion: v1\nkind: Secret\nmetadata:\n  name: db\n"
 EXPORT = '{"format": "conclave-kv", "version": 1, "secrets": [\n{"path": "a", "data": {"k": "hunter2"}},\n%s\n]}\n'
+TYPES = "`conclave kv export`, a .env file with lines of KEY=value, or Kubernetes manifests"
 AS_JSON = {"kind": "Secret", "metadata": {"name": "db"}, "stringData": {"k": "😀\u2028/"}}
 
 
@@ -73,6 +74,58 @@ def test_a_binary_value_stays_in_base64_and_is_reported(imported):
     assert '"store" is binary' in run.out
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"kind: ServiceAccount\nmetadata:\n  labels:\n    app: a\n    app: b\n---\n{SECRET}",
+        f"Pulled: charts.test/shop:1.0\nDigest: sha256:00\n---\n{SECRET}",
+        f"kind: Role\nkind: RoleBinding\n---\nkind: AccessList\nitems: all\n---\n{SECRET}",
+        f"kind: ConfigMap\n<<: {{}}\ndata: {{a: !Ref b, c: *d, [e]: f, ~: g}}\n---\n{SECRET}",
+        f"{SECRET}  labels: {{app: a, app: b}}\n  labels: {{}}\n  name: db\n  <<: {{}}\ntype: a\ntype: b\n",
+    ],
+)
+def test_only_what_decides_a_name_or_a_value_must_be_valid(imported, text):
+    assert imported(text + "data: {a: eA==}\n")[1] == {"app/db": {"a": "x"}}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *(
+            f"{SECRET}stringData: {{a: 5432, b: '0123', KEY: {each}}}"
+            for each in ("0123", "1.10", "no", "~", "!!binary eA==")
+        ),
+        f"{SECRET}stringData: {{KEY: 'vault:kv/data/hunter2#a'}}",
+        "A=1\nB=$A\nKEY=pa$hunter2",
+        "KEY=op://shop/hunter2",
+    ],
+)
+def test_a_doubtful_value_is_named_by_its_key(imported, text):
+    run, _ = imported(text, "-dry-run", "-format=json")
+
+    (warning,) = json.loads(run.out)["changed"]
+    assert '"KEY"' in warning["reason"]
+    assert "hunter2" not in run.out
+
+
+def test_an_encrypted_object_among_secrets_is_named(imported):
+    assert "SealedSecret in line 6" in imported(f"{SECRET}---\nkind: SealedSecret\n")[0].out
+
+
+def test_aliases_cannot_multiply_a_value(imported, monkeypatch):
+    monkeypatch.setattr(manifests, "ALIASED_CHARACTERS_MAX", 100)
+
+    assert "its aliases yield" in imported(f"{SECRET}stringData: {{a: &a {'x' * 100}, b: *a, c: *a}}")[0].err
+
+
+def test_the_values_of_an_export_are_never_interpreted(imported):
+    data = {"A": "1", "B": "${A}\\$ $(id)", "C": "ENC[AES256_GCM,data:x]"}
+
+    run, written = imported(EXPORT % json.dumps({"path": "b", "data": data}), "-format=json")
+
+    assert (written["app/b"], json.loads(run.out)["changed"]) == (data, [])
+
+
 def test_secrets_of_several_namespaces_get_a_folder_each(imported):
     assert set(imported(f"{SECRET}---\n{SECRET}  namespace: x\n", "-by-namespace")[1]) == {"app/default/db", "app/x/db"}
 
@@ -91,12 +144,25 @@ def test_secrets_of_several_namespaces_get_a_folder_each(imported):
         (f"{SECRET}stringData:\n  a: hunter2: x\n", "line 6 is not valid YAML"),
         (f"{SECRET}stringdata:\n  a: hunter2\n", 'instead of "data" or "stringData"'),
         (f"{SECRET}sops: {{}}\n", "sops has encrypted"),
-        (f"{SECRET}{SECRET}", "line 5 repeats a key"),
+        (f"{SECRET}{SECRET}", "line 7 repeats a key"),
+        (f"{SECRET}data: {{a: eA==}}\nkind: Pod\n", "line 6 repeats a key"),
+        (f"{SECRET}stringData:\n  a: hunter2\n  a: other\n", "line 7 repeats a key"),
+        (f"{SECRET}stringData:\n  <<: {{a: hunter2}}\n", "merge key"),
+        (f"{SECRET}stringData:\n  [a]: hunter2\n", "line 6 has a key that is not text"),
+        ("A=ENC[AES256_GCM,data:hunter2,type:str]\nsops_version=3.9.0\n", "sops has encrypted"),
+        (f'DOTENV_PUBLIC_KEY="03"\nA="encrypted:{"hunter2" * 20}"\n', "dotenvx has encrypted"),
+        ("$ANSIBLE_VAULT;1.1;AES256\nhunter2\n", "it is encrypted"),
         (f"{SECRET}---\n{SECRET}", "lines 1 and 6 have the same path"),
         (SECRET.replace("db", "../x"), "without a valid name"),
         ("kind: " + "[" * 500, "line 1"),
         ("kind: ConfigMap\n", "no object in it has the kind Secret"),
-        ('{"password": "hunter2"}', 'line 1 starts an object without "kind"'),
+        (f"{SECRET}---\nstringData: {{a: hunter2}}\n", 'line 6 starts an object without "kind"'),
+        ('{"password": "hunter2"}', TYPES),
+        ('{"version": "hunter2"}', TYPES),
+        ('{"request_id": "1", "data": {"data": {"password": "hunter2"}, "metadata": {}}}', TYPES),
+        ("password: hunter2\n", TYPES),
+        ("[default]\npassword = hunter2\n", TYPES),
+        ("name,password\ndb,hunter2\n", TYPES),
         (EXPORT[:-8], "incomplete"),
         (EXPORT.replace("1", "2") % "", "version 2 of the format"),
         (EXPORT % "" * 2, "line 5 follows the end"),

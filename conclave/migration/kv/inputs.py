@@ -7,7 +7,7 @@ like a file, and memory does not grow with the data.
 import hashlib
 import re
 from collections.abc import Iterator
-from itertools import chain
+from itertools import chain, islice
 from typing import IO, Final
 
 import msgspec
@@ -15,11 +15,11 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Raw
 
 from conclave.core.importing.report import Report
-from conclave.formats.dotenv import parse_dotenv
 from conclave.formats.text import TextError, decode_pieces
 from conclave.migration.kv import export_file
+from conclave.migration.kv.env_file import EnvFile
 from conclave.migration.kv.json_stream import JsonStream
-from conclave.migration.kv.manifests import Manifests
+from conclave.migration.kv.manifests import CHECK_VALUE, Manifests
 from conclave.migration.kv.model import Secret
 
 TEXT_CHARACTERS_MAX: Final = 32 << 20
@@ -30,6 +30,17 @@ _NONCE_BYTES: Final = 12
 _EXPORT_START: Final = re.compile(rf'\s*\{{\s*"(?:{"|".join(export_file.KEYS)})"')
 _FIRST_STATEMENT: Final = re.compile(r"[^\s#]|#[^\r\n]*")
 _MANIFEST_START: Final = re.compile(r"""[{\[]|---|%YAML|- |["']?\w+["']?[ \t]*:\s""")
+_KIND_KEY: Final = re.compile(r"""\bkind["']?\s*:""")
+_ASSIGNMENT: Final = re.compile(r"\w'?\s*=")
+_ENCRYPTED_START: Final = re.compile(r"\$ANSIBLE_VAULT;|-----BEGIN (?:AGE ENCRYPTED FILE|PGP MESSAGE)-----")
+_RESOLVED_LATER: Final = re.compile(
+    r"ENC[(\[]|\{cipher\}|encrypted:|\$ANSIBLE_VAULT;|op://|ref\+\w+://|(?:>>)?vault:[^\s#]+#|<path:|@Microsoft\.KeyVault\("
+)
+"""Tools replace such values before an application gets them."""
+_UNKNOWN_TYPE: Final = (
+    "it is not a file of `conclave kv export`, a .env file with lines of KEY=value, or Kubernetes manifests. "
+    "`conclave kv put PATH @FILE` stores a JSON object as one secret; `vault kv get -format=json -field=data` prints one"
+)
 
 
 def read_secrets(
@@ -41,26 +52,50 @@ def read_secrets(
         TextError: the file is invalid.
     """
     rest = decode_pieces(iter(lambda: file.read(PIECE_BYTES), b""), source)
-    head = next(rest, "")
-    pieces = chain([head], rest)
-    kind = kind or _kind_of(head)
+    head = list(islice(rest, 2))
+    pieces = chain(head, rest)
+    kind = kind or _kind_of("".join(head), source, may_go_on=len(head) > 1)
     if by_namespace and kind != "kubernetes":
         raise TextError(source, "-by-namespace needs Kubernetes manifests")
     if kind == "export":
         yield from export_file.decode(JsonStream(pieces, source), report)
-    elif kind == "kubernetes":
-        yield from Manifests(source, report, by_namespace=by_namespace).read(_whole(pieces, source))
-    elif variables := parse_dotenv(_whole(pieces, source), source):
-        yield 1, Secret("", Raw(msgspec.json.encode(variables)))
-    else:
+        return
+    text = _whole(pieces, source)
+    manifests = Manifests(source, report, by_namespace=by_namespace)
+    for line, path, values in (
+        manifests.read(text) if kind == "kubernetes" else [(1, "", _variables(text, source, report))]
+    ):
+        for key, value in values.items():
+            if _RESOLVED_LATER.match(value):
+                warning = f'The value of "{key}" looks like a ciphertext, or a reference to another store.'
+                report.note(path or source, warning, CHECK_VALUE)
+        yield line, Secret(path, Raw(msgspec.json.encode(values)))
+
+
+def _variables(text: str, source: str, report: Report) -> dict[str, str]:
+    file = EnvFile(text, source)
+    if not file.values:
         raise TextError(source, "it is empty")
+    for key, warnings in file.warnings.items():
+        for warning in sorted(warnings):
+            report.note(source, f'The value of "{key}" {warning}.', f"{CHECK_VALUE} Text in single quotes is literal.")
+    return file.values
 
 
-def _kind_of(head: str) -> str:
-    if _EXPORT_START.match(head):
+def _kind_of(head: str, source: str, *, may_go_on: bool) -> str:
+    start = next((found.start() for found in _FIRST_STATEMENT.finditer(head) if not found[0].startswith("#")), None)
+    if start is None:
+        return "env"
+    if _ENCRYPTED_START.match(head, start):
+        raise TextError(source, "it is encrypted; decrypt it first")
+    if _EXPORT_START.match(head) and (may_go_on or export_file.FORMAT in head):
         return "export"
-    start = next((found.start() for found in _FIRST_STATEMENT.finditer(head) if not found[0].startswith("#")), 0)
-    return "kubernetes" if _MANIFEST_START.match(head, start) else "env"
+    if _MANIFEST_START.match(head, start):
+        if may_go_on or _KIND_KEY.search(head):
+            return "kubernetes"
+    elif _ASSIGNMENT.search(head, start) and head[start] != "<":
+        return "env"
+    raise TextError(source, _UNKNOWN_TYPE)
 
 
 def _whole(pieces: Iterator[str], source: str) -> str:

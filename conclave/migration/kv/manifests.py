@@ -1,6 +1,7 @@
 """Reads the Secrets in Kubernetes manifests: YAML or JSON, several documents, and lists. Pure.
 
-Scalars keep their text, so `pin: 0123` stays "0123". Errors name the line, and never a value.
+Scalars keep their text, so `pin: 0123` stays "0123". Only what decides a Secret's name or values is an error, so a node
+carries its problem until it is used. Errors name the line, and never a value.
 Source: Kubernetes' API reference, "Secret"; `stringData` overrides `data`.
 """
 
@@ -9,28 +10,44 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-import msgspec
 import yaml
-from msgspec import Raw
 
 from conclave.core.importing.report import Report
 from conclave.formats import base64_text
 from conclave.formats.text import TextError, one_word, plain_lines, without_last_commas
 from conclave.migration.kv.json_stream import JsonStream
-from conclave.migration.kv.model import Secret, is_addressable
+from conclave.migration.kv.model import is_addressable
 
 DEPTH_MAX: Final = 100
+ALIASED_CHARACTERS_MAX: Final = 32 << 20
+"""What aliases may add to the text that is used."""
+CHECK_VALUE: Final = "Check that the application had this value."
+_LISTS: Final = ("List", "SecretList")
+_DATA_KEYS: Final = ("data", "stringData")
+_ENCRYPTED_KINDS: Final = ("SealedSecret", "SopsSecret")
+_RESPELLED: Final = re.compile(
+    r"(?!(?:0|-?[1-9]\d{0,17}|true|false)\Z)"
+    r"(?i:[-+]?(?:0[box][\da-f_]+|(?:\d[\d_]*(?:\.[\d_]*)?|\.\d+)(?:e[-+]?\d+)?|\.inf)|\.nan|y|n|yes|no|on|off|true|false|null|~)"
+)
+"""Numbers, booleans and nulls of YAML 1.1 that a tool may spell differently, such as 0123 as 83."""
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _JSON_STRING: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"')
 _NOT_PLAIN: Final = re.compile(r"[^ -~]")
 
 
 class _Node(NamedTuple):
+    """A value. `problem` makes it unusable; `is_ambiguous` if it or its key matches `_RESPELLED` without quotes."""
+
     line: int
     value: "str | list[_Node] | dict[str, _Node] | None"
+    problem: str = ""
+    is_ambiguous: bool = False
 
 
 _ABSENT: Final = _Node(0, None)
+_MERGE: Final = "<<"
+_NOT_TEXT: Final = "\0"
+"""Stands for the keys that are not text."""
 
 
 class Manifests:
@@ -44,63 +61,85 @@ class Manifests:
         self._source = source
         self._report = report
         self._by_namespace = by_namespace
+        self._characters_left = ALIASED_CHARACTERS_MAX
 
-    def read(self, text: str) -> Iterator[tuple[int, Secret]]:
-        """Yield the Secrets with their lines; report other objects, and binary values.
+    def read(self, text: str) -> Iterator[tuple[int, str, dict[str, str]]]:
+        """Yield the line, path and values of each Secret; report other objects, and doubtful values.
 
         Raises:
             TextError: the text is invalid, or has no Secret.
         """
         has_secret = False
+        self._characters_left += len(text)
         for node, kind in self._objects(plain_lines(text)):
             if kind.strip().lower() == "secret":
                 has_secret = True
-                yield node.line, self._secret(node)
-            else:
-                self._report.counts["other_objects_ignored"] += 1
+                path = self._path(node)
+                yield node.line, path, self._values(node, path)
+                continue
+            self._report.counts["other_objects_ignored"] += 1
+            if kind in _ENCRYPTED_KINDS:
+                warning = f"The {kind} in line {node.line} is encrypted, so it is not imported."
+                self._report.note(self._source, warning, "Import the output of `kubectl get secrets -o yaml`.")
         if not has_secret:
-            raise TextError(self._source, "no object in it has the kind Secret")
+            problem = "no object in it has the kind Secret; only Kubernetes manifests, .env files and exports are read"
+            raise TextError(self._source, problem)
 
     def _objects(self, text: str) -> Iterator[tuple[_Node, str]]:
         for document in self._json_documents(text) if text.lstrip().startswith("{") else self._documents(text, 1):
             if document.value is None:
                 continue
-            kind = self._kind(document, "")
-            if not kind.endswith("List"):
+            kind, is_array = self._kind(document, ""), isinstance(document.value, list)
+            if not (is_array or kind in _LISTS):
                 yield document, kind
                 continue
-            items = self._mapping(document).get("items", _ABSENT)
-            if not isinstance(items.value, list | None):
-                raise self._error(items.line, "has items that are not a list")
+            items = document if is_array else self._field(document, "items")
+            if items.problem or not isinstance(items.value, list | None):
+                raise self._error(items.line, items.problem or "has items that are not a list")
             for item in items.value or ():
                 inner = self._kind(item, kind.removesuffix("List"))  # the items of a SecretList have no kind
-                if inner in ("List", "SecretList"):
+                if inner in _LISTS:
                     raise self._error(item.line, "has a list within a list")
                 yield item, inner
 
     def _kind(self, node: _Node, default: str) -> str:
-        kind = self._text(self._mapping(node).get("kind", _ABSENT)) or default
-        if not kind:
+        """Return an object's kind; "" for other output, such as the messages of Helm."""
+        if not isinstance(node.value, dict):
+            return ""
+        kind, may_have_data = self._field(node, "kind"), not node.value.keys().isdisjoint((*_DATA_KEYS, "items"))
+        if kind.problem and not may_have_data:
+            return ""
+        name = self._text(kind) or default
+        if may_have_data and not name:
             raise self._error(node.line, 'starts an object without "kind", so this is not a Kubernetes manifest')
-        return kind
+        return name
 
-    def _secret(self, node: _Node) -> Secret:
+    def _path(self, node: _Node) -> str:
+        metadata = self._field(node, "metadata")
+        path = self._text(self._field(metadata, "name"))
+        if self._by_namespace:
+            path = f"{self._text(self._field(metadata, 'namespace')) or 'default'}/{path}"
+        if not is_addressable(path):
+            raise self._error(node.line, "starts a Secret without a valid name")
+        return path
+
+    def _values(self, node: _Node, path: str) -> dict[str, str]:
         fields = self._mapping(node)
         if "sops" in fields:
             raise self._error(node.line, "starts a Secret that sops has encrypted; decrypt it first")
         if wrong := next(
-            (key for key in fields if key.lower() in ("data", "stringdata") and key not in ("data", "stringData")), ""
+            (key for key in fields if key.lower() in ("data", "stringdata") and key not in _DATA_KEYS), ""
         ):
             raise self._error(fields[wrong].line, f'has "{wrong}" instead of "data" or "stringData"')
-        metadata = self._mapping(fields.get("metadata", _ABSENT))
-        name, namespace = (self._text(metadata.get(key, _ABSENT)) for key in ("name", "namespace"))
-        path = f"{namespace or 'default'}/{name}" if self._by_namespace else name
-        if not is_addressable(path):
-            raise self._error(node.line, "starts a Secret without a valid name")
-        plain = {key: self._text(each) for key, each in self._mapping(fields.get("stringData", _ABSENT)).items()}
-        encoded = self._mapping(fields.get("data", _ABSENT))
-        decoded = {key: self._decoded(each, path, key) for key, each in encoded.items() if key not in plain}
-        return Secret(path, Raw(msgspec.json.encode(decoded | plain)))
+        encoded, plain = (self._mapping(fields.get(key, _ABSENT)) for key in _DATA_KEYS)
+        values = {}
+        for key, each in (encoded | plain).items():
+            self._characters_left -= len(key)
+            values[key] = self._text(each) if key in plain else self._decoded(each, path, key)
+            if each.is_ambiguous:
+                warning = f'The key "{key}" or its value is not a string in YAML, so tools may have rewritten it.'
+                self._report.note(path, warning, f"{CHECK_VALUE} Text in quotes is literal.")
+        return values
 
     def _decoded(self, node: _Node, path: str, key: str) -> str:
         text = one_word(self._text(node))
@@ -116,16 +155,24 @@ class Manifests:
             )
             return text
 
+    def _field(self, node: _Node, key: str) -> _Node:
+        if isinstance(node.value, dict) and key in node.value and not node.problem:
+            return node.value[key]
+        return self._mapping(node).get(key, _ABSENT)
+
     def _mapping(self, node: _Node) -> dict[str, _Node]:
-        if not isinstance(node.value, dict | None):
-            raise self._error(node.line, "must have keys with values")
-        if node.value and "<<" in node.value:
+        if node.problem or not isinstance(node.value, dict | None):
+            raise self._error(node.line, node.problem or "must have keys with values")
+        if node.value and _MERGE in node.value:
             raise self._error(node.line, "starts an object with a merge key (<<); write its entries out")
         return node.value or {}
 
     def _text(self, node: _Node) -> str:
-        if not isinstance(node.value, str | None):
-            raise self._error(node.line, "has a value that is not text; put it in quotes")
+        if node.problem or not isinstance(node.value, str | None):
+            raise self._error(node.line, node.problem or "has a value that is not text; put it in quotes")
+        self._characters_left -= len(node.value or "")
+        if self._characters_left < 0:
+            raise TextError(self._source, f"its aliases yield more than {ALIASED_CHARACTERS_MAX >> 20} MiB")
         return node.value or ""
 
     def _error(self, line: int, problem: str) -> TextError:
@@ -159,32 +206,41 @@ class Manifests:
         if depth > DEPTH_MAX:
             raise self._error(line, "is nested too deeply")
         if isinstance(event, yaml.AliasEvent):
-            if event.anchor not in anchors:
-                raise self._error(line, "has an unknown alias; put a value that starts with * in quotes")
-            return anchors[event.anchor or ""]
-        if event.tag and not event.tag.startswith("tag:yaml.org,2002:"):
-            raise self._error(line, "has a tag; put a value that starts with ! in quotes")
+            unknown = _Node(line, "", "has an unknown alias; put a value that starts with * in quotes")
+            return anchors.get(event.anchor or "", unknown)
         if isinstance(event, yaml.ScalarEvent):
-            if event.anchor and not event.value and not event.style:
-                raise self._error(line, "has an anchor without a value; put a value that starts with & in quotes")
-            node = _Node(line, None if event.implicit[0] and event.value in _NULLS else event.value)
+            node = _scalar(event, line)
         else:
             members = []
             while not isinstance(inner := next(events), yaml.CollectionEndEvent):
                 members.append(self._node(inner, events, anchors, first_line, depth + 1))
-            node = _Node(line, members if isinstance(event, yaml.SequenceStartEvent) else self._entries(members))
+            node = _Node(line, members if isinstance(event, yaml.SequenceStartEvent) else _entries(members))
+        if event.tag and not event.tag.startswith("tag:yaml.org,2002:"):
+            node = node._replace(problem="has a tag; put a value that starts with ! in quotes")
         if event.anchor:
             anchors[event.anchor] = node
         return node
 
-    def _entries(self, members: list[_Node]) -> dict[str, _Node]:
-        entries: dict[str, _Node] = {}
-        for key, value in zip(members[::2], members[1::2], strict=True):
-            if not isinstance(key.value, str):
-                raise self._error(key.line, "has a key that is not text")
-            if entries.setdefault(key.value, value) is not value:
-                raise self._error(key.line, 'repeats a key; documents need "---" between them')
-        return entries
+
+def _scalar(event: yaml.ScalarEvent, line: int) -> _Node:
+    if event.anchor and not event.value and not event.style:
+        return _Node(line, "", "has an anchor without a value; put a value that starts with & in quotes")
+    is_plain, is_typed = event.implicit[0], event.tag and not event.tag.endswith(":str")
+    is_ambiguous = bool(is_typed or (is_plain and _RESPELLED.fullmatch(event.value)))
+    return _Node(line, None if is_plain and event.value in _NULLS else event.value, "", is_ambiguous)
+
+
+def _entries(members: list[_Node]) -> dict[str, _Node]:
+    entries: dict[str, _Node] = {}
+    for key, value in zip(members[::2], members[1::2], strict=True):
+        if key.problem or not isinstance(key.value, str):
+            entries[_NOT_TEXT] = _Node(key.line, None, "has a key that is not text")
+        elif (first := entries.get(key.value)) is None:
+            entries[key.value] = value._replace(is_ambiguous=True) if key.is_ambiguous else value
+        elif not isinstance(value.value, str) or value.value != first.value:
+            problem = 'repeats a key; remove one, or separate documents with "---"'
+            entries[key.value] = _Node(key.line, None, problem)
+    return entries
 
 
 def _yaml_string(found: re.Match[str]) -> str:

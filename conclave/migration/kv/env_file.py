@@ -1,0 +1,117 @@
+"""The values that an application got from a `.env` file, with their references expanded. Pure.
+
+Where Docker Compose and bash agree, that is the value. Where they differ, or the file alone does not decide, the key gets a
+warning. No command is run, and the environment of this process is never read.
+Sources: Docker's pages on the syntax of `.env` files and on interpolation; the bash manual, "Shell Parameter Expansion".
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from conclave.formats.dotenv import Assignment, assignments, unescaped
+from conclave.formats.text import FILE_BYTES_MAX, TextError
+
+DEPTH_MAX: Final = 16
+"""Of defaults within defaults."""
+EXPANDED_CHARACTERS_MAX: Final = FILE_BYTES_MAX
+"""Of all references together; each line can double the text of the one before."""
+
+_NAME: Final = r"[A-Za-z_][A-Za-z0-9_]*"
+_TOKEN: Final = re.compile(
+    rf"\$(?P<bare>{_NAME})|\$\{{(?P<braced>{_NAME})(?:\}}|(?P<operator>:?[-+?]))"
+    r"|(?P<shell>\$[-$0-9@*#?!({\[]|`)|\\.|[^$\\`}]+|.",
+    re.DOTALL,
+)
+_SHELL_DIFFERS: Final = {
+    "": re.compile(rf"""[\\'";<>]|&&|\|\||(?:^|:|\{{\w+:?[-+])~|\s{_NAME}=|^\(.*\)$"""),
+    "'": re.compile(r"\\'"),
+    '"': re.compile(r"^(?:[^\\]|\\.)*?\\[abfnrtv0`\n]", re.DOTALL),
+}
+"""By the quote. After other unquoted spaces and operators, bash sets no variable, so it cannot have been the reader."""
+_PLAIN_REST: Final = re.compile(r"[ \t]*(?: #.*)?\n?")
+
+# Warnings name no reference, because it may be a part of a password, as in `pa$word`.
+_UNSET: Final = "refers to a variable that no earlier line sets; the reference is stored as text"
+_DEFAULT: Final = "depends on a variable that no earlier line sets; it is stored as if the environment lacked it, too"
+_REQUIRED: Final = "requires a variable that is empty; the reference is stored as text"
+_SHELL: Final = "has a command or a $ that bash and Docker Compose read differently; it is stored as text"
+_QUOTING: Final = "has backslashes, quotes or other characters that bash and Docker Compose read differently"
+_END: Final = "is stored without a comment or white space that some readers take for a part of it"
+_INHERITED: Final = "refers to a variable that has a warning"
+_REPEATED: Final = "is set more than once; the last line counts"
+
+
+class EnvFile:
+    """The variables of a decoded file.
+
+    Attributes:
+        warnings: by key; each continues "The value of KEY".
+
+    Raises:
+        TextError: a line is not understood, or the text exceeds a limit.
+    """
+
+    def __init__(self, text: str, source: str) -> None:
+        self.values: dict[str, str] = {}
+        self.warnings: dict[str, set[str]] = {}
+        self._source = source
+        self._expanded_count = 0
+        for each in assignments(text, source):
+            warnings = {_QUOTING} if _SHELL_DIFFERS[each.quote].search(each.text) else set()
+            if not _PLAIN_REST.fullmatch(each.rest) or ("#" in each.rest and not (each.quote or each.text)):
+                warnings.add(_END)
+            if each.quote == "'":
+                value = unescaped(each.text, each.quote)
+            else:
+                value = self._expanded(each, _TOKEN.finditer(each.text), warnings, 0)[0]
+            if self.values.get(each.key, value) != value:
+                warnings.add(_REPEATED)
+            self.values[each.key], self.warnings[each.key] = value, warnings
+
+    def _expanded(
+        self, line: Assignment, tokens: Iterator[re.Match[str]], warnings: set[str], depth: int
+    ) -> tuple[str, int | None]:
+        """Return the value of the tokens. Within a reference, stop after its closing brace, and return that position."""
+        if depth > DEPTH_MAX:
+            raise TextError(self._source, f"line {line.number} nests references more than {DEPTH_MAX} deep")
+        parts: list[str] = []
+        for token in tokens:
+            if depth and token[0] == "}":
+                return "".join(parts), token.end()
+            if token["operator"]:
+                parts.append(self._chosen(line, token, tokens, warnings, depth))
+            elif name := token["bare"] or token["braced"]:
+                parts.append(self._variable(name, token[0], warnings))
+            else:
+                if token["shell"] or (depth and re.search(r"[{'\\]", token[0])):
+                    warnings.add(_SHELL)
+                parts.append(unescaped(token[0], line.quote))
+        return "".join(parts), None
+
+    def _chosen(
+        self, line: Assignment, start: re.Match[str], tokens: Iterator[re.Match[str]], warnings: set[str], depth: int
+    ) -> str:
+        """Return the value of `${NAME-default}`, `${NAME+alternative}` or `${NAME?error}`; after ":", empty is unset."""
+        name, operator = start["braced"], start["operator"]
+        word, end = self._expanded(line, tokens, warnings, depth + 1)
+        is_set = bool(self.values.get(name)) if operator.startswith(":") else name in self.values
+        if end is None or (operator.endswith("?") and not is_set):
+            warnings.add(_SHELL if end is None else _REQUIRED if name in self.values else _UNSET)
+            return unescaped(line.text[start.start() : end], line.quote)
+        if name not in self.values:
+            warnings.add(_DEFAULT)
+            return "" if operator.endswith("+") else word
+        value = self._variable(name, "", warnings)
+        return word if is_set == operator.endswith("+") else value
+
+    def _variable(self, name: str, reference: str, warnings: set[str]) -> str:
+        if name not in self.values:
+            warnings.add(_UNSET)
+            return reference
+        if self.warnings[name]:
+            warnings.add(_INHERITED)
+        self._expanded_count += len(self.values[name])
+        if self._expanded_count > EXPANDED_CHARACTERS_MAX:
+            raise TextError(self._source, f"its references yield more than {EXPANDED_CHARACTERS_MAX} characters")
+        return self.values[name]

@@ -14,6 +14,7 @@ from typing import Any, Final
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
 from google.protobuf.message import DecodeError as DecodeError  # noqa: PLC0414  (for callers)
+from google.protobuf.unknown_fields import UnknownFieldSet
 
 _SCALARS: Final = {
     str: FieldDescriptorProto.TYPE_STRING,
@@ -59,6 +60,11 @@ def _add_field(file: FileDescriptorProto, owner: DescriptorProto, name: str, num
 
 Timestamp: Final = message("Timestamp", seconds=(1, int), nanos=(2, int))
 """A time since 1970, or a duration."""
+
+
+def unknown_fields(decoded: Any) -> list[int]:
+    """Return the numbers of the fields that a message has, but its class does not declare."""
+    return sorted({each.field_number for each in UnknownFieldSet(decoded)})
 
 
 def nanoseconds_of(timestamp: Any) -> int:

@@ -29,6 +29,12 @@ class Outcome(Struct):
         """Leave it, or a part of it, out."""
         self.skipped.append(Finding(self.path, reason, remedy))
 
+    def explain(self, consequence: str) -> None:
+        """Add to the last reason what it means that this is left out."""
+        if self.skipped:
+            last = self.skipped[-1]
+            self.skipped[-1] = Finding(last.path, f"{last.reason.removesuffix('.')}. {consequence}", last.remedy)
+
     def note(self, text: str, remedy: str = "") -> None:
         self.notes.append(Finding(self.path, text, remedy))
 

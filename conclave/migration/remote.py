@@ -18,6 +18,7 @@ from conclave.client.api import Client
 from conclave.client.errors import Missing, NoResponse, Rejected, ServerError
 from conclave.client.responses import HttpReply
 from conclave.client.settings import Settings
+from conclave.core.importing.values import without_values
 from conclave.formats.backoff import backoff_seconds
 
 T = TypeVar("T")
@@ -33,17 +34,21 @@ RATE_LIMIT_RETRIES_MAX: Final = 80
 INTERNAL_ERROR_RETRIES_MAX: Final = 3
 """Vault also has status 500 for some invalid requests, which never succeed."""
 MESSAGE_CHARACTERS_MAX: Final = 400
+ONLY_LISTED: Final = "The source lists it, but a read finds nothing."
 _LISTING: Final = {"list": "true"}
 
 
 class Refused(ServerError):
     """The server rejected a request for one path; requests for others may succeed."""
 
-    def __init__(self, method: str, path: str, error: Rejected) -> None:
-        self.warnings = _warnings_of(error)
-        said = " ".join(" ".join(error.messages or self.warnings).split()).removeprefix("1 error occurred: * ")
+    def __init__(self, method: str, path: str, error: Rejected, sent: Any = None) -> None:
+        warnings = _warnings_of(error)
+        said = " ".join(without_values(" ".join(error.messages or warnings), sent).split())
+        said = said.removeprefix("1 error occurred: * ")
         super().__init__(f"{method} {path}: status {error.status}: {said[:MESSAGE_CHARACTERS_MAX] or 'no message'}")
         self.status = error.status
+        # The status is also 404 at the wrong path of a kv mount, and in a mount whose plugin does not run.
+        self.is_absent = self.status == HTTPStatus.NOT_FOUND and not warnings and "backend is nil" not in said
 
     @property
     def is_denied(self) -> bool:
@@ -85,8 +90,8 @@ class Remote:
         try:
             reply = self._send("GET", path, params, None)
         except Refused as error:
-            # A listing at the wrong path of a kv mount has a warning; that folder need not be empty.
-            if error.status == HTTPStatus.NOT_FOUND and not (error.warnings and params == _LISTING):
+            # With other parameters, a warning may only say that the server ignores them.
+            if error.is_absent or (error.status == HTTPStatus.NOT_FOUND and params not in (None, _LISTING)):
                 return None
             raise
         try:
@@ -113,15 +118,31 @@ class Remote:
             params["after"] = page[-1]
         return sorted(found)
 
+    def is_listed(self, path: str) -> bool:
+        """Tell whether the folder of a path has its name now."""
+        folder = path.removesuffix("/").rpartition("/")[0] + "/"
+        return path.removeprefix(folder) in self.names(folder)
+
+    def routes(self, mount: str) -> dict[str, dict[str, Any]]:
+        """Return the OpenAPI operations of a mount by their relative paths; none if it has no path help."""
+        try:
+            described = self._send("GET", mount, {"help": "1"}, None).json().get("openapi") or {}
+        except Refused as error:
+            if error.is_absent:
+                return {}
+            raise
+        return {path.strip("/"): each for path, each in (described.get("paths") or {}).items()}
+
     def write(self, path: str, fields: Any) -> dict[str, Any]:
         """Write, and return the response with its envelope."""
-        return self._send("POST", path, None, msgspec.json.encode(fields)).json()
+        return self._send("POST", path, None, fields).json()
 
     def delete(self, path: str) -> None:
         self._send("DELETE", path, None, None)
 
-    def _send(self, method: str, path: str, params: Mapping[str, str] | None, body: bytes | None) -> HttpReply:
+    def _send(self, method: str, path: str, params: Mapping[str, str] | None, fields: Any) -> HttpReply:
         assert method == "GET" or not self._is_read_only, "a source is only read, and so is the target of a dry run"
+        body = None if fields is None else msgspec.json.encode(fields)
         for attempt in count():
             try:
                 reply = self._client.request(method, path, params=params, body=body)
@@ -132,7 +153,7 @@ class Remote:
                 if attempt < self._retries_after(error) and not self._is_stopping.wait(pause_seconds):
                     continue
                 if isinstance(error, Rejected) and _concerns_one_path(error):
-                    raise Refused(method, path, error) from None
+                    raise Refused(method, path, error, fields) from None
                 raise
         self._has_responded = True
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:

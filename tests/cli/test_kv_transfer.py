@@ -209,6 +209,17 @@ def test_an_export_retries_and_follows_shortened_listings(shell, server, tmp_pat
     assert json.loads((tmp_path / "out").read_text())["secrets"] == [{"path": n, "data": {"k": n}} for n in "ab"]
 
 
+def test_an_export_names_what_is_listed_but_unreadable_unless_it_was_deleted_meanwhile(shell, server, tmp_path):
+    for names in (["a", "deleted", "folder/", "lost"], ["a", "lost"]):
+        server.respond("GET /v1/kv/?list=true", body={"data": {"keys": names}})
+    server.respond("GET /v1/kv/a", body={"data": {"k": 1}})
+
+    run = shell("kv", "export", "kv", str(tmp_path / "out"))
+
+    assert (run.code, json.loads((tmp_path / "out").read_text())["unreadable"]) == (2, ["kv/lost"])
+    assert "kv/folder/" in run.err
+
+
 def test_a_failed_export_leaves_the_previous_file(shell, server, tmp_path):
     server.respond("GET /v1/kv/?list=true", body={"data": {"keys": ["a"]}})
     server.respond("GET /v1/kv/a", 503, {"errors": ["Vault is sealed"]})

@@ -57,6 +57,66 @@ def test_a_role_that_reads_back_differently_is_removed_and_reported(shell, serve
     assert [each.method for each in server.seen if each.method != "GET"] == ["POST", "DELETE"]
 
 
+def findings_of(shell, source, *flags):
+    report = json.loads(shell("operator", "import", "-format=json", f"-from={source.address}", *flags).out)
+    return {each["path"]: each["reason"] for each in report["skipped"] + report["changed"]}
+
+
+def test_no_role_is_copied_while_enforcements_of_mfa_cannot_be_listed(shell, server, with_role):
+    with_role.respond("GET /v1/identity/mfa/login-enforcement/?list=true", 403, {"errors": ["permission denied"]})
+
+    assert "MFA enforcement" in findings_of(shell, with_role)["auth/approle/role/app"]
+    assert {each.method for each in server.seen} == {"GET"}
+
+
+@pytest.mark.parametrize(
+    ("status", "body"),
+    [
+        (403, {"errors": ["denied"]}),
+        (404, {"warnings": ["wrong path"]}),
+        (404, {"errors": ["route entry found, but backend is nil"]}),
+    ],
+)
+def test_a_failed_listing_is_not_an_empty_one(shell, source, status, body):
+    source.respond("GET /v1/identity/entity/id/?list=true", status, body)
+
+    assert "a disabled entity can log in again" in findings_of(shell, source)["identity/entity/id/"]
+
+
+@pytest.mark.parametrize(
+    "folder", ["identity/entity/id/", "identity/group/id/", "sys/policies/acl/", "sys/quotas/rate-limit/"]
+)
+def test_a_listed_object_that_cannot_be_read_is_named(shell, source, folder):
+    source.respond(f"GET /v1/{folder}?list=true", body={"data": {"keys": ["a"]}})
+
+    assert f"{folder}a" in findings_of(shell, source, "-dry-run")
+
+
+def test_objects_of_an_unknown_feature_are_named_and_nothing_else_is_read(shell, with_role):
+    listing, both = {"get": {"parameters": [{"name": "list"}]}}, {"get": {}, "post": {}}
+    paths = {"/bans/": listing, "/unused/": listing, "/roles/": listing, "/config/hours": both, "/creds": both}
+    with_role.respond("GET /v1/auth/approle/?help=1", body={"openapi": {"paths": paths}})
+    with_role.respond("GET /v1/auth/approle/role/app/role-id", body={"data": {"role_id": "app"}})
+    with_role.respond("GET /v1/auth/approle/bans/?list=true", body={"data": {"keys": ["hunter2"]}})
+    with_role.respond("GET /v1/auth/approle/config/hours", body={"data": {"until": "hunter2"}})
+
+    findings = findings_of(shell, with_role, "-dry-run")
+
+    assert [path for path in findings if "approle" in path] == ["auth/approle/bans/", "auth/approle/config/hours"]
+    assert "hunter2" not in str(findings)
+    assert "creds" not in str(with_role.seen)
+
+
+def test_a_rejected_restriction_is_neither_omitted_nor_quoted(shell, server, source):
+    path = "identity/oidc/assignment/ops"
+    source.respond("GET /v1/identity/oidc/assignment/?list=true", body={"data": {"keys": ["ops"]}})
+    source.respond(f"GET /v1/{path}", body={"data": {"group_ids": ["hunter2"]}})
+    server.respond(f"POST /v1/{path}", 400, {"errors": ['invalid group_ids: "hunter2"']})
+
+    assert 'group_ids: "…". Clients that need it fail' in findings_of(shell, source)[path]
+    assert all(each.body == {"group_ids": ["hunter2"]} for each in server.seen if each.method == "POST")
+
+
 def test_a_redirect_does_not_take_the_token_to_the_other_server(shell, server, source):
     source.respond("GET /v1/sys/auth", 307, Location=f"{server.address}/v1/sys/auth")
 

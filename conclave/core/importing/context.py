@@ -4,7 +4,9 @@ The core's own importers also use what the SDK's `ImportContext` hides, through 
 """
 
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, NamedTuple
@@ -14,7 +16,9 @@ from typing_extensions import override
 from conclave.core.context.caches import Caches
 from conclave.core.context.plans import Plan
 from conclave.core.context.request_context import RequestContext, Runtime
-from conclave.core.importing.report import Report
+from conclave.core.importing.read_back import changed_settings
+from conclave.core.importing.report import FINDINGS_MAX, Report
+from conclave.core.importing.values import without_values
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import Mount
 from conclave.core.state.view import StateView
@@ -23,6 +27,7 @@ from conclave.formats.protobuf import DecodeError
 from conclave.sdk.engine import Engine, Operation, Request
 from conclave.sdk.errors import RequestError
 from conclave.sdk.importing import ImportContext, Importer, Record, Source, Unsupported
+from conclave.sdk.importing.names import is_requestable
 from conclave.storage.errors import LimitExceeded
 from conclave.storage.state.scratch import Scratch
 
@@ -72,9 +77,17 @@ class Import:
 class Item:
     """The `with` block of one object. A class, because it is used for each of millions."""
 
-    __slots__ = ("_kind", "_path", "_records", "_run", "_savepoint")
+    __slots__ = ("_kind", "_path", "_read_back", "_records", "_run", "_savepoint")
 
-    def __init__(self, run: Import, path: str, kind: str, records: tuple[Record, ...]) -> None:
+    def __init__(
+        self,
+        run: Import,
+        path: str,
+        kind: str,
+        records: tuple[Record, ...],
+        read_back: Callable[[], None] | None = None,
+    ) -> None:
+        self._read_back = read_back
         self._run = run
         self._path = path
         self._kind = kind
@@ -90,31 +103,43 @@ class Item:
         run = self._run
         run.open_items -= 1
         if error is None:
-            self._count()
-        elif explanation := _explained(error):
+            self._account()
+        elif explanation := _explained(error, self._records):
             run.scratch.roll_back(self._savepoint)
-            run.report.skip(self._path, *explanation)
+            reason, remedy = explanation
+            if not self._kind and "config" in self._path.split("/")[-2:]:
+                reason += "; none of the settings at this path applies"
+            run.report.skip(self._path, reason, remedy)
         else:
             return False
         if not run.open_items:
             run.scratch.settle()
         return True
 
-    def _count(self) -> None:
+    def _account(self) -> None:
         report = self._run.report
         if self._kind:
             report.counts[self._kind] += 1
         if unread := [name for record in self._records for name in record.unread()]:
             reason = f"Conclave does not know these settings, and drops them: {', '.join(unread)}"
             report.note(self._path, reason, "check that none of them is a restriction that you rely on")
+        if self._kind and not is_requestable(self._path.removesuffix("/")):
+            reason = "no request can name this path, so it cannot be read, changed or deleted there; it stays in force"
+            report.note(self._path, reason, "rename it on the old server, and take a new snapshot")
+        elif self._read_back:
+            self._read_back()
 
 
-def _explained(error: BaseException) -> tuple[str, str] | None:
+def _explained(error: BaseException, records: Sequence[Record]) -> tuple[str, str] | None:
     """Return the reason and the remedy for an object's error; None if it ends the import."""
     if isinstance(error, Unsupported):
         return error.reason, error.remedy
     if isinstance(error, (RequestError, LimitExceeded)):
-        return f"Conclave rejects it: {'; '.join(map(str, error.args))}", RECREATE
+        message = "; ".join(map(str, error.args))
+        for record in records:
+            with suppress(ValueError):  # It has not been decoded, so it is not quoted.
+                message = without_values(message, record.fields)
+        return f"Conclave rejects it: {message}", RECREATE
     if isinstance(error, _UNEXPECTED_FORM):
         return f"its record has an unexpected form ({type(error).__name__})", RECREATE
     return None
@@ -169,6 +194,7 @@ class MountImport(RequestContext, ImportContext):
         self._entry = entry
         self._source = namespace.source.below(f"{'auth' if mount.is_auth else 'logical'}/{entry['uuid']}/")
         self._prefix = namespace.path + mount.path
+        self._differing: list[tuple[str, tuple[Record, ...]]] = []
 
     @property
     @override
@@ -187,7 +213,31 @@ class MountImport(RequestContext, ImportContext):
 
     @override
     def item(self, path: str, kind: str = "", *records: Record) -> Item:
-        return Item(self.run, self._prefix + path, kind, records)
+        is_readable = (kind or records) and self.record.engine_key != "cubbyhole"  # Only its token can read that.
+        read_back = partial(self._read_back, path, records) if is_readable else None
+        return Item(self.run, self._prefix + path, kind, records, read_back)
+
+    def _read_back(self, path: str, records: tuple[Record, ...]) -> None:
+        """Remember an object that differs; later records of the mount may still complete it."""
+        if changed_settings(self, self._caches, path, records) != []:
+            self._differing.append((path, records))
+            if len(self._differing) >= FINDINGS_MAX:
+                self.report_differences()
+
+    def report_differences(self) -> None:
+        """Report the objects that still differ from their records, unless their importer has named the setting."""
+        report = self.run.report
+        said: dict[str, str] = {}
+        for each in report.skipped + report.changed if self._differing else ():
+            said[each.path] = f"{said.get(each.path, '')} {each.reason} {each.remedy}"
+        for path, records in self._differing:
+            names = changed_settings(self, self._caches, path, records)
+            if names is None:
+                self.note(path, "a read of it fails after the import, so its clients may fail, too", RECREATE)
+            elif unnamed := [name for name in names if name not in said.get(self._prefix + path, "")]:
+                reason = f"other values than on the old server apply for these settings: {', '.join(unnamed)}"
+                self.note(path, reason, "compare it on both servers, above all its restrictions")
+        self._differing.clear()
 
     @override
     def note(self, path: str, text: str, remedy: str = "") -> None:

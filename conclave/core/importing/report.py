@@ -25,7 +25,8 @@ class Report:
         notices: sentences about what any import means for the operator.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, findings_max: int = FINDINGS_MAX) -> None:
+        self._findings_max = findings_max
         self.counts: Counter[str] = Counter()
         self.skipped: list[Finding] = []
         self.changed: list[Finding] = []
@@ -39,7 +40,7 @@ class Report:
         self._add(self.changed, Finding(path, text, remedy))
 
     def _add(self, findings: list[Finding], finding: Finding) -> None:
-        if len(findings) < FINDINGS_MAX:
+        if len(findings) < self._findings_max:
             findings.append(finding)
         else:
             self.unlisted_count += 1

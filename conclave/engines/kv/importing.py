@@ -1,13 +1,13 @@
-"""The secrets of a kv mount of Vault or OpenBao. Values keep their bytes, and names their spelling.
+"""The secrets of a kv mount of Vault or OpenBao. Values keep their bytes, and names their spelling if a request can have it.
 
 Version 1 stores the JSON text under the name. Version 2 stores protobuf messages below the mount's `backend_aware_uuid`: the
 metadata under an encrypted path, but with the name inside, and each version under a salted hash of name and number.
 """
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache, partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 from typing_extensions import override
@@ -15,8 +15,12 @@ from typing_extensions import override
 from conclave.engines.kv import records
 from conclave.engines.kv.authors import ACTOR_CHARACTERS_MAX, AUTHORS_MAX, Author
 from conclave.engines.kv.records import Config, Secret, Version
+from conclave.formats.protobuf import DecodeError, unknown_fields
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.sdk.importing import ImportContext, Importer, Source, Timestamp, Unsupported, message, nanoseconds_of
+from conclave.sdk.importing.names import is_requestable, requestable
+
+T = TypeVar("T")
 
 KIND: Final = "kv_secrets"
 VERSIONS_MAX: Final = 32_768
@@ -66,7 +70,9 @@ class KvV1Importer(Importer):
 
     @override
     def import_records(self, ctx: ImportContext) -> None:
-        for name, data in ctx.source.items():
+        for name, data in _named(
+            ctx, "", ctx.source.items, lambda name: ctx.storage.exists(records.UNVERSIONED + name)
+        ):
             with ctx.item(name, KIND):
                 ctx.storage.put(records.UNVERSIONED + name, _checked(data))
 
@@ -80,11 +86,16 @@ class KvImporter(Importer):
         source = ctx.source.below(prefix)
         _import_config(ctx, source)
         salt = source.get("salt") or b""
-        for _, stored in source.items("metadata/"):
-            with ctx.item("metadata/"):  # a record that cannot be decoded has no name
-                metadata = _Metadata.FromString(stored)
-                with ctx.item(f"data/{metadata.name}", KIND):
-                    _import_secret(ctx, metadata, partial(_data_of, source, salt + metadata.name.encode()))
+        damaged: set[str] = set()
+        secrets = partial(_metadata_by_name, source, damaged)
+        for name, old in _named(
+            ctx, "data/", secrets, lambda name: records.exists(ctx, name) or bool(ctx.source.get(name))
+        ):
+            with ctx.item(f"{'data' if old.versions else 'metadata'}/{name}", KIND):
+                _import_secret(ctx, name, old, partial(_data_of, source, salt + old.name.encode()))
+        if damaged:
+            reason = f"secrets whose names and metadata cannot be decoded are left out: {len(damaged)}"
+            ctx.skip("metadata/", reason, "compare the names on both servers")
         is_upgraded = False
         with ctx.item(""):
             is_upgraded = _Upgrade.FromString(source.get("upgrading") or b"").done
@@ -94,17 +105,57 @@ class KvImporter(Importer):
             _finish_upgrade(ctx, prefix)
 
 
+def _named(
+    ctx: ImportContext, family: str, secrets: Callable[[], Iterable[tuple[str, T]]], is_taken: Callable[[str], bool]
+) -> Iterator[tuple[str, T]]:
+    """Yield secrets with names that a request can have. Renamed ones come last, so that they replace no other."""
+    must_rename = False
+    for name, secret in secrets():
+        if is_requestable(name):
+            yield name, secret
+        else:
+            must_rename = True
+    for name, secret in secrets() if must_rename else ():
+        if not is_requestable(name):
+            new_name = requestable(name)
+            while is_taken(new_name):
+                new_name += "_"
+            reason = (
+                f"no request can name this path, so it is renamed to {new_name}; rules for the old name do not apply"
+            )
+            ctx.note(family + name, reason, "use the new name in its clients and policies, above all in denials")
+            yield new_name, secret
+
+
+def _metadata_by_name(source: Source, damaged: set[str]) -> Iterator[tuple[str, Any]]:
+    for path, stored in source.items("metadata/"):
+        try:
+            metadata = _Metadata.FromString(stored)
+        except DecodeError:
+            damaged.add(path)
+        else:
+            yield metadata.name, metadata
+
+
+def _note_unknown(ctx: ImportContext, path: str, old: Any) -> None:
+    if numbers := unknown_fields(old):
+        reason = f"Conclave does not know the stored settings with the numbers {numbers}, and drops them"
+        ctx.note(path, reason, "compare it on both servers, above all its restrictions")
+
+
 def _import_config(ctx: ImportContext, source: Source) -> None:
     if stored := source.get("config"):
         with ctx.item("config"):
             old = _Config.FromString(stored)
+            _note_unknown(ctx, "config", old)
             lifetime_seconds = _seconds(old.delete_version_after)
             config = Config(old.max_versions, old.cas_required, lifetime_seconds, old.metadata_cas_required)
             ctx.storage.put("config", config)
 
 
-def _import_secret(ctx: ImportContext, old: Any, data_of: Callable[[int], bytes | None]) -> None:
-    name, old_versions = old.name, old.versions
+def _import_secret(ctx: ImportContext, name: str, old: Any, data_of: Callable[[int], bytes | None]) -> None:
+    _note_unknown(ctx, f"metadata/{name}", old)
+    old_versions = old.versions
     numbers, oldest = sorted(old_versions, reverse=True), old.oldest_version
     if len(numbers) > VERSIONS_MAX:
         del numbers[VERSIONS_MAX:]
@@ -150,11 +201,12 @@ def _import_secret(ctx: ImportContext, old: Any, data_of: Callable[[int], bytes 
 
 def _finish_upgrade(ctx: ImportContext, prefix: str) -> None:
     """Import the secrets that an upgrade from version 1 has not reached; the source serves no request until it has."""
-    for name in ctx.source.other_paths((prefix,)):
-        if name.endswith("/") or not records.exists(ctx, name):
+    exists = partial(records.exists, ctx)
+    for name, stored in _named(ctx, "data/", partial(ctx.source.other_items, (prefix,)), exists):
+        if not exists(name):
             with ctx.item(f"data/{name}", KIND):
                 data = records.RestoredData(ctx, name)
-                data.add(1, _checked(ctx.source.get(name)))
+                data.add(1, _checked(stored))
                 data.save(records.upgraded(ctx.wall_ns))
 
 

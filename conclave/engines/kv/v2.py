@@ -563,7 +563,7 @@ def _save_metadata(
         raise InvalidRequest("metadata check-and-set parameter does not match the current version")
     if body.metadata_cas is None and (secret.metadata_cas_required or config.metadata_cas_required):
         raise InvalidRequest("metadata check-and-set parameter required for this call")
-    _check_custom_metadata(custom or {})
+    check_custom_metadata(custom or {})
     sent = {name: getattr(body, name) for name in _METADATA_NAMES.intersection(ctx.request.parameters())}
     changed = msgspec.structs.replace(
         secret,
@@ -576,7 +576,7 @@ def _save_metadata(
     save(ctx, path, changed)
 
 
-def _check_custom_metadata(custom: dict[str, str]) -> None:
+def check_custom_metadata(custom: dict[str, str]) -> None:
     if len(custom) > CUSTOM_KEYS_MAX:
         raise _no_metadata(f"payload must contain at most {CUSTOM_KEYS_MAX} keys, provided {len(custom)}")
     for key, value in custom.items():

@@ -7,7 +7,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from conclave.core.importing.report import Report
 from conclave.migration.kv.model import NO_DATA, Folder, Metadata, Secret, Version, is_addressable
-from conclave.migration.remote import Refused, Remote, concurrently
+from conclave.migration.remote import ONLY_LISTED, Refused, Remote, concurrently
 
 DATA_BYTES_MAX: Final = 128 << 20
 """Of all versions of one secret, which are in memory together."""
@@ -55,11 +55,14 @@ def read_tree(remote: Remote, folder: Folder, report: Report, *, with_itself: bo
 def read_paths(remote: Remote, folder: Folder, paths: Iterable[str], report: Report) -> Iterator[Secret]:
     """Yield the secrets at these paths, reading several at once."""
 
-    def read(path: str) -> tuple[str, Secret | Refused | TooLarge | None]:
+    def read(path: str) -> tuple[str, Secret | Refused | TooLarge | str | None]:
         try:
-            return path, read_secret(remote, folder, path)
+            secret = read_secret(remote, folder, path)
+            if secret is None and path and remote.is_listed(folder.api_path("metadata", path)):
+                return path, ONLY_LISTED
         except (Refused, TooLarge) as error:
             return path, error
+        return path, secret
 
     for path, result in concurrently(read, paths, remote):
         if isinstance(result, Secret):
@@ -67,6 +70,8 @@ def read_paths(remote: Remote, folder: Folder, paths: Iterable[str], report: Rep
         elif isinstance(result, TooLarge):
             reason = f"Its versions have more than {DATA_BYTES_MAX >> 20} MiB."
             report.skip(folder.shown(path), reason, "Destroy some of its old versions.")
+        elif isinstance(result, str):
+            report.skip(folder.shown(path), result, _TRY_AGAIN)
         elif result is not None and result.is_denied and not path:
             report.note(folder.shown(""), "The token may not read a secret at this very path, if there is one.")
         elif result is not None:
@@ -83,8 +88,13 @@ def paths_below(remote: Remote, folder: Folder, report: Report, *, is_optional: 
             if is_optional and not path and error.is_denied:
                 report.note(folder.shown("") + "/", "The token may not list this folder, if there is one.")
             else:
-                report.skip(folder.shown(path.removesuffix("/")) + "/", str(error), error.remedy(_TRY_AGAIN))
+                reason = f"{str(error).removesuffix('.')}. All secrets below it are left out."
+                report.skip(folder.shown(path.removesuffix("/")) + "/", reason, error.remedy(_TRY_AGAIN))
             return []
+        if path and not names:
+            report.note(
+                folder.shown(path), "This folder is listed, but shows no names. Any secrets in it are left out."
+            )
         return [path + name for name in reversed(names)]
 
     pending = listed("")

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from conclave.core.importing.report import Report
-from conclave.migration.kv import comparison
+from conclave.migration.kv import comparison, limits
 from conclave.migration.kv.comparison import MARK, PLACEHOLDER, Relation
 from conclave.migration.kv.model import Folder, Metadata, Secret, Version
 from conclave.migration.kv.reading import TooLarge, read_secret, read_state
@@ -47,7 +47,7 @@ class Writer(Struct):
     Attributes:
         conflict_remedy: what the operator can do about a different secret.
         mount_versions_max: the mount's `max_versions`; None if it is unknown.
-        is_conclave: False if the server returns numbers as doubles, and has no owners and deadlines.
+        is_conclave: False if the server returns numbers as doubles, and has neither owners and deadlines nor our limits.
     """
 
     remote: Remote
@@ -60,10 +60,10 @@ class Writer(Struct):
 
     def read_config(self) -> None:
         """Find out which server has the mount, and how many versions it keeps, if the token may."""
-        if self.folder.is_versioned:
-            with suppress(Refused):
-                mount = self.remote.fields(f"sys/internal/ui/mounts/{self.folder.mount}") or {}
-                self.is_conclave = "conclave" in str(mount.get("running_plugin_version"))
+        with suppress(Refused):
+            mount = self.remote.fields(f"sys/internal/ui/mounts/{self.folder.mount}") or {}
+            self.is_conclave = "conclave" in str(mount.get("running_plugin_version"))
+            if self.folder.is_versioned:
                 self.mount_versions_max = (self.remote.fields(f"{self.folder.mount}/config") or {}).get("max_versions")
 
     def write_all(
@@ -91,8 +91,11 @@ class Writer(Struct):
             outcome = Outcome(self.folder.shown(secret.path))
             try:
                 found = read_secret(self.remote, self.folder, secret.path)
-                if secret.metadata is not None and self.folder.is_versioned:
-                    self._write_history(secret, found, outcome)
+                if self.is_conclave and not limits.is_storable(secret.current_data):
+                    outcome.fail(f"It is too large: its data has {limits.TOO_LARGE}.", "Split it into several secrets.")
+                elif secret.metadata is not None and self.folder.is_versioned:
+                    fitted = limits.fitted_history(secret, outcome) if self.is_conclave else secret
+                    self._write_history(fitted, found, outcome)
                 else:
                     self._write_current(secret, found, outcome)
             except TooLarge:
@@ -105,7 +108,8 @@ class Writer(Struct):
         return outcome
 
     def _is_same(self, one: Raw, other: Raw) -> bool:
-        return (comparison.is_same_data if self.is_conclave else comparison.is_same_when_rounded)(one, other)
+        is_exact = self.is_conclave or not self.folder.is_versioned
+        return (comparison.is_same_data if is_exact else comparison.is_same_when_rounded)(one, other)
 
     # -- without history --
 
@@ -161,7 +165,11 @@ class Writer(Struct):
         if not self.is_dry_run:
             if found is not None and kept is None:
                 self._remove(secret, found)
-            self._append(secret, kept)
+            try:
+                self._append(secret, kept)
+            except Refused:
+                outcome.note("The target may have only its first versions, so a read may return outdated data.")
+                raise
             self._verify_history(secret, outcome)
         if outcome.result:
             self._note_losses(secret, outcome)

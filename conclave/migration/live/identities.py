@@ -1,16 +1,15 @@
 """Copies entities and groups with their aliases, and login MFA. They are matched by name, because they get new ids."""
 
 from collections.abc import Sequence
-from functools import partial
 from graphlib import TopologicalSorter
 from typing import Final
 
 from msgspec import structs
 
+from conclave.core.importing.values import is_same
 from conclave.engines.identity.engine import Identity
 from conclave.migration.live.kinds import Fields, Kind, declared_kinds
 from conclave.migration.live.objects import BY_HAND, CONFLICT_REMEDY, Copied, Copier
-from conclave.migration.live.values import is_same
 from conclave.migration.remote import Refused, Remote
 
 _MEMBERSHIPS: Final = ("direct_group_ids", "group_ids", "inherited_group_ids", "parent_group_ids")
@@ -34,11 +33,15 @@ def _read_method(remote: Remote, path: str) -> Fields | None:
     return next((method for method in methods if method and method.get("name") == name), None)
 
 
+_NO_IDENTITY: Final = "Logins lack its policies, also their denials; a disabled entity can log in again."
+_NO_MFA: Final = "Roles and users stay behind, so that no login loses its second factor."
 _KINDS: Final = declared_kinds(Identity)
-_ENTITY: Final = structs.replace(_KINDS["entity/name"], name="entities", described=_DESCRIBED)
-_GROUP: Final = structs.replace(_KINDS["group/name"], name="groups", described=_DESCRIBED, read=_read_group)
+_ENTITY: Final = structs.replace(_KINDS["entity/name"], name="entities", described=_DESCRIBED, consequence=_NO_IDENTITY)
+_GROUP: Final = structs.replace(
+    _KINDS["group/name"], name="groups", described=_DESCRIBED, read=_read_group, consequence=_NO_IDENTITY
+)
 _METHOD: Final = structs.replace(_KINDS["mfa/method/totp"], name="mfa_methods", described=frozenset({"type"}))
-_ENFORCEMENT: Final = structs.replace(_KINDS["mfa/login-enforcement"], name="mfa_enforcements")
+_ENFORCEMENT: Final = structs.replace(_KINDS["mfa/login-enforcement"], name="mfa_enforcements", consequence=_NO_MFA)
 
 
 def copy_entities(copier: Copier, namespace: str) -> None:
@@ -49,7 +52,7 @@ def copy_entities(copier: Copier, namespace: str) -> None:
         entity = copier.fetch(_ENTITY, outcome)
         return outcome if entity is None else _copy_identity(copier, namespace, _ENTITY, entity)
 
-    for outcome in copier.each(folder, copy, copier.names(folder)):
+    for outcome in copier.each(folder, copy, copier.names(folder, _NO_IDENTITY)):
         copier.record(outcome, _ENTITY.name)
 
 
@@ -57,9 +60,10 @@ def copy_groups(copier: Copier, namespaces: Sequence[str]) -> None:
     """Copy the groups of all namespaces, each after its members."""
     groups: dict[str, tuple[str, Fields]] = {}
     for namespace in namespaces:
-        for group_id in copier.names(folder := f"{namespace}identity/group/id/"):
-            if group := copier.ask(folder + group_id, partial(_read_group, copier.source)):
+        for group_id in copier.names(folder := f"{namespace}identity/group/id/", _NO_IDENTITY):
+            if group := copier.fetch(_GROUP, outcome := Copied(folder + group_id)):
                 groups[group_id] = namespace, group
+            copier.record(outcome, _GROUP.name)
     members = {group_id: group.get("member_group_ids") or () for group_id, (_, group) in groups.items()}
     for done, group_id in enumerate(each for each in TopologicalSorter(members).static_order() if each in groups):
         namespace, group = groups[group_id]
@@ -131,8 +135,10 @@ def copy_mfa(copier: Copier, namespace: str) -> bool:
         if method := copier.fetch(_METHOD, outcome):
             _copy_method(copier, f"{folder}totp", method, outcome)
         copier.record(outcome, _METHOD.name)
-    is_enforced = True
-    for name in copier.names(folder := f"{namespace}identity/mfa/login-enforcement/"):
+    skipped_count = len(copier.report.skipped)
+    names = copier.names(folder := f"{namespace}identity/mfa/login-enforcement/", _NO_MFA)
+    is_enforced = len(copier.report.skipped) == skipped_count  # A refused listing may hide one.
+    for name in names:
         outcome = Copied(folder + name)
         if enforcement := copier.fetch(_ENFORCEMENT, outcome):
             _copy_enforcement(copier, namespace, enforcement, outcome)

@@ -5,8 +5,8 @@ A path that can be read and written is a setting. One that ends in a name, and w
 """
 
 import re
-from collections.abc import Callable
-from typing import Any, TypeAlias
+from collections.abc import Callable, Iterable
+from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
@@ -15,8 +15,19 @@ from conclave.migration.remote import Remote
 from conclave.sdk.collection import item_patterns
 from conclave.sdk.engine import Declaration, Engine, Operation
 from conclave.sdk.fields.descriptions import Field, fields_of
+from conclave.sdk.fields.root_rotation import SCHEDULE_FIELDS
 
 Fields: TypeAlias = dict[str, Any]
+
+_UNRESTRICTING: Final = frozenset(
+    {
+        *("description", "display_name", "metadata", "custom_metadata", "oauth2_metadata", "poll_interval"),
+        *("listing_visibility", "identity_token_key", "passthrough_request_headers", "allowed_response_headers"),
+        *("audit_non_hmac_request_keys", "audit_non_hmac_response_keys", "default_lease_ttl", *SCHEDULE_FIELDS),
+    }
+)
+"""Any other setting of a role, an auth method or a connection may be what keeps somebody out."""
+NO_SETTINGS: Final = "None of its settings applies on the target."
 
 
 class Kind(Struct, frozen=True):
@@ -25,23 +36,35 @@ class Kind(Struct, frozen=True):
     Attributes:
         path: of the collection's folder or of the setting, below the mount.
         name: in the report's counts.
-        fields: those of a write.
+        body: the declaration of a write.
         read: returns an object of either server in the form in which it is compared and written.
         prepare: may change the source's object, and report on it.
         options: returns further fields for a write, given the target's object.
         described: the names in a read that describe the object, and do not configure it.
         derived: the names in a read that a server computes during a write, and that must come out the same.
+        is_divisible: whether any setting may be omitted, because the object's absence would not restrict more.
+        consequence: for the report, if an object is left out.
     """
 
     path: str
     name: str
-    fields: tuple[Field, ...]
+    body: type[Struct]
     is_collection: bool = True
     read: Callable[[Remote, str], Fields | None] = Remote.fields
     prepare: Callable[[Fields, Outcome], None] | None = None
     options: Callable[[Fields | None], Fields] | None = None
     described: frozenset[str] = frozenset()
     derived: tuple[str, ...] = ()
+    is_divisible: bool = False
+    consequence: str = "Clients that need it fail until it is written."
+
+    @property
+    def fields(self) -> tuple[Field, ...]:
+        return fields_of(self.body)
+
+    def optional(self, names: Iterable[str]) -> set[str]:
+        """Return those of the names without which an object may be copied."""
+        return {name for name in names if self.is_divisible or name in _UNRESTRICTING}
 
 
 def declared_kinds(engine: type[Engine]) -> dict[str, Kind]:
@@ -56,8 +79,8 @@ def declared_kinds(engine: type[Engine]) -> dict[str, Kind]:
             continue
         path = pattern.rpartition("/")[0]
         if "{" not in pattern:
-            kinds[pattern] = Kind(pattern, "settings", fields_of(write.fields), is_collection=False)
+            kinds[pattern] = Kind(pattern, "settings", write.fields, is_collection=False, consequence=NO_SETTINGS)
         elif path and items.get(path) == pattern and Operation.LIST in patterns.get(path, {}):
             noun = re.sub(r"\W", "_", path).removesuffix("s") + "s"
-            kinds[path] = Kind(path, f"{engine.type}_{noun}", fields_of(write.fields))
+            kinds[path] = Kind(path, f"{engine.type}_{noun}", write.fields)
     return kinds

@@ -7,10 +7,13 @@ mark until its settings are copied.
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
+from conclave.core.importing.values import is_empty
 from conclave.core.routing.mounts import FIXED_PATHS, TOKEN_PATH, engine_key_of
 from conclave.engines import REGISTRY as ENGINES
 from conclave.methods import REGISTRY as METHODS
-from conclave.migration.live.kinds import Fields, Kind
+from conclave.migration.live.kinds import NO_SETTINGS, Fields, Kind
 from conclave.migration.live.objects import (
     BY_HAND,
     CONFLICT_REMEDY,
@@ -18,12 +21,11 @@ from conclave.migration.live.objects import (
     Copier,
     differences,
     settings_of,
-    unknown_settings,
+    unknown_restrictions,
+    write_fitted,
 )
-from conclave.migration.live.values import is_empty
 from conclave.migration.remote import Refused, Remote
 from conclave.sdk.engine import Engine
-from conclave.sdk.fields.descriptions import fields_of
 from conclave.sdk.names import AUTH_PREFIX
 from conclave.system.routes.mounts import Tune
 
@@ -76,9 +78,17 @@ def _entry(remote: Remote, path: str) -> Fields | None:
         raise
 
 
-_TUNING: Final = Kind(
-    "", "settings", fields_of(Tune), is_collection=False, read=_read_tuning, described=frozenset({"force_no_cache"})
+_AUTH_TUNING: Final = Kind(
+    "",
+    "settings",
+    Tune,
+    is_collection=False,
+    read=_read_tuning,
+    described=frozenset({"force_no_cache"}),
+    consequence=NO_SETTINGS,
 )
+_TUNING: Final = structs.replace(_AUTH_TUNING, is_divisible=True)
+_FLAGS: Final = ("local", "seal_wrap", "external_entropy_access")
 
 
 def copy_mounts(copier: Copier, namespace: str) -> list[CopiedMount]:
@@ -90,11 +100,13 @@ def copy_mounts(copier: Copier, namespace: str) -> list[CopiedMount]:
             if (path in FIXED_PATHS and path != TOKEN_PATH) or key in _BUILT_IN_TYPES:
                 continue
             outcome, table_path = Copied(namespace + path), f"{namespace}{table}/{name.rstrip('/')}"
+            kind = _AUTH_TUNING if prefix and path != TOKEN_PATH else _TUNING
             if key in registry:
-                _copy_mount(copier, table_path, entry, outcome)
+                _copy_mount(copier, kind, table_path, entry, outcome)
             else:
                 remedy = "Keep the source for it. Revoke its leases there before you stop the source."
                 outcome.skip(f"Conclave does not have the type {entry['type']}.", remedy)
+            outcome.explain("Nothing in this mount is copied.")
             copier.record(outcome, "mounts")
             if outcome.result:
                 stored = outcome.stored or entry
@@ -107,21 +119,24 @@ def copy_mounts(copier: Copier, namespace: str) -> list[CopiedMount]:
                 )
             if outcome.result == "unchanged":
                 tuning = Copied(f"{table_path}/tune")
-                copier.put(_TUNING, _tuning(entry), tuning)
+                copier.put(kind, _tuning(entry), tuning)
                 copier.record(tuning, "settings")
     return mounts
 
 
-def _copy_mount(copier: Copier, table_path: str, entry: Fields, outcome: Copied) -> None:
-    tuning = _tuning(entry)
-    if unknown := unknown_settings(_TUNING, tuning):
+def _copy_mount(copier: Copier, kind: Kind, table_path: str, entry: Fields, outcome: Copied) -> None:
+    if entry.get("running_sha256"):
+        outcome.note(
+            "An external plugin serves it on the source, and may check more than Conclave.", "Test its clients."
+        )
+    if unknown := unknown_restrictions(kind, _tuning(entry), outcome):
         outcome.skip(f"Conclave does not have these settings, which may be restrictions: {unknown}.", BY_HAND)
         return
     try:
         found = outcome.stored = _entry(copier.target, table_path)
         if found is None:
             if not copier.is_dry_run:
-                _create(copier.target, table_path, entry, outcome)
+                _create(copier.target, kind, table_path, entry, outcome)
             outcome.result = "" if outcome.is_failure else "created"
         elif len({engine_key_of(each["type"], each.get("options")) for each in (entry, found)}) == 1:
             outcome.result = "unchanged"
@@ -133,18 +148,21 @@ def _copy_mount(copier: Copier, table_path: str, entry: Fields, outcome: Copied)
         )
 
 
-def _create(target: Remote, table_path: str, entry: Fields, outcome: Copied) -> None:
-    wanted = settings_of(_TUNING, _tuning(entry))
-    config = {name: value for name, value in wanted.items() if name != "description" and not is_empty(value)}
-    body = {"type": entry["type"], "description": wanted["description"] + MARK, "config": config}
-    try:
-        target.write(table_path, body | {"options": entry.get("options") or {}})
-    except Refused:
-        if _entry(target, table_path) is None:  # Otherwise the request was repeated after a lost response.
-            raise
+def _create(target: Remote, kind: Kind, table_path: str, entry: Fields, outcome: Copied) -> None:
+    def enable(settings: Fields) -> None:
+        config = {name: value for name, value in settings.items() if name != "description" and not is_empty(value)}
+        config["force_no_cache"] = _tuning(entry).get("force_no_cache")
+        body = {name: entry.get(name) for name in ("type", *_FLAGS)} | {"options": entry.get("options") or {}}
+        try:
+            target.write(table_path, body | {"description": settings.get("description", "") + MARK, "config": config})
+        except Refused:
+            if _entry(target, table_path) is None:  # Otherwise the request was repeated after a lost response.
+                raise
+
+    wanted = write_fitted(kind, settings_of(kind, _tuning(entry)), enable, outcome)
     outcome.stored = _entry(target, table_path)
-    if different := differences(_TUNING, wanted, _tuning(outcome.stored or {})):
-        outcome.fail(f"The target stored other values for {different}, so its content is not copied.", BY_HAND)
+    if different := differences(kind, wanted, _tuning(outcome.stored or {})):
+        outcome.fail(f"The target stored other values for {different}.", BY_HAND)
 
 
 def finish(copier: Copier, mount: CopiedMount) -> None:

@@ -1,24 +1,32 @@
 """Copies objects: compare with the target, write, and read back.
 
-An object never becomes wider than on the source. One with a setting that Conclave does not declare is left out, and one that
-reads back differently is removed again. An object that the target already has is not changed, unless it has only defaults.
+A number above a limit is lowered, and a setting that Conclave lacks or rejects is omitted alone. But if that setting may be a
+restriction, the object is left out (`Kind.optional`); and one that reads back differently is removed again. An object that
+the target already has is not changed, unless it has only defaults.
 """
 
+import sys
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from http import HTTPStatus
 from typing import Any, Final, TypeVar
 
+from conclave.core.importing.values import is_empty, is_same, with_new_ids, without_values
 from conclave.core.policy.policies import CEILING_POLICY, DEFAULT_POLICY
 from conclave.core.state.cluster_settings import ALWAYS_EXEMPT
 from conclave.migration.kv.model import is_addressable
 from conclave.migration.live.kinds import Fields, Kind
-from conclave.migration.live.values import is_empty, is_same, with_new_ids
 from conclave.migration.outcome import Outcome, Report
-from conclave.migration.remote import Refused, Remote, concurrently
+from conclave.migration.remote import ONLY_LISTED, Refused, Remote, concurrently
+from conclave.sdk.errors import RequestError
+from conclave.sdk.fields.bodies import convert_fields
+from conclave.sdk.importing.fitting import fitted
 
 T = TypeVar("T")
 
 CONFLICT_REMEDY: Final = "Keep it, change it by hand, or delete it on the target and run the command again."
 BY_HAND: Final = "Write it by hand in a form that Conclave accepts."
+_CHECK_CHANGE: Final = "Check that you do not rely on the source's value, above all as a restriction."
 NAMED_MAX: Final = 10
 """Names in one entry of the report."""
 _DESCRIBING: Final = frozenset({"name", "id", "namespace_id", "namespace_path", "creation_time", "last_update_time"})
@@ -67,7 +75,9 @@ class Copier:
         self.target = target
         self.show_progress = show_progress
         self.is_dry_run = is_dry_run
-        self.report = Report()
+        self.report = Report(
+            sys.maxsize
+        )  # The source's names are in memory anyway, and later steps rely on each finding.
         self.new_ids: dict[str, str] = {}
         self.has_failed = False
         self.is_repeated = False
@@ -75,7 +85,7 @@ class Copier:
 
     # -- in the main thread --
 
-    def ask(self, path: str, question: Callable[[str], T]) -> T | None:
+    def ask(self, path: str, question: Callable[[str], T], consequence: str = "") -> T | None:
         """Return the source's answer about a path; None after reporting a refusal."""
         try:
             return question(path)
@@ -85,13 +95,14 @@ class Copier:
                 outcome.fail(
                     f"The source refuses {error}", error.remedy("Check the source, and run the command again.")
                 )
+                outcome.explain(f"Nothing at or below this path is copied. {consequence}".strip())
                 self.record(outcome, "")
             return None
 
-    def names(self, folder: str) -> list[str]:
+    def names(self, folder: str, consequence: str = "") -> list[str]:
         """Return the source's names in a folder and below."""
         found = []
-        for name in self.ask(folder, self.source.names) or ():
+        for name in self.ask(folder, self.source.names, consequence) or ():
             found += [name + each for each in self.names(folder + name)] if name.endswith("/") else [name]
         return found
 
@@ -132,6 +143,7 @@ class Copier:
         if (fields := self.fetch(kind, outcome)) is not None:
             if obstacle and (reason := obstacle(fields)):
                 outcome.skip(reason, "Resolve that first, and run the command again.")
+                outcome.explain(kind.consequence)
             else:
                 self.put(kind, fields, outcome, is_ours=is_ours)
         return outcome
@@ -139,11 +151,15 @@ class Copier:
     def fetch(self, kind: Kind, outcome: Outcome) -> Fields | None:
         """Return the source's object at the outcome's path."""
         try:
-            return kind.read(self.source, outcome.path)
+            if (fields := kind.read(self.source, outcome.path)) is not None:
+                return fields
+            if kind.is_collection and self.source.is_listed(outcome.path):
+                outcome.fail(ONLY_LISTED, "Check it on the source, or import a snapshot instead.")
         except Refused as error:
-            if not error.is_unsupported:
+            if kind.is_collection or not error.is_unsupported:
                 outcome.fail(f"The source refuses {error}", error.remedy(BY_HAND))
-            return None
+        outcome.explain(kind.consequence)
+        return None
 
     def may_exist(self, path: str) -> bool:
         """Tell whether the source has an object, or does not say."""
@@ -157,45 +173,91 @@ class Copier:
         fields, remarks = with_new_ids(fields, self.new_ids), Outcome(outcome.path)
         if kind.prepare:
             kind.prepare(fields, remarks)
-        if unknown := unknown_settings(kind, fields):
+        if unknown := unknown_restrictions(kind, fields, remarks):
             outcome.skip(f"Conclave does not have these settings, which may be restrictions: {unknown}.", BY_HAND)
         elif not is_addressable(outcome.path):
             outcome.skip("No request can name this path.", BY_HAND)
         else:
             try:
-                self._put(kind, fields, outcome, is_ours=is_ours)
+                self._put(kind, fields, outcome, remarks, is_ours=is_ours)
             except Refused as error:
-                outcome.is_rejected = not error.is_denied
+                outcome.result, outcome.is_rejected = "", not error.is_denied
                 report = outcome.fail if error.is_denied else outcome.skip
                 report(f"The target refuses {error}", error.remedy(BY_HAND))
         if outcome.result:
             _remark_on_losses(kind, fields, remarks)
             outcome.skipped += remarks.skipped
             outcome.notes += remarks.notes
+        elif not (outcome.stored and outcome.is_failure):  # A difference names its own consequence.
+            outcome.explain(kind.consequence)
 
-    def _put(self, kind: Kind, fields: Fields, outcome: Copied, *, is_ours: bool) -> None:
-        path, settings = outcome.path, settings_of(kind, fields)
-        wanted = settings | {name: fields.get(name) for name in kind.derived}
+    def _put(self, kind: Kind, fields: Fields, outcome: Copied, remarks: Outcome, *, is_ours: bool) -> None:
+        path, derived = outcome.path, {name: fields.get(name) for name in kind.derived}
         found = outcome.stored = kind.read(self.target, path)
+        options = kind.options(found) if kind.options else {}
+        settings = settings_of(kind, fields)
+        settings, changes, rejection = fitted(settings, partial(_check, kind, options), kind.optional(settings))
+        for change in changes:
+            remarks.note(change, _CHECK_CHANGE)
         if found is not None:
-            if not (different := differences(kind, wanted, found)):
+            if not (different := differences(kind, settings | derived, found)):
                 outcome.result = "unchanged"
                 return
             if not (is_ours or _has_only_defaults(kind, path, found)):
-                outcome.fail(f"The target has it with other values for {different}.", CONFLICT_REMEDY)
+                outcome.fail(f"The target has it with other values for {different}, and keeps them.", CONFLICT_REMEDY)
                 return
-        if not self.is_dry_run:
-            self.target.write(path, settings | (kind.options(found) if kind.options else {}))
-            outcome.stored = kind.read(self.target, path)
-            if different := differences(kind, wanted, outcome.stored or dict.fromkeys(wanted)):
-                is_removed = kind.is_collection and found is None
-                if is_removed:
-                    self.target.delete(path)
-                    outcome.stored = None
-                consequence = "so it is removed again" if is_removed else "check them"
-                outcome.fail(f"The target stored other values for {different}; {consequence}.", BY_HAND)
-                return
+        if self.is_dry_run and rejection:
+            outcome.skip(f"The target would refuse it: {rejection}", BY_HAND)
+            return
         outcome.result = "created" if found is None else "updated"
+        if not self.is_dry_run:
+            settings = write_fitted(kind, settings, lambda each: self.target.write(path, each | options), remarks)
+            self._read_back(kind, settings | derived, outcome)
+
+    def _read_back(self, kind: Kind, wanted: Fields, outcome: Copied) -> None:
+        outcome.stored = kind.read(self.target, outcome.path)
+        if different := differences(kind, wanted, outcome.stored or dict.fromkeys(wanted)):
+            is_removed = kind.is_collection and outcome.result == "created"
+            if is_removed:
+                self.target.delete(outcome.path)
+                outcome.stored = None
+            consequence = "so it is removed again" if is_removed else "these apply now"
+            outcome.fail(f"The target stored other values for {different}; {consequence}.", BY_HAND)
+
+
+def _check(kind: Kind, options: Fields, settings: Fields) -> str:
+    """Return why the declaration of a write rejects these settings, which a dry run can know, too."""
+    try:
+        convert_fields(kind.body, settings | options)
+    except RequestError as error:
+        return without_values("; ".join(error.messages), settings)
+    return ""
+
+
+def write_fitted(kind: Kind, settings: Fields, write: Callable[[Fields], object], outcome: Outcome) -> Fields:
+    """Write settings, lowering or omitting those that the target rejects, and return the written ones.
+
+    Raises:
+        Refused: that does not help.
+    """
+    refusals = []
+
+    def attempt(changed: Fields) -> str:
+        try:
+            write(changed)
+        except Refused as error:
+            if error.status != HTTPStatus.BAD_REQUEST:
+                raise
+            refusals.append(error)
+            return str(error)
+        return ""
+
+    result = fitted(settings, attempt, kind.optional(settings))
+    if result.rejection:
+        raise refusals[0]
+    for change in result.changes:
+        outcome.note(change, _CHECK_CHANGE)
+    return result.settings
 
 
 def settings_of(kind: Kind, fields: Fields) -> Fields:
@@ -220,12 +282,14 @@ def differences(kind: Kind, wanted: Fields, found: Fields) -> str:
     return ", ".join(written + [name for name in kind.derived if not is_same(wanted[name], found.get(name))])
 
 
-def unknown_settings(kind: Kind, fields: Fields) -> str:
-    """Return the names in a read that have a value, but no field in Conclave's write."""
+def unknown_restrictions(kind: Kind, fields: Fields, outcome: Outcome) -> str:
+    """Return the names in a read that have a value, but no field in Conclave's write; only note the optional ones."""
     known = {name for field in kind.fields for name in (field.name, field.read_name, field.set_if)}.union(kind.derived)
-    return ", ".join(
-        sorted(name for name in fields.keys() - known - kind.described - _DESCRIBING if not is_empty(fields[name]))
-    )
+    unknown = {name for name in fields.keys() - known - kind.described - _DESCRIBING if not is_empty(fields[name])}
+    if omitted := kind.optional(unknown):
+        names = ", ".join(sorted(omitted))
+        outcome.note(f"Conclave does not have these settings, so they do not apply: {names}.", _CHECK_CHANGE)
+    return ", ".join(sorted(unknown - omitted))
 
 
 def _remark_on_losses(kind: Kind, fields: Fields, outcome: Outcome) -> None:

@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec import structs
 
+from conclave.core.importing.values import ACCESSOR
 from conclave.core.policy.policies import RESERVED
 from conclave.migration.live.kinds import Fields, declared_kinds
 from conclave.migration.live.objects import Copier
-from conclave.migration.live.values import ACCESSOR
 from conclave.migration.outcome import Outcome
 from conclave.system.importing.policies import enforceable
 from conclave.system.routes.whole import System

@@ -19,11 +19,19 @@ from conclave.migration.kv.model import Folder
 from conclave.migration.kv.reading import paths_below, read_paths
 from conclave.migration.kv.writing import Writer
 from conclave.migration.live import identities
+from conclave.migration.live.inventory import report_leftovers, report_unknown
 from conclave.migration.live.kinds import Fields, Kind, declared_kinds
 from conclave.migration.live.mounts import CopiedMount, copy_mounts, finish
 from conclave.migration.live.objects import CONFLICT_REMEDY, Copied, Copier
 from conclave.migration.live.policies import copy_policies
-from conclave.migration.live.special import LEFTOVERS, OR_SNAPSHOT, RESTRICTED_BY_SETTINGS, Leftover, kinds_of
+from conclave.migration.live.special import (
+    LEFTOVERS,
+    OR_SNAPSHOT,
+    RESTRICTED_BY_SETTINGS,
+    Leftover,
+    kinds_of,
+    known_paths,
+)
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Refused, Remote
 from conclave.sdk.names import DEFAULT
@@ -31,12 +39,19 @@ from conclave.system.routes.whole import System
 
 _SYSTEM: Final = declared_kinds(System)
 _NAMESPACE: Final = structs.replace(
-    _SYSTEM["namespaces"], name="namespaces", described=frozenset({"path", "uuid", "locked", "tainted"})
+    _SYSTEM["namespaces"],
+    name="namespaces",
+    consequence="Nothing in it is copied.",
+    described=frozenset({"path", "uuid", "locked", "tainted"}),
 )
 _POLICY_FIELDS: Final = ("policies", "token_policies", "allowed_policies")
 _SENTINEL: Final = ("Conclave has no Sentinel, so its restrictions do not apply.", "Express them in ACL policies.")
 _SYSTEM_LEFTOVERS: Final = (Leftover("policies/egp/", *_SENTINEL), Leftover("policies/rgp/", *_SENTINEL))
 _UI_HEADERS: Final = Leftover("config/ui/headers/", "Conclave has another web interface.", "Write it if you need it.")
+_KNOWN_OF_SYSTEM: Final = (
+    *("config/auditing", "config/cors", "config/ui/headers", "leases", "namespaces", "policies", "policy", "quotas"),
+    *("internal", "plugins/runtimes", "raw", "version-history"),  # These describe the old server itself.
+)
 _AUDITED_HEADERS: Final = "sys/config/auditing/request-headers"
 _ALWAYS_AUDITED: Final = frozenset({"correlation-id", "user-agent", "x-correlation-id"})
 _ALWAYS_LEFT: Final = (
@@ -67,12 +82,14 @@ def copy_server(copier: Copier) -> None:
         _copy_kinds(
             copier, f"{namespace}sys/", [structs.replace(_SYSTEM["policies/password"], name="password_policies")]
         )
-        _report_leftovers(copier, f"{namespace}sys/", _SYSTEM_LEFTOVERS)
+        report_leftovers(copier, f"{namespace}sys/", _SYSTEM_LEFTOVERS)
         if not identities.copy_mfa(copier, namespace):
             without_mfa.append(namespace)
         obstacle = partial(_login_obstacle, missing_policies, lacks_mfa=namespace.startswith(tuple(without_mfa)))
         oidc = [kind for path, kind in kinds_of(Identity).items() if path.startswith("oidc/")]
         _copy_kinds(copier, f"{namespace}identity/", oidc)
+        report_unknown(copier, f"{namespace}identity/", known_paths(Identity))
+        report_unknown(copier, f"{namespace}sys/", _KNOWN_OF_SYSTEM)
         for mount in mounts:
             if mount.namespace == namespace:
                 _copy_content(copier, mount, obstacle)
@@ -90,9 +107,15 @@ def _copy_namespaces(copier: Copier, parent: str) -> list[str]:
         fields = copier.fetch(_NAMESPACE, outcome)
         seal = _seal_status(copier.source, outcome)
         if fields and (fields.get("locked") or seal.get("sealed")):
-            outcome.fail("It is locked or sealed.", "Unlock or unseal it on the source, and run the command again.")
+            outcome.fail(
+                "It is locked or sealed, so nothing in it is copied.",
+                "Unlock or unseal it on the source, and run the command again.",
+            )
         elif fields and seal and copier.target.fields(outcome.path) is None:
-            outcome.skip("It has its own seal.", "Create it with a seal on the target, and run the command again.")
+            outcome.skip(
+                "It has its own seal, so nothing in it is copied.",
+                "Create it with a seal on the target, and run the command again.",
+            )
         elif fields:
             copier.put(_NAMESPACE, fields, outcome)
         copier.record(outcome, _NAMESPACE.name)
@@ -125,7 +148,9 @@ def _copy_content(copier: Copier, mount: CopiedMount, login_obstacle: Callable[[
         _copy_secrets(copier, mount)
     kinds = kinds_of(mount.engine)
     is_namesake = mount.is_auth and mount.engine.type in ENGINES  # The leftovers of that type are the engine's.
-    left = _report_leftovers(copier, mount.path, () if is_namesake else LEFTOVERS.get(mount.engine.type, ()))
+    left = report_leftovers(copier, mount.path, () if is_namesake else LEFTOVERS.get(mount.engine.type, ()))
+    if mount.engine not in (Kv, KvV1):
+        report_unknown(copier, mount.path, known_paths(mount.engine, has_leftovers=left))
 
     def obstacle(role: Fields) -> str:
         if mount.engine.type == "cert" and left and "certificate" in role:
@@ -194,24 +219,6 @@ def _copy_kinds(
     return is_complete
 
 
-def _report_leftovers(copier: Copier, mount: str, leftovers: Iterable[Leftover]) -> bool:
-    """Report what the source has and the target lacks; return whether there may be any."""
-    count = len(copier.report.skipped)
-    for path, reason, remedy in leftovers:
-        names = copier.names(mount + path) if path.endswith("/") else [""] * copier.may_exist(mount + path)
-        for each in (mount + path + name for name in names):
-            if not _exists(copier.target, each):
-                copier.report.skip(each, reason, remedy)
-    return len(copier.report.skipped) > count
-
-
-def _exists(remote: Remote, path: str) -> bool:
-    try:
-        return remote.fields(path) is not None
-    except Refused:
-        return False
-
-
 def _copy_cluster_settings(copier: Copier) -> None:
     if copier.source.namespace or copier.target.namespace:
         remedy = "Write those that you need on the target."
@@ -229,9 +236,16 @@ def _copy_cluster_settings(copier: Copier) -> None:
     audited = (copier.ask(_AUDITED_HEADERS, copier.source.fields) or {}).get("headers") or {}
     for name in sorted(audited.keys() - _ALWAYS_AUDITED):
         copier.report.skip(f"{_AUDITED_HEADERS}/{name}", "It belongs to the audit devices.", "Write it to the target.")
-    _report_leftovers(copier, "sys/", [_UI_HEADERS])
-    quotas = [structs.replace(_SYSTEM[path], name="quotas") for path in ("quotas/lease-count", "quotas/rate-limit")]
-    _copy_kinds(copier, "sys/", [structs.replace(_SYSTEM["quotas/config"], prepare=_prepare_quota_config), *quotas])
+    report_leftovers(copier, "sys/", [_UI_HEADERS])
+    quotas = [
+        structs.replace(_SYSTEM[path], name="quotas", consequence="Its limit does not apply.")
+        for path in ("quotas/lease-count", "quotas/rate-limit")
+    ]
+    _copy_kinds(
+        copier,
+        "sys/",
+        [structs.replace(_SYSTEM["quotas/config"], prepare=_prepare_quota_config, is_divisible=True), *quotas],
+    )
 
 
 def _prepare_quota_config(config: Fields, _outcome: Outcome) -> None:

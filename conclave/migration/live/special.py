@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import structs
 
 from conclave.formats.durations import NANOSECONDS
+from conclave.migration.kv.limits import capped_versions
 from conclave.migration.live.kinds import Fields, Kind, declared_kinds
 from conclave.migration.outcome import Outcome
 from conclave.migration.remote import Remote
@@ -58,7 +59,7 @@ LEFTOVERS: Final = {
     "pki": [
         Leftover(
             "issuers/",
-            f"{_NO_KEY} The issuer's certificates, revocations and ACME accounts stay behind with it.",
+            f"{_NO_KEY} The mount's keys, certificates, revocations and ACME accounts stay behind with it.",
             f"Import the CA from your own copy or create a new one, {OR_SNAPSHOT}",
         ),
         Leftover("cel/roles/", *_NO_CEL),
@@ -82,6 +83,19 @@ _NOT_COPIED: Final = {
     "transit": ("cache-config",),
 }
 """These name objects that stay behind, or have no effect."""
+_ACCOUNTED_FOR: Final = {"identity": ("mfa/method",), "token": ("accessors",)}
+"""Other steps copy or report the objects in these listings."""
+_WITH_LEFTOVERS: Final = {"pki": ("certs", "keys"), "ssh": ("issuers",)}
+"""The finding about a mount's CA includes these."""
+_DIVISIBLE: Final = frozenset(
+    {
+        *((engine, "config") for engine in ("cert", "kv")),
+        *((engine, "config/lease") for engine in ("aws", "nomad", "rabbitmq")),
+        *(("pki", f"config/{name}") for name in ("cluster", "crl", "urls")),
+        ("transit", "config/keys"),
+    }
+)
+"""See `Kind.is_divisible`."""
 
 
 RESTRICTED_BY_SETTINGS: Final = frozenset({"aws"})
@@ -92,10 +106,23 @@ def kinds_of(engine: type[Engine]) -> dict[str, Kind]:
     """Return what is copied of a mount."""
     left = {*_NOT_COPIED.get(engine.type, ()), *(each.path.rstrip("/") for each in LEFTOVERS.get(engine.type, ()))}
     return {
-        path: structs.replace(kind, **_ADJUSTMENTS.get((engine.type, path), {}))
+        path: structs.replace(
+            kind, is_divisible=(engine.type, path) in _DIVISIBLE, **_ADJUSTMENTS.get((engine.type, path), {})
+        )
         for path, kind in declared_kinds(engine).items()
         if path not in left
     }
+
+
+def known_paths(engine: type[Engine], *, has_leftovers: bool = False) -> list[str]:
+    """Return the paths of a mount whose objects are copied or reported, or have no effect."""
+    tables = (_NOT_COPIED, _ACCOUNTED_FOR, _WITH_LEFTOVERS if has_leftovers else {})
+    leftovers = [each.path for each in LEFTOVERS.get(engine.type, ())]
+    return [*declared_kinds(engine), *leftovers, *(path for table in tables for path in table.get(engine.type, ()))]
+
+
+def _prepare_kv_config(config: Fields, outcome: Outcome) -> None:
+    config["max_versions"] = capped_versions(config.get("max_versions") or 0, outcome)
 
 
 def _read_approle(remote: Remote, path: str) -> Fields | None:
@@ -212,6 +239,10 @@ _ADJUSTMENTS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("identity", "oidc/client"): {"prepare": _prepare_client, "described": frozenset({"client_id", "client_secret"})},
     ("identity", "oidc/provider"): {"read": _read_provider, "prepare": _prepare_provider},
     **{(method, path): changes for method in ("jwt", "oidc") for path, changes in _JWT.items()},
+    ("kv", "config"): {
+        "prepare": _prepare_kv_config,
+        "consequence": "With the defaults, a write needs no cas, and removes all but 10 versions of its secret.",
+    },
     ("ldap", "config"): {"described": frozenset({"last_bind_password_rotation"})},
     ("pki", "roles"): {"prepare": _prepare_certificate_role},
     ("rabbitmq", "roles"): {"read": _read_rabbitmq_role},

@@ -59,7 +59,8 @@ class ImportContext(MountContext, Protocol):
         """Import one object in a `with` block.
 
         If the block raises `Unsupported`, a request error, or an error of decoding, its writes are undone, the report names
-        the object, and the import goes on. Blocks may be nested.
+        the object, and the import goes on. Blocks may be nested. An object with a kind or with records is then read at its
+        path, without a token; the report names it if that fails, or if a setting differs from its record.
 
         Args:
             path: its API path below the mount, for the report.

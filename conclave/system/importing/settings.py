@@ -84,6 +84,9 @@ def _import_rotation(run: Import, record: Record, obstacles: Obstacles) -> None:
     config = rotation.RotationConfig(
         not record.flag("Disabled"), record.seconds("Interval"), max(operations, rotation.OPERATIONS_MIN)
     )
+    if record.integer("MaxOperations") not in (0, config.max_operations):
+        text = f"max_operations becomes {config.max_operations}, the nearest value that Conclave allows"
+        run.report.note("sys/rotate/config", text)
     if config != default:
         if rotation.read_config(run.view) not in (config, default):
             obstacles.add("the settings in sys/rotate/config")

@@ -24,6 +24,7 @@ def translate(run: Import) -> None:
     with quotas.unlimited_leases(run):
         for mount in sorted(every_mount, key=lambda each: _LATER.get(each.record.engine_key, 0)):
             mount.importer.import_records(mount)
+            mount.report_differences()
             _report_unknown_records(mount)
         for namespace in run.namespaces.values():
             leases.import_leases(namespace)

@@ -396,3 +396,43 @@ async def test_names_and_values_that_cannot_be_stored_are_named():
         assert "s3cret" not in str(findings)
         assert await read(fake, "kv/good") == {}
         assert isinstance(await fake.read("kv/text"), NotFound)
+
+
+@on_loop
+@pytest.mark.parametrize(("name", "similar"), [("a\tb", "a_x0009_b"), ("a//b", "a/_/b"), ("../a/", "_../a/_")])
+async def test_a_renamed_secret_replaces_no_other(name, similar):
+    async with started_vault() as fake:
+        records = VERSIONED | versioned(name, b'{"a":1}') | versioned(similar, b'{"a":2}') | mount("flat/")
+        records |= {f"logical/flat/{name}": {"a": 1}, f"logical/flat/{similar}": {"a": 2}}
+
+        findings = await findings_of(fake, records)
+
+        assert findings.keys() == {f"kv/data/{name}", f"flat/{name}"}
+        for new_name, data in ((f"{similar}_", {"a": 1}), (similar, {"a": 2})):
+            assert (await read(fake, f"kv/data/{new_name}"))["data"] == await read(fake, f"flat/{new_name}") == data
+
+
+# -- reading back --
+
+
+@on_loop
+async def test_a_secret_that_its_importer_loses_is_named(monkeypatch):
+    monkeypatch.setattr("conclave.engines.kv.records.RestoredData.save", lambda *_: None)
+    async with started_vault() as fake:
+        findings = await findings_of(fake, VERSIONED | versioned("a", b"{}"), {"dry_run": "true"})
+
+        assert "a read of it fails" in findings["kv/data/a"]
+
+
+@on_loop
+async def test_changed_and_unknown_settings_and_unusable_names_are_reported():
+    async with started_vault() as fake:
+        records = VERSIONED | mount("cert/", "cert", table="auth")
+        records["auth/cert/config"] = {"ocsp_cache_size": 10**6, "disable_binding": True}
+        records |= {"logical/kv/b/config": field(9, b"new"), "sys/policy/a\tb": {"Raw": READ}}
+        records["core/keyring"] = {"Keys": [], "RotationConfig": {"MaxOperations": 1}}
+
+        findings = await findings_of(fake, records)
+
+        assert findings.keys() == {"auth/cert/config", "kv/config", "sys/policies/acl/a\tb", "sys/rotate/config"}
+        assert findings["auth/cert/config"].endswith("settings: ocsp_cache_size")

@@ -1,7 +1,7 @@
-"""Compares settings as different servers show them, and replaces the ids in them. Pure."""
+"""Compares settings as different servers show them, replaces the ids in them, and keeps them out of reports. Pure."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final
@@ -12,6 +12,8 @@ ACCESSOR: Final = re.compile(r"auth_[\w-]+?_[0-9a-f]{8}")
 _ID: Final = re.compile(rf"{ACCESSOR.pattern}|[0-9a-f]{{8}}(?:-[0-9a-f]{{4}}){{3}}-[0-9a-f]{{12}}")
 _DURATION: Final = re.compile(r"(?:\d{1,12}[hms]){1,3}")
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT")
+HIDDEN_CHARACTERS_MIN: Final = 6
+"""Shorter values are often words of the message itself."""
 
 
 def is_same(one: Any, other: Any) -> bool:
@@ -36,6 +38,22 @@ def _normalized(value: Any) -> Any:
                 return datetime.fromisoformat(value).timestamp()
         return value.strip() or None
     return value or None
+
+
+def without_values(message: str, settings: Any) -> str:
+    """Return a rejection without the strings of the settings, which it may quote."""
+    quoted = {each for each in _strings(settings) if len(each) >= HIDDEN_CHARACTERS_MIN and each in message}
+    for each in sorted(quoted, key=len, reverse=True):
+        message = re.sub(rf"(?<![\w-]){re.escape(each)}(?![\w-])", "…", message)
+    return message
+
+
+def _strings(value: Any) -> Iterator[str]:
+    if isinstance(value, str):
+        yield from (value.strip(), repr(value)[1:-1])
+    elif isinstance(value, dict | list):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from _strings(each)
 
 
 def with_new_ids(value: Any, new_ids: Mapping[str, str]) -> Any:

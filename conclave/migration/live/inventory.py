@@ -1,0 +1,73 @@
+"""Reports what the source has and no step copies: the known leftovers, and whatever else its path help shows.
+
+So the objects of features that Conclave has never heard of are named, too. Only listings and `config` paths are requested,
+because another read may create credentials.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from conclave.core.importing.values import is_empty
+from conclave.migration.live.kinds import Fields
+from conclave.migration.live.objects import Copier
+from conclave.migration.live.special import Leftover
+from conclave.migration.remote import Refused, Remote
+
+_SETTING: Final = re.compile(r"config(?:/(?!rotate|reload)[\w-]+)*")
+_REMEDY: Final = "Look at it on the source. Check that you do not rely on it, above all as a restriction."
+
+
+def report_leftovers(copier: Copier, mount: str, leftovers: Iterable[Leftover]) -> bool:
+    """Report what the source has and the target lacks; return whether there may be any."""
+    count = len(copier.report.skipped)
+    for path, reason, remedy in leftovers:
+        names = copier.names(mount + path) if path.endswith("/") else [""] * copier.may_exist(mount + path)
+        for each in (mount + path + name for name in names):
+            if not _exists(copier.target, each):
+                copier.report.skip(each, reason, remedy)
+    return len(copier.report.skipped) > count
+
+
+def report_unknown(copier: Copier, mount: str, known: Iterable[str]) -> None:
+    """Report the collections and settings of a mount that are not at or below a known path, or its plural."""
+    exact = {each.rstrip("/") + plural for each in known for plural in ("", "s")}
+    folders = tuple(f"{each}/" for each in exact - {"config"})
+    try:
+        routes = copier.source.routes(mount)
+    except Refused as error:
+        _note_refusal(copier, mount, error)
+        return
+    for path, operations in sorted(routes.items()):
+        if "{" in path or "get" not in operations or path in exact or path.startswith(folders):
+            continue
+        try:
+            _compare(copier, mount, path, operations)
+        except Refused as error:
+            _note_refusal(copier, mount + path, error)
+
+
+def _compare(copier: Copier, mount: str, path: str, operations: Fields) -> None:
+    if any(each.get("name") == "list" for each in operations["get"].get("parameters") or ()):
+        if count := len(copier.source.names(f"{mount}{path}/")):  # The names may be confidential.
+            reason = (
+                f"Objects of this kind are not copied, so they have no effect on the target. The source has {count}."
+            )
+            copier.report.skip(f"{mount}{path}/", reason, _REMEDY)
+    elif "post" in operations and _SETTING.fullmatch(path):
+        fields = copier.source.fields(mount + path) or {}
+        if names := ", ".join(sorted(name for name, value in fields.items() if not is_empty(value))):
+            reason = f"These settings are not copied, so they have no effect on the target: {names}."
+            copier.report.skip(mount + path, reason, _REMEDY)
+
+
+def _note_refusal(copier: Copier, path: str, error: Refused) -> None:
+    if not error.is_unsupported:
+        copier.report.note(path, f"It may have objects that are not copied. The source refuses {error}", _REMEDY)
+
+
+def _exists(remote: Remote, path: str) -> bool:
+    try:
+        return remote.fields(path) is not None
+    except Refused:
+        return False

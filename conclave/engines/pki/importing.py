@@ -4,7 +4,7 @@ Issuers and keys keep their ids. The CRLs are built again at the end, and contin
 records only when they read them, so a snapshot can have every earlier form.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from hashlib import sha256
 from ipaddress import ip_address
 from typing import Any, Final, TypeVar
@@ -39,6 +39,7 @@ from conclave.sdk import InvalidRequest
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import NANOSECONDS, format_duration, parse_seconds
 from conclave.sdk.importing import ImportContext, ImportedLease, Importer, Record, SourceLease, Unsupported
+from conclave.sdk.importing.fitting import fitted
 from conclave.sdk.x509 import LIBRARY_ERRORS, Certificate
 
 S = TypeVar("S", bound=Struct)
@@ -100,27 +101,53 @@ class PkiImporter(Importer):
 def _import_settings(ctx: ImportContext) -> None:
     if record := ctx.source.record("config/cluster"):
         with ctx.item("config/cluster", "", record):
-            ctx.storage.put(settings.CLUSTER, _converted(Cluster, record.take(*Cluster.__struct_fields__)))
+            fields = record.take(*Cluster.__struct_fields__)
+            ctx.storage.put(
+                settings.CLUSTER, _fitted(ctx, "config/cluster", fields, lambda each: _converted(Cluster, each))
+            )
     if record := ctx.source.record("urls"):
         with ctx.item("config/urls", "", record):
-            ctx.storage.put(settings.URLS, _urls(record))
+            fields = record.take(*Urls.__struct_fields__)
+            ctx.storage.put(settings.URLS, _fitted(ctx, "config/urls", fields, lambda each: _urls(Record(each))))
     if record := ctx.source.record("config/crl"):
         with ctx.item("config/crl", "", record):
             record.ignore("version")
-            options = _converted(CrlSettings, _set_values(record.take(*CrlSettings.__struct_fields__)))
-            options.check()
-            ctx.storage.put(settings.CRL, options)
+            fields = _set_values(record.take(*CrlSettings.__struct_fields__))
+            ctx.storage.put(settings.CRL, _fitted(ctx, "config/crl", fields, _crl_settings))
     if record := ctx.source.record("config/auto-tidy"):
         with ctx.item("config/auto-tidy", "", record):
             last_run = ctx.source.record("config/auto-tidy-last-run") or Record({})
             tidy.resume(ctx, _auto_tidy(record), ctx.from_wall(last_run.time_ns("LastRunTime")) or ctx.now_ns)
 
 
+def _fitted(ctx: ImportContext, path: str, fields: dict[str, Any], convert: Callable[[dict[str, Any]], S]) -> S:
+    """Convert settings that do not restrict issuance, without those that are rejected."""
+
+    def attempt(changed: dict[str, Any]) -> str:
+        try:
+            convert(changed)
+        except (InvalidRequest, Unsupported) as error:
+            return str(error)
+        return ""
+
+    result = fitted(fields, attempt, fields)
+    for change in result.changes:
+        ctx.note(path, change, "write that setting again; the response says what is wrong with it")
+    return convert(result.settings)
+
+
+def _crl_settings(fields: dict[str, Any]) -> CrlSettings:
+    options = _converted(CrlSettings, fields)
+    options.check()
+    return options
+
+
 def _urls(record: Record) -> Urls:
     """Both servers accept URLs without a scheme, which `Urls.check` would reject."""
     urls = _converted(Urls, record.take(*Urls.__struct_fields__))
-    if not all(url.isascii() for listed in urls.by_field().values() for url in listed):
-        raise Unsupported("a certificate cannot contain a URL that is not ASCII", "set the URLs again, percent-encoded")
+    for name, listed in urls.by_field().items():
+        if not all(url.isascii() for url in listed):
+            raise Unsupported(f"{name} has a URL that is not ASCII", "set the URLs again, percent-encoded")
     return urls
 
 

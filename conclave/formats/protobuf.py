@@ -64,7 +64,8 @@ Timestamp: Final = message("Timestamp", seconds=(1, int), nanos=(2, int))
 
 def unknown_fields(decoded: Any) -> list[int]:
     """Return the numbers of the fields that a message has, but its class does not declare."""
-    return sorted({each.field_number for each in UnknownFieldSet(decoded)})
+    unknown = UnknownFieldSet(decoded)
+    return sorted({unknown[index].field_number for index in range(len(unknown))})
 
 
 def nanoseconds_of(timestamp: Any) -> int:

@@ -15,9 +15,18 @@ from typing_extensions import override
 from conclave.engines.kv import records
 from conclave.engines.kv.authors import ACTOR_CHARACTERS_MAX, AUTHORS_MAX, Author
 from conclave.engines.kv.records import Config, Secret, Version
-from conclave.formats.protobuf import DecodeError, unknown_fields
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
-from conclave.sdk.importing import ImportContext, Importer, Source, Timestamp, Unsupported, message, nanoseconds_of
+from conclave.sdk.importing import (
+    DecodeError,
+    ImportContext,
+    Importer,
+    Source,
+    Timestamp,
+    Unsupported,
+    message,
+    nanoseconds_of,
+    unknown_fields,
+)
 from conclave.sdk.importing.names import is_requestable, requestable
 
 T = TypeVar("T")

@@ -157,7 +157,8 @@ class Manifests:
 
     def _field(self, node: _Node, key: str) -> _Node:
         if isinstance(node.value, dict) and key in node.value and not node.problem:
-            return node.value[key]
+            found: _Node = node.value[key]
+            return found
         return self._mapping(node).get(key, _ABSENT)
 
     def _mapping(self, node: _Node) -> dict[str, _Node]:

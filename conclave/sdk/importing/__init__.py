@@ -3,7 +3,7 @@
 An engine's `importer` names its class, which is in a module `importing` beside the engine.
 """
 
-from conclave.formats.protobuf import Timestamp, message, nanoseconds_of
+from conclave.formats.protobuf import DecodeError, Timestamp, message, nanoseconds_of, unknown_fields
 from conclave.sdk.importing.importer import (
     ImportContext,
     ImportedLease,
@@ -18,6 +18,7 @@ from conclave.sdk.importing.source import Source
 from conclave.sdk.importing.token_settings import token_parameters, token_type
 
 __all__ = [
+    "DecodeError",
     "ImportContext",
     "ImportedLease",
     "ImportedLogin",
@@ -34,4 +35,5 @@ __all__ = [
     "time_ns_of",
     "token_parameters",
     "token_type",
+    "unknown_fields",
 ]

@@ -84,6 +84,9 @@ def test_a_copy_changes_only_the_rejected_settings_and_names_them(filled, copied
         **{f"{mount}/a{each}b": "cannot be printed" for mount in ("kv", "flat") for each in "\t\xa0"},
     }
 
+    if filled.product == "vault":  # It shows defaults for this method, as if they had been written.
+        expected["auth/ldap/config"] = "without its write-only settings"
+
     assert findings.keys() == expected.keys()
     assert {path: findings[path] for path in expected if expected[path] not in findings[path]} == {}
     assert "hunter2" not in str(findings)

@@ -35,7 +35,7 @@ def pod_specs(manifests: Manifests) -> Iterator[Json]:
 
 def configurations(manifests: Manifests, directory: Path) -> Iterator[Loaded]:
     for each in manifests.values():
-        if text := each.get("stringData", {}).get("extraconfig-from-values.hcl"):
+        for text in (text for key, text in each.get("stringData", {}).items() if key.endswith("from-values.hcl")):
             (directory / "node.hcl").write_text(text.replace("[POD_IP]", "[::1]"))
             yield load([directory / "node.hcl"], {"VAULT_PG_CONNECTION_URL": URL})
 

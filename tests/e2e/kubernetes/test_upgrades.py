@@ -1,12 +1,15 @@
 """An installation or upgrade of the chart works, or is rejected before it changes anything."""
 
+import base64
+import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
-from tests.e2e.chart.rendering import HA, POSTGRESQL, TLS
+from tests.e2e.chart.rendering import CHART, HA, POSTGRESQL, TLS
 from tests.e2e.kubernetes.control_plane import ControlPlane, Rejected
-from tests.e2e.kubernetes.releases import CHARTS, RELEASED_CHART, Release
+from tests.e2e.kubernetes.releases import CHARTS, RELEASED_CHART, RELEASED_CHARTS, Release
 
 pytestmark = pytest.mark.suite("kubernetes")
 AUDIT = "server.auditStorage.enabled=true"
@@ -139,6 +142,47 @@ def test_raft_in_place_of_a_store_is_not_dropped_by_an_upgrade(release: Release)
 
     assert 'was replaced with storage "raft"' in notes
     assert release.get("statefulset/vault")["spec"]["volumeClaimTemplates"]
+
+
+def apply_template(release: Release, chart: Path, *flags: str) -> None:
+    text = release.helm(
+        "template",
+        "vault",
+        str(chart),
+        f"--values={POSTGRESQL}",
+        "--set=injector.enabled=false,server.authDelegator.enabled=false",
+        "--skip-tests",
+    )
+    release.cluster.run("kubectl", "apply", "-f-", *flags, text=text)
+
+
+def config_key(release: Release) -> str:
+    """Return the key of the Secret that the pods of the StatefulSet read."""
+    return re.findall(r"cat /vault/config/(\S+)", str(release.get("statefulset/vault")["spec"]))[0]
+
+
+def config_at(release: Release, key: str) -> str:
+    return base64.b64decode(release.get("secret/vault-config")["data"][key]).decode()
+
+
+@pytest.mark.parametrize("flag", ["--server-side=false", "--server-side=true"])
+def test_pods_on_raft_keep_their_configuration_if_a_template_selects_a_store(release: Release, flag: str) -> None:
+    apply_template(release, RELEASED_CHART, flag)
+
+    with pytest.raises(Rejected, match="StatefulSet"):
+        apply_template(release, CHART, flag)
+
+    assert 'storage "raft"' in config_at(release, config_key(release))
+
+
+def test_old_and_new_pods_on_a_store_have_a_configuration_during_an_upgrade(release: Release) -> None:
+    release.install(f"--values={POSTGRESQL}", chart=RELEASED_CHARTS[1])
+    old_key = config_key(release)
+
+    release.upgrade("--reuse-values")
+
+    assert 'storage "postgresql"' in config_at(release, old_key)
+    assert config_at(release, config_key(release)) == config_at(release, old_key)
 
 
 def test_a_release_on_a_store_shrinks_freely_and_stays_on_it(release: Release) -> None:

@@ -4,7 +4,7 @@
 {{- define "conclave.serverScript" -}}
 case "$POD_IP" in *:*) VAULT_API_ADDR=`echo "$VAULT_API_ADDR" | sed "s|//$POD_IP:|//[$POD_IP]:|"` ;; esac
 {{- if include "conclave.hasStorage" . }}
-cat /vault/config/extraconfig-from-values.hcl >/tmp/storageconfig.hcl
+cat /vault/config/{{ include "conclave.configKey" . }} >/tmp/storageconfig.hcl
 for name in HOST_IP POD_IP HOSTNAME API_ADDR TRANSIT_ADDR RAFT_ADDR; do
   value=`printenv $name` || continue
   sed -i "s|$name|$value|g" /tmp/storageconfig.hcl

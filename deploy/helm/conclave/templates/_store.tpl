@@ -35,6 +35,12 @@
 {{ if include "conclave.usesStore" . }}Secret{{ else }}{{ .Values.server.configKind }}{{ end }}
 {{- end }}
 
+{{/* The key of the configuration. Without `lookup`, the Secret is applied even if Kubernetes rejects the StatefulSet's change
+     of storage. Applying `stringData` keeps a Secret's other keys, so the running pods keep their configuration. */}}
+{{- define "conclave.configKey" -}}
+{{- if and (include "conclave.usesStore" .) (not .Values.server.existingConfigSecret) }}store-{{ end }}extraconfig-from-values.hcl
+{{- end }}
+
 {{/* Reject a configuration with which pods on a store would not form one cluster. */}}
 {{- define "conclave.checkStore" -}}
 {{- $given := include "conclave.givenStorage" . }}

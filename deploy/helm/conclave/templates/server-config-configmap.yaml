@@ -3,5 +3,5 @@ apiVersion: v1
 kind: {{ include "conclave.configKind" . }}
 {{ include "conclave.metadata" (dict "root" . "suffix" "-config" "annotations" (list (include "conclave.checksum" .))) }}
 {{ ternary "stringData" "data" (eq (include "conclave.configKind" .) "Secret") }}:
-  extraconfig-from-values.hcl: |- {{- include "conclave.config" . | nindent 4 }}
+  {{ include "conclave.configKey" . }}: |- {{- include "conclave.config" . | nindent 4 }}
 {{- end }}

@@ -103,6 +103,7 @@ class Document(Struct, frozen=True):
 
     body: Object
     source: str
+    indented_heredocs: tuple[int, ...] = ()  # the lines of those that keep white space which release 0.1.1 removed
 
 
 def parse(
@@ -131,7 +132,7 @@ def parse(
         reads_octal=reads_octal,
         tokens_max=tokens_max,
     )
-    return Document(parser.document(), source)
+    return Document(parser.document(), source, tuple(parser.indented_heredocs))
 
 
 def _labelled(item: Item, wanted: int, source: str) -> Iterator[Item]:
@@ -230,6 +231,7 @@ class _Parser:
         self._allows_colons = allows_colons
         self._reads_octal = reads_octal
         self._line_ends: list[int] = []
+        self.indented_heredocs: list[int] = []
         self._depth = 0
         self._tokens_left = self._tokens_max = tokens_max
         self._start = self._end = 0
@@ -359,6 +361,8 @@ class _Parser:
             lines.append(margin)
         elif all(each.startswith(margin) for each in lines):
             lines = [each.removeprefix(margin) for each in lines]
+        if _keeps_indentation(lines) if is_indented else margin:
+            self.indented_heredocs.append(self._line_at(self._start))
         return "".join(lines), line.end()
 
     # -- the grammar --
@@ -493,6 +497,12 @@ class _Parser:
         position = self._start if position is None else position
         column = position - self._text.rfind("\n", 0, position)
         return HclError(problem, self._line_at(position), self._source, column)
+
+
+def _keeps_indentation(lines: list[str]) -> bool:
+    """Tell whether all lines with text are indented, or any line without text is."""
+    with_text = [each[0] in " \t" for each in lines if each.strip()]
+    return (bool(with_text) and all(with_text)) or any(each[0] in " \t" for each in lines if not each.strip())
 
 
 def _finite(digits: str) -> float:

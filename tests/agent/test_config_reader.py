@@ -103,3 +103,20 @@ def test_other_spellings_that_vault_takes_mean_the_usual(tmp_path: Path, text: s
 )
 def test_unusual_values_that_vault_takes_are_taken(tmp_path: Path, text: str, warning_count: int) -> None:
     assert len(loaded(tmp_path, AUTH + text)[1]) == warning_count
+
+
+@pytest.mark.parametrize(
+    ("heredoc", "contents", "is_warned"),
+    [
+        ("<<-EOT\n    a\n  EOT", "  a\n", True),
+        ("<<-EOT\n  a\n\n  b\n  EOT", "  a\n\n  b\n", True),
+        ("<<EOT\na\n  EOT", "a\n  ", True),
+        ("<<-EOT\n  a\n    b\n  EOT", "a\n  b\n", False),
+        ("<<EOT\n  a\nEOT", "  a\n", False),
+    ],
+)
+def test_a_heredoc_that_a_release_read_differently_is_named(tmp_path, heredoc, contents, is_warned) -> None:
+    config, warnings = loaded(tmp_path, AUTH + f'template {{ destination = "d"\ncontents = {heredoc}\n}}')
+
+    assert config.template[0].contents == contents
+    assert [each.partition(" keeps")[0] for each in warnings] == [f"{tmp_path}/b.hcl:3: this heredoc"] * is_warned

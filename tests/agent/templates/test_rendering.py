@@ -38,7 +38,7 @@ def test_no_error_quotes_a_secret(arguments: str) -> None:
     [
         ('{{ key "a" }}', 'function "key" not defined'),
         ("{{ loop 1000000 }}", "between 0 and 100000"),
-        ('{{ regexMatch "(?=a)" "a" }}', "error parsing regexp: invalid perl operator"),
+        ('{{ regexMatch "(?~a)" "a" }}', "error parsing regexp: invalid perl operator"),
         ('{{ $x := printf "%9000s" "" }}{{ replaceAll " " $x $x }}', "more than 16777216 characters"),
         ('{{ $x := printf "%9000s" "" }}{{ regexReplaceAll " " $x $x }}', "more than 16777216 characters"),
         ("{{ divide 0 1 }}", "division by zero"),
@@ -50,6 +50,13 @@ def test_no_error_quotes_a_secret(arguments: str) -> None:
 )
 def test_an_error_names_its_cause(text: str, message: str) -> None:
     assert message in fault(text, sandbox_path="inside", function_denylist=("sprig_*",))
+
+
+@pytest.mark.parametrize(
+    ("pattern", "result"), [("(?<=:)[^@]+", "uu:x@db"), (r"(u)\1", "x:pw@db"), ("[[:alpha:]]+(?=@db$)", "uu:x@db")]
+)
+def test_a_pattern_may_have_look_around_and_back_references(pattern: str, result: str) -> None:
+    assert rendering("{{ regexReplaceAll `" + pattern + '` "x" "uu:pw@db" }}').render() == result.encode()
 
 
 def test_side_files_are_written_whole_after_the_rendering(tmp_path: Path) -> None:

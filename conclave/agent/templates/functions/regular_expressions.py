@@ -1,13 +1,23 @@
-"""Functions with regular expressions. The engine is RE2: it has Go's syntax, and a search takes linear time."""
+"""Functions with regular expressions. The engine is RE2: it has Go's syntax, and a search takes linear time.
+
+Python's engine takes the patterns that RE2 rejects, such as look-around, because release 0.1.1 documents them.
+"""
 
 import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
 from conclave.agent.templates.functions.tables import Table, of_text, of_two_strings
 from conclave.formats.gotemplate.budget import reserve, spend
 
+_CLASSES: Final = {
+    "alnum": "0-9A-Za-z", "alpha": "A-Za-z", "ascii": r"\x00-\x7f", "blank": r" \t", "cntrl": r"\x00-\x1f\x7f",
+    "digit": "0-9", "graph": "!-~", "lower": "a-z", "print": " -~", "punct": r"!-/:-@\[-`{-~", "space": r"\s",
+    "upper": "A-Z", "word": r"\w", "xdigit": "0-9A-Fa-f",
+}  # fmt: skip
+_PATTERN_PART: Final = re.compile(r"\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*\]|\$|\(\?<(?=\w)")
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{(\w+)\}|(\w+))", re.ASCII)
 _NOT_UNICODE: Final = re.compile("[\ud800-\udfff]")
 
@@ -20,10 +30,19 @@ def _compiled(pattern: str) -> Any:
     try:
         return re2.compile(pattern, options)
     except re2.error as error:
+        with suppress(re.error, OverflowError):
+            return _backtracking(pattern)
         cause = error.args[0].partition(b":")[0].decode()  # a part of the pattern follows
         raise ValueError(f"error parsing regexp: {cause}") from None
     except UnicodeError:
         raise ValueError("error parsing regexp: invalid UTF-8") from None
+
+
+def _backtracking(pattern: str) -> re.Pattern[str]:
+    """Compile with Python's engine, but with Go's classes, names of groups, and end of the text."""
+    spellings = {r"\z": r"\Z", "$": "$" if re.search(r"\(\?[is]*m", pattern) else r"\Z", "(?<": "(?P<"}
+    pattern = _PATTERN_PART.sub(lambda part: spellings.get(part[0], part[0]), pattern)
+    return re.compile(re.sub(r"\[:(\w+):\]", lambda name: _CLASSES.get(name[1], name[0]), pattern), re.ASCII)
 
 
 def _matches(pattern: str, text: str) -> Iterator[Any]:

@@ -24,7 +24,7 @@ from conclave.core.leases.jobs import Job, JobKind, Jobs
 from conclave.core.leases.secret_leases import LeaseOptions
 from conclave.core.leases.store import LeaseRecord
 from conclave.core.policy.acl import Acl
-from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, parse_password_policy, stored_policy
+from conclave.core.policy.passwords import DEFAULT_POLICY, generate_password, stored_policy
 from conclave.core.routing.locations import Location
 from conclave.core.routing.mounts import SYSTEM_PATH, Mount, MountTable, normalize
 from conclave.core.state.clock import cautious_wall_ns
@@ -314,7 +314,7 @@ class RequestContext(FeatureGates, MountContext):
         stored = stored_policy(self.view.mount_storage(system.uuid), policy)
         if stored is None:
             raise InvalidRequest(f"unknown password policy {policy!r}")
-        return generate_password(parse_password_policy(stored.text), self.view.random)
+        return generate_password(stored.policy, self.view.random)
 
     @override
     async def in_thread(self, work: Callable[[], T]) -> T:

@@ -37,6 +37,12 @@ class StoredPasswordPolicy(Struct, frozen=True, array_like=True):
 
     text: str
     entropy_source: str = ""
+    parsed: "PasswordPolicy | None" = None  # only of a long text, which must not be parsed on the event loop
+
+    @property
+    def policy(self) -> "PasswordPolicy":
+        """The parsed document."""
+        return self.parsed or parse_password_policy(self.text)
 
 
 class CharsetRule(Struct, frozen=True):
@@ -84,7 +90,7 @@ def parse_password_policy(text: str) -> PasswordPolicy:
         InvalidRequest: it is invalid; the message is Vault's.
     """
     try:
-        body = hcl.parse(text, tokens_max=hcl.CLIENT_TOKENS_MAX).body
+        body = hcl.parse(text).body
         policy = PasswordPolicy(
             _whole_number(body, "length"), tuple(_parse_rule(block) for block in body.blocks("rule"))
         )

@@ -6,8 +6,8 @@
     }
 
 A document is HCL or JSON, possibly in base64. The parser is pure and strict: unknown keys and capabilities are errors, with
-Vault's messages. `core/policy/acl.py` combines the rules. A document is parsed when it is written, and once by each
-node that needs it.
+Vault's messages. `core/policy/acl.py` combines the rules. A document is parsed when it is written. A long one is stored
+with its rules; each node that needs a short one parses it again.
 
 Vault's words for features that this server lacks are stored if they only grant something, and rejected if they restrict.
 
@@ -18,8 +18,8 @@ not deleted. Names are lower case. Source: Vault's page "Policies"; features mea
 import base64
 import binascii
 import json
-import math
 import re
+import zlib
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from functools import cached_property, lru_cache
@@ -27,6 +27,7 @@ from operator import attrgetter
 from typing import Final, NoReturn, TypeAlias
 from urllib.parse import quote, unquote
 
+import msgspec
 from msgspec import Struct, structs
 
 from conclave.core.identity.templates import check_template
@@ -43,7 +44,9 @@ RESERVED: Final = frozenset({ROOT, "response-wrapping"})
 NAME_CHARACTERS_MAX: Final = 512
 """The longest name of a policy."""
 POLICY_CHARACTERS_MAX: Final = 128 * 1024
-"""The longest document, about 2,000 rules: parsing it takes up to 50 ms, during which all requests wait."""
+"""The longest document: some thousand rules."""
+PARSED_AT_ONCE_MAX: Final = 4096
+"""The longest document, in characters, that is parsed on the event loop."""
 
 QUOTED_CHARACTERS_MAX: Final = 2000
 """Limit of the quoted text in an error message."""
@@ -127,8 +130,8 @@ _ENDS_NS: Final = property(attrgetter("expires_ns"))
 """The name of that field in release 0.1.1."""
 
 
-class Rule(Struct, frozen=True):
-    """The content of one `path` block."""
+class Rule(Struct, frozen=True, omit_defaults=True):
+    """The content of one `path` block. It is stored by the names of its fields."""
 
     path: str  # without a leading slash: "secret/data/+/x*"
     capabilities: frozenset[str]
@@ -178,13 +181,25 @@ class StoredPolicy(Struct, frozen=True, array_like=True, dict=True):
     modified_ns: int
     cas_required: bool = False
     expires_ns: int = 0  # its expiry; 0: none
+    packed_rules: bytes = b""  # see `Document`
     ends_ns = _ENDS_NS
 
     @cached_property
     def parsed(self) -> Policy:
         """The parsed document. It was valid when it was written, perhaps by a version with fewer checks."""
-        parsed = parse_policy(self.name, self.text, allows_colons=True, tokens_max=math.inf)
+        if self.packed_rules:
+            rules = msgspec.json.decode(zlib.decompress(self.packed_rules), type=tuple[Rule, ...])
+            return Policy(self.name, rules, self.expires_ns)
+        parsed = parse_policy(self.name, self.text, allows_colons=True)
         return structs.replace(parsed, expires_ns=self.expires_ns)
+
+
+class Document(Struct, frozen=True):
+    """A valid document, ready to be stored."""
+
+    text: str
+    rules: tuple[Rule, ...]
+    packed_rules: bytes  # of a long text, as compressed JSON: its first use cannot wait for a thread
 
 
 ROOT_POLICY: Final = Policy(ROOT, ())
@@ -207,28 +222,34 @@ class InvalidPolicy(InvalidRequest):
         self.line = line
 
 
-def parse_policy(
-    name: str, text: str, *, allows_colons: bool = False, tokens_max: float = hcl.CLIENT_TOKENS_MAX
-) -> Policy:
+def parse_policy(name: str, text: str, *, allows_colons: bool = False) -> Policy:
     """Parse a policy document.
 
     Args:
         name: the name of the policy.
         text: HCL or JSON.
         allows_colons: whether to accept `capabilities: [...]`, which is not HCL.
-        tokens_max: the limit of words and signs, which bounds the work.
 
     Raises:
         InvalidPolicy: it is invalid.
     """
     try:
-        document = hcl.parse(text, allows_colons=allows_colons, tokens_max=tokens_max)
+        document = hcl.parse(text, allows_colons=allows_colons)
         _check_keys(document.body)
         blocks = document.body.blocks("path")
     except hcl.HclError as error:
         place = f"{error.line}:{error.column}" if error.column else f"line {error.line}"
         raise InvalidPolicy(f"At {place}: {error.problem}", error.problem, error.line) from None
     return Policy(name.lower(), tuple(parse_rule(block) for block in blocks))
+
+
+def read_document(text: str) -> Document:
+    """Parse a client's document, which may be in base64. Call this in a thread beyond `PARSED_AT_ONCE_MAX`."""
+    text = plain_document(text)
+    rules = parse_policy("", text).rules
+    return Document(
+        text, rules, zlib.compress(msgspec.json.encode(rules)) if len(text) > hcl.CLIENT_TOKENS_MAX else b""
+    )
 
 
 def decode_text(text: str) -> str:
@@ -515,7 +536,7 @@ class PolicyStore:
     def write(
         self,
         name: str,
-        text: str,
+        text: str | Document,
         now_ns: int,
         *,
         cas: int | None = None,
@@ -527,7 +548,7 @@ class PolicyStore:
 
         Args:
             name: case-insensitive; stored in lower case.
-            text: HCL or JSON, possibly in base64.
+            text: HCL or JSON, possibly in base64; or the result of `read_document`.
             cas: the version to replace, negative if there must be none; None to skip this check.
             cas_required: whether later writes need `cas`; None keeps the current setting.
             expires_ns: its expiry; 0: none.
@@ -545,16 +566,17 @@ class PolicyStore:
             raise InvalidRequest(f"a policy's name has 1 to {NAME_CHARACTERS_MAX} characters")
         if 0 < expires_ns <= now_ns:
             raise InvalidRequest("refusing to update policy as expiration time has already elapsed")
-        text = plain_document(text)
-        parsed = parse_policy(name, text)
+        document = read_document(text) if isinstance(text, str) else text
         before = self.read(name) or StoredPolicy(name, "", 0, 0)
         is_required = before.cas_required if cas_required is None else cas_required
         if cas is None and is_required:
             raise InvalidRequest("check-and-set parameter required for this call")
         if cas is not None and max(cas, 0) != before.version:
             raise InvalidRequest(f"check-and-set parameter {cas} did not match the current version {before.version}")
-        written = StoredPolicy(name, text, before.version + 1, now_ns - ahead_ns, is_required, expires_ns)
-        written.__dict__["parsed"] = structs.replace(parsed, expires_ns=expires_ns)  # the property would parse it again
+        written = StoredPolicy(
+            name, document.text, before.version + 1, now_ns - ahead_ns, is_required, expires_ns, document.packed_rules
+        )
+        written.__dict__["parsed"] = Policy(name, document.rules, expires_ns)  # the property would parse it again
         self.put(written)
         return written
 

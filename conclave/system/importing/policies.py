@@ -5,7 +5,6 @@ enforce denies its path instead.
 """
 
 import json
-import math
 import re
 from collections.abc import Iterable
 from typing import Final
@@ -124,11 +123,11 @@ def _check(text: str) -> None:
     if len(text.encode()) > VALUE_BYTES_MAX:
         problem = f"it has more than {VALUE_BYTES_MAX} bytes"
         raise InvalidPolicy(problem, problem, 1)
-    parse_policy("", text, tokens_max=math.inf)
+    parse_policy("", text)
 
 
 def _with_denials(text: str) -> tuple[str, list[str]]:
-    body = hcl.parse(text, allows_colons=True, tokens_max=math.inf).body
+    body = hcl.parse(text, allows_colons=True).body
     rules, problems = [], []
     for block in body.blocks("path"):
         path = block.labels[0]

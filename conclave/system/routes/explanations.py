@@ -14,7 +14,7 @@ from conclave.core.context.permissions import AclInputs, acl_inputs_of, find_tok
 from conclave.core.context.request_context import RequestContext
 from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.explain import Explanation, Query, explain
-from conclave.core.policy.policies import parse_policy
+from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, Policy, parse_policy, plain_document
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.state.clock import rules_ahead_ns
 from conclave.core.state.view import AREA_TOKENS
@@ -62,8 +62,18 @@ class ExplainOperations(Engine):
     @operation("policies/explain", update=Explain, writes=False)
     def explain_access(self, ctx: RequestContext, body: Explain) -> Response | Later:
         """Tell whether a request is allowed, which rule decides, and which rule would grant access."""
+        if len(body.document) > PARSED_AT_ONCE_MAX:
+            return self._explain_later(ctx, body)
+        return self._explain(ctx, body, parse_policy("document", body.document))
+
+    async def _explain_later(self, ctx: RequestContext, body: Explain) -> Response:
+        document = await ctx.in_thread(lambda: parse_policy("document", plain_document(body.document)))
+        response = self._explain(ctx, body, document)
+        return response if isinstance(response, Response) else await response
+
+    def _explain(self, ctx: RequestContext, body: Explain, document: Policy) -> Response | Later:
         path, requested = _path(body.path), _operation(body.operation)
-        acl_inputs, owner = _acl_inputs(ctx, body)
+        acl_inputs, owner = _acl_inputs(ctx, body, document)
         whole_path = ctx.view.namespace.path + path
         filled = dict(
             zip((path for each in acl_inputs.policies for path in each.templates), acl_inputs.filled, strict=True)
@@ -143,7 +153,7 @@ def _operation(name: str) -> Operation:
         raise InvalidRequest(f"unknown operation {name!r}; there are {', '.join(Operation)}") from None
 
 
-def _acl_inputs(ctx: RequestContext, body: Explain) -> tuple[AclInputs, Namespace]:
+def _acl_inputs(ctx: RequestContext, body: Explain, document: Policy) -> tuple[AclInputs, Namespace]:
     """Return the policies that apply to the specified client, and their namespace."""
     given = [name for name in ("token", "accessor", "entity_id") if getattr(body, name)]
     given += ["policies"] if body.policies is not None or body.document else []
@@ -154,7 +164,7 @@ def _acl_inputs(ctx: RequestContext, body: Explain) -> tuple[AclInputs, Namespac
         if len(names) > POLICIES_MAX:
             raise InvalidRequest(f"at most {POLICIES_MAX} policies can be explained at once")
         acl_inputs = acl_inputs_of(ctx.view, names, "")
-        return _with_document(acl_inputs, body.document) if body.document else acl_inputs, ctx.view.namespace
+        return _with_document(acl_inputs, document) if body.document else acl_inputs, ctx.view.namespace
     if body.entity_id:
         rights = rights_of(ctx.view, body.entity_id)
         if not rights.is_good:
@@ -169,8 +179,7 @@ def _acl_inputs(ctx: RequestContext, body: Explain) -> tuple[AclInputs, Namespac
     return acl_inputs_of(owner, names, record.entity_id), owner.namespace
 
 
-def _with_document(acl_inputs: AclInputs, text: str) -> AclInputs:
-    parsed = parse_policy("document", text)
+def _with_document(acl_inputs: AclInputs, parsed: Policy) -> AclInputs:
     filled = (*acl_inputs.filled, *(None for _ in parsed.templates))
     return AclInputs((*acl_inputs.policies, parsed), filled)
 

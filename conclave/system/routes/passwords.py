@@ -9,8 +9,8 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from conclave.core.policy.passwords import DIRECTORY, StoredPasswordPolicy, generate_password, parse_password_policy
-from conclave.core.policy.policies import decode_text
-from conclave.sdk.engine import Context, Engine, Response, operation
+from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, decode_text
+from conclave.sdk.engine import Context, Engine, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.marks import MULTILINE, common
 from conclave.sdk.hints import hints
@@ -45,7 +45,7 @@ class PasswordOperations(Engine):
         return Response({"policy": stored.text, **source})
 
     @operation("policies/password/{name}", update=PasswordPolicyWrite)
-    def write_password_policy(self, ctx: Context, name: str, body: PasswordPolicyWrite) -> Response:
+    async def write_password_policy(self, ctx: Context, name: str, body: PasswordPolicyWrite) -> Step:
         """Create or replace a password policy."""
         text = decode_text(body.policy)
         if not text:
@@ -56,9 +56,14 @@ class PasswordOperations(Engine):
             raise InvalidRequest("unsupported entropy source seal: randomness comes from the operating system only")
         if body.entropy_source not in ("", "platform"):
             raise InvalidRequest(f"1 error occurred:\n\t* unsupported entropy source {body.entropy_source}\n\n")
-        parse_password_policy(text)
-        ctx.storage.put(f"{DIRECTORY}/{name}", StoredPasswordPolicy(text, body.entropy_source))
-        return Response()
+        parsed = await ctx.in_thread(lambda: parse_password_policy(text))
+        stored = StoredPasswordPolicy(text, body.entropy_source, parsed if len(text) > PARSED_AT_ONCE_MAX else None)
+
+        def store(step: Context) -> Response:
+            step.storage.put(f"{DIRECTORY}/{name}", stored)
+            return Response()
+
+        return store
 
     @operation("policies/password/{name}", delete=True)
     def delete_password_policy(self, ctx: Context, name: str) -> Response:
@@ -70,7 +75,7 @@ class PasswordOperations(Engine):
     @hints(title="Generate a password")
     def generate(self, ctx: Context, name: str) -> Response:
         """Generate a password; it is not stored."""
-        return Response({"password": generate_password(parse_password_policy(_read(ctx, name).text), ctx.random)})
+        return Response({"password": generate_password(_read(ctx, name).policy, ctx.random)})
 
 
 def _read(ctx: Context, name: str) -> StoredPasswordPolicy:

@@ -5,11 +5,11 @@ has the requests and responses. Source: Vault's API pages "sys/policies", "sys/p
 a real server.
 """
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from conclave.core.context.caller import is_known_to_caller, token_of_caller
 from conclave.core.context.permissions import RESPONSE_WRAPPING, acl_of, find_token, rights_of
@@ -19,11 +19,14 @@ from conclave.core.leases.revocation import tokens_of
 from conclave.core.policy.acl import Acl
 from conclave.core.policy.lint import warnings_for
 from conclave.core.policy.policies import (
+    PARSED_AT_ONCE_MAX,
+    Document,
     PolicyStore,
     StoredPolicy,
     is_read_by_earlier_versions,
     needs_vault_policies,
     parse_time_ns,
+    read_document,
 )
 from conclave.core.routing.router import Router
 from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS, StateView
@@ -47,6 +50,8 @@ PIECE: Final = 256
 """Policies or paths processed before yielding to the event loop."""
 PATHS_AT_ONCE: Final = 16
 """Paths processed in one event loop iteration; each may be compared with thousands of rules."""
+
+Written: TypeAlias = Response | Coroutine[Any, Any, Callable[[RequestContext], Response]]
 
 
 class ResultantAclRead(Struct):
@@ -152,47 +157,21 @@ class PolicyOperations(Engine):
         return Response(described)
 
     @operation("policies/acl/{name...}", update=PolicyWrite)
-    def write_policy(self, ctx: RequestContext, name: str, body: PolicyWrite) -> Response:
+    def write_policy(self, ctx: RequestContext, name: str, body: PolicyWrite) -> Written:
         """Create or replace a policy."""
-        self._write(ctx, name, body.policy, body, _expiry_of(ctx, body))
-        return Response()
+        return _after_parsing(
+            ctx, body.policy, lambda step, text: _write(step, name, text, body, _expiry_of(step, body))
+        )
 
     @operation("policies/acl/{name...}", patch=PolicyPatch)
-    def patch_policy(self, ctx: RequestContext, name: str, body: PolicyPatch) -> Response:
+    def patch_policy(self, ctx: RequestContext, name: str, body: PolicyPatch) -> Written:
         """Change some fields of a policy."""
-        before = _store(ctx).read(name)
-        if before is None:
-            raise InvalidRequest("policy not found")
-        text = before.text if body.policy is None else body.policy
-        if body.cas is None and not before.cas_required:
-            body.cas = before.version
-        self._write(ctx, name, text, body, _expiry_of(ctx, body) or before.expires_ns)
-        return Response()
+        return _after_parsing(ctx, body.policy or "", partial(_patch, name, body))
 
     @operation("policies/acl/{name...}", delete=True)
     def delete_policy(self, ctx: RequestContext, name: str) -> Response:
         """Remove a policy."""
         return _delete(ctx, name)
-
-    @staticmethod
-    def _write(ctx: RequestContext, name: str, text: str, body: PolicyWrite | PolicyPatch, expires_ns: int) -> None:
-        """Create or replace a policy, if every member of the cluster can read it."""
-        written = _store(ctx).write(
-            name,
-            text,
-            ctx.now_ns,
-            ahead_ns=ctx.ahead_ns,
-            cas=body.cas,
-            cas_required=body.cas_required,
-            expires_ns=expires_ns,
-        )
-        if (expires_ns or not is_read_by_earlier_versions(written.parsed, written.text)) and not ctx.supports(
-            Feature.POLICY_EXTENSIONS
-        ):
-            raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if expires_ns else PLAINER))
-        if needs_vault_policies(written.parsed, written.text):
-            ctx.require(Feature.VAULT_POLICIES)
-        emit(ctx.view, "policy/write", f"sys/policies/acl/{written.name}", name=written.name, version=written.version)
 
     # the older paths
 
@@ -212,11 +191,11 @@ class PolicyOperations(Engine):
         return Response(_describe(ctx, _read(ctx, name), "rules"), is_doubled=True)
 
     @operation("policy/{name...}", update=LegacyPolicyWrite)
-    def write_legacy(self, ctx: RequestContext, name: str, body: LegacyPolicyWrite) -> Response:
+    def write_legacy(self, ctx: RequestContext, name: str, body: LegacyPolicyWrite) -> Written:
         """Create or replace a policy."""
-        text = body.policy or body.rules
-        self._write(ctx, name, text, body, _expiry_of(ctx, body))
-        return Response(warnings=[] if body.policy else ["'rules' is deprecated, please use 'policy' instead"])
+        if not body.policy:
+            ctx.warn("'rules' is deprecated, please use 'policy' instead")
+        return self.write_policy(ctx, name, structs.replace(body, policy=body.policy or body.rules))
 
     @operation("policy/{name...}", delete=True)
     def delete_legacy(self, ctx: RequestContext, name: str) -> Response:
@@ -291,6 +270,52 @@ def _below(view: StateView, start: str, *, is_open: bool) -> tuple[Router, str] 
 
 def _store(ctx: RequestContext) -> PolicyStore:
     return PolicyStore(ctx.view.area(AREA_POLICIES), ctx.now_ns)
+
+
+def _after_parsing(
+    ctx: RequestContext, text: str, write: Callable[[RequestContext, str | Document], Response]
+) -> Written:
+    """Write a short document at once, and a long one after a thread has parsed it."""
+
+    async def later() -> Callable[[RequestContext], Response]:
+        document = await ctx.in_thread(partial(read_document, text))
+        return lambda step: write(step, document)
+
+    return later() if len(text) > PARSED_AT_ONCE_MAX else write(ctx, text)
+
+
+def _patch(name: str, body: PolicyPatch, ctx: RequestContext, text: str | Document) -> Response:
+    before = _store(ctx).read(name)
+    if before is None:
+        raise InvalidRequest("policy not found")
+    if body.policy is None:
+        text = Document(before.text, before.parsed.rules, before.packed_rules)
+    if body.cas is None and not before.cas_required:
+        body = structs.replace(body, cas=before.version)
+    return _write(ctx, name, text, body, _expiry_of(ctx, body) or before.expires_ns)
+
+
+def _write(
+    ctx: RequestContext, name: str, text: str | Document, body: PolicyWrite | PolicyPatch, expires_ns: int
+) -> Response:
+    """Create or replace a policy, if every member of the cluster can read it."""
+    written = _store(ctx).write(
+        name,
+        text,
+        ctx.now_ns,
+        ahead_ns=ctx.ahead_ns,
+        cas=body.cas,
+        cas_required=body.cas_required,
+        expires_ns=expires_ns,
+    )
+    if (expires_ns or not is_read_by_earlier_versions(written.parsed, written.text)) and not ctx.supports(
+        Feature.POLICY_EXTENSIONS
+    ):
+        raise InvalidRequest(NOT_UPGRADED.format("one without an expiration" if expires_ns else PLAINER))
+    if needs_vault_policies(written.parsed, written.text):
+        ctx.require(Feature.VAULT_POLICIES)
+    emit(ctx.view, "policy/write", f"sys/policies/acl/{written.name}", name=written.name, version=written.version)
+    return Response()
 
 
 def _delete(ctx: RequestContext, name: str) -> Response:

@@ -4,20 +4,17 @@ Every valid token may use it, because the check knows only the mounts and namesp
 """
 
 from functools import partial
-from typing import Annotated, Final
+from typing import Annotated
 
 from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.policy.lint import Finding, warnings_for
-from conclave.core.policy.policies import InvalidPolicy, Policy, parse_policy, plain_document
+from conclave.core.policy.policies import PARSED_AT_ONCE_MAX, InvalidPolicy, Policy, parse_policy, plain_document
 from conclave.core.routing.namespaces import Namespace
 from conclave.core.routing.router import Router
 from conclave.sdk.engine import Engine, Later, Operation, Response, operation
 from conclave.sdk.errors import InvalidRequest
-
-PARSED_AT_ONCE_MAX: Final = 4096
-"""The longest document, in characters, that is parsed on the event loop."""
 
 
 class PolicyCheck(Struct):

@@ -1,12 +1,23 @@
 """conclave/core/policy/policies.py and sys/policies: the language, its rejections, and the store."""
 
 import base64
+import threading
 
 import pytest
 
 from conclave.core.node.execution import Execution
 from conclave.core.policy import policies
-from conclave.core.policy.policies import DEFAULT_POLICY, POLICY_CHARACTERS_MAX, Policy, StoredPolicy, parse_policy
+from conclave.core.policy.passwords import parse_password_policy
+from conclave.core.policy.policies import (
+    DEFAULT_POLICY,
+    PARSED_AT_ONCE_MAX,
+    POLICY_CHARACTERS_MAX,
+    Policy,
+    StoredPolicy,
+    parse_policy,
+    read_document,
+)
+from conclave.formats import hcl
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import InvalidRequest
@@ -454,14 +465,14 @@ def test_a_document_is_parsed_once_when_it_is_written(monkeypatch: pytest.Monkey
     parsed: list[str] = []
 
     def parse(name: str, text: str, **more: bool) -> Policy:
-        parsed.append(name)
+        parsed.append(text)
         return parse_policy(name, text, **more)
 
     monkeypatch.setattr(policies, "parse_policy", parse)
     with client() as vault:
         vault.write("sys/policies/acl/p", {"policy": READ_X, "ttl": "1h"})
 
-    assert parsed.count("p") == 1
+    assert parsed.count(READ_X) == 1
 
 
 def test_a_rejection_does_not_repeat_a_long_document() -> None:
@@ -530,9 +541,59 @@ def test_the_default_policy_allows_the_older_path_of_renewals() -> None:
         ]
 
 
-def test_a_document_of_too_many_words_is_rejected_unless_it_is_stored() -> None:
-    text = 'path"a"{}' * 14_000
+@pytest.fixture
+def parsed_on_loop(monkeypatch) -> list[int]:
+    """The lengths of the documents that were parsed outside a thread."""
+    lengths, parse = [0], hcl.parse
 
-    with pytest.raises(InvalidRequest, match="words and signs"):
+    def noting(text, **options):
+        if threading.current_thread() is threading.main_thread():
+            lengths.append(len(text))
+        return parse(text, **options)
+
+    monkeypatch.setattr(hcl, "parse", noting)
+    return lengths
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        'capabilities = ["read", "update"] allowed_parameters = { "user" = [], "password" = [] }',
+        '# why\ncapabilities = ["read"]',
+        'policy = "read"',
+        'capabilities=["read"]',
+    ],
+)
+def test_the_longest_policy_is_written_and_used_without_parsing_it_on_the_loop(rule, parsed_on_loop) -> None:
+    form = 'path "kv/%04d" {' + rule + "}\n"
+    text = "".join(form % number for number in range(POLICY_CHARACTERS_MAX // len(form)))
+    with client() as vault:
+        assert is_done(vault.write("sys/policies/acl/p", {"policy": text}))
+        assert is_done(vault.patch("sys/policies/acl/p", {"ttl": "1h"}))
+        token = vault.new_token(policies=["p"]).client_token
+
+        assert "read" in data_of(vault.write("sys/capabilities-self", {"path": "kv/0700"}, token=token))["kv/0700"]
+        assert data_of(vault.write("sys/policies/explain", {"document": text, "path": "kv/0700"}))["allowed"]
+    assert max(parsed_on_loop) <= PARSED_AT_ONCE_MAX
+
+
+def test_the_stored_rules_of_a_long_policy_are_those_of_its_text() -> None:
+    rule = 'path "a" { denied_parameters = { a = [1, 1.0, true, "1", %d] } allowed_parameters = {} expiration = 9 }\n'
+    text = rule % (10**30 + 1) * 200
+
+    assert repr(StoredPolicy("p", "", 1, 1, packed_rules=read_document(text).packed_rules).parsed) == repr(
         parse_policy("p", text)
-    assert len(StoredPolicy("p", text, 1, 1).parsed.rules) == 14_000
+    )
+
+
+def test_the_longest_password_policy_is_written_and_used_without_parsing_it_on_the_loop(parsed_on_loop) -> None:
+    with client() as vault:
+        assert is_done(
+            vault.write(
+                "sys/policies/password/p", {"policy": "length = 4\n" + 'rule "charset" { charset = "a" }' * 2047}
+            )
+        )
+        parse_password_policy.cache_clear()
+
+        assert vault.data("sys/policies/password/p/generate") == {"password": "aaaa"}
+    assert max(parsed_on_loop) <= PARSED_AT_ONCE_MAX

@@ -89,6 +89,7 @@ NAMES: dict[str, dict[str, object]] = {
     "conclave.methods.patterns": {"any_in_turns": "any_cooperatively", "TURN_SECONDS": "STEP_SECONDS"},
     "conclave.sdk.connectors.locks": {"LOCK_SECONDS_MAX": 1.5},
     "conclave.sdk.connectors.retries": {"RETRY_SECONDS_MAX": 5.0},
+    "conclave.sdk.fields.yaml_text": {"YAML_VALUES_MAX": 65_536},
 }
 """The current name of each renamed member, with its module if that is another one; or an obsolete constant's value."""
 

@@ -29,8 +29,8 @@ class Budget(Struct, frozen=True):
     characters: int
 
 
-SERVER_BUDGET: Final = Budget(tokens=2_500, steps=4_000, value_characters=32_768, characters=131_072)
-"""About 10 ms. The name of an account takes 20 steps."""
+SERVER_BUDGET: Final = Budget(tokens=16_384, steps=9_000, value_characters=32_768, characters=131_072)
+"""Enough for any template of 16,384 characters without loops. The name of an account takes 20 steps."""
 AGENT_BUDGET: Final = Budget(tokens=2_000_000, steps=2_000_000, value_characters=16 << 20, characters=1 << 30)
 """Some seconds. The agent's templates come from its own operator."""
 

@@ -14,7 +14,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.inspect import DictType, ListType, StrType, StructType, Type, type_info
 
-from conclave.formats.text import one_word
 from conclave.sdk.engine import Context, Feature
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.yaml_text import read_yaml
@@ -87,18 +86,18 @@ class Parsed(Struct, Generic[T], frozen=True):
             Unavailable: an older member would drop keys that have another case.
         """
         if not self.is_exact:
-            ctx.require(Feature.VAULT_FIELDS)
+            ctx.require(Feature.VAULT_FIELDS, "a namespace selector or role rule that is not spelled as in Kubernetes")
         return self.value
 
 
 def read_selector(text: str) -> Parsed[Selector]:
-    """Parse a label selector. Only `{}` selects everything: other empty selectors are usually mistakes.
+    """Parse a label selector. An empty one selects everything; `matchLabels:` without a value is usually a mistake.
 
     Raises:
         ValueError: it is invalid; the message says why.
     """
     parsed = _parsed(text, Selector)
-    if parsed.value == Selector() and one_word(text) != "{}":
+    if parsed.value == Selector() and None in read_yaml(text).values():
         raise ValueError("it has no label and no expression; write {} to select every namespace")
     for each in parsed.value.match_expressions:
         if bool(each.values) != (each.operator in {"In", "NotIn"}):

@@ -1,4 +1,4 @@
-"""YAML or JSON in a request's field, read once and with limits, because the event loop waits for it.
+"""YAML or JSON in a request's field, read once and with limits. Long YAML takes 100 ms, so read it in a thread.
 
 JSON is tried first; its parser is many times faster. YAML is built from the parser's events, so that the work stops at the
 first limit. Anchors are rejected: they can turn a small document into an enormous value.
@@ -15,8 +15,6 @@ from conclave.formats.text import plain_lines
 TEXT_CHARACTERS_MAX: Final = 65_536
 DEPTH_MAX: Final = 32
 """Rules and selectors of Kubernetes have four levels."""
-YAML_VALUES_MAX: Final = 5_000
-"""Keys, scalars and collections: about 20 ms."""
 _TYPED_CHARACTERS_MAX: Final = 64
 """A longer scalar is a string. Converting a long number takes quadratic time."""
 _TAGS: Final = "tag:yaml.org,2002:"
@@ -74,7 +72,6 @@ class _Builder:
     def __init__(self, yaml: Any, loader: Any) -> None:
         self._yaml = yaml
         self._loader = loader
-        self._count = 0
 
     def documents(self) -> Iterator[Any]:
         while (event := self._loader.get_event()) is not None:
@@ -82,9 +79,6 @@ class _Builder:
                 yield self._value(event, 1)
 
     def _value(self, event: Any, depth: int) -> Any:
-        self._count += 1
-        if self._count > YAML_VALUES_MAX:
-            raise ValueError(f"the text has more than {YAML_VALUES_MAX} values; write it as JSON")
         if event.anchor is not None:
             raise ValueError("the text has an anchor")
         if isinstance(event, self._yaml.ScalarEvent):

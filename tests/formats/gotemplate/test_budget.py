@@ -40,7 +40,7 @@ COSTLY = {
     "operands in a loop": "{{range 100}}{{and" + " 1" * 500 + "}}{{end}}",
     "verbs in a loop": '{{range 50}}{{$y := printf "' + "%%" * 500 + '"}}{{end}}',
     "a layout": '{{timestamp "' + "1" * 10_000 + '"}}',
-    "tokens": "{{1}}" * 3000,
+    "tokens": "{{1}}" * 6000,
     "text": "a" * 100_000,
     "a number": "{{0x" + "f" * 10_000 + "}}",
 }
@@ -79,8 +79,17 @@ def test_a_long_document_with_many_fields_fits() -> None:
     assert len(render("description: of an account named {{.A | hex}}\n" * 250)) == 9000
 
 
+@pytest.mark.parametrize(
+    ("part", "result"), [('{{""}}', ""), ("a{{1}}", "a1"), ("{{.A}}", "a"), ("{{or 0 0 0 1}}", "1")]
+)
+def test_the_longest_template_of_an_account_fits(part: str, result: str) -> None:
+    count = 16_384 // len(part)
+
+    assert render(part * count) == result * count
+
+
 def test_each_rendering_has_the_whole_budget() -> None:
-    template = Template.parse("{{range 3000}}{{end}}a")
+    template = Template.parse("{{range 6000}}{{end}}a")
 
     assert template.render(None) + template.render(None) == "aa"
 
@@ -92,7 +101,7 @@ def test_the_agent_has_a_larger_budget() -> None:
 
 
 def test_a_template_that_a_function_renders_shares_the_budget() -> None:
-    inner = Template.parse("{{range 3000}}{{end}}")
+    inner = Template.parse("{{range 6000}}{{end}}")
 
     with pytest.raises(TemplateError, match="steps"):
         Template.parse("{{inner}}{{inner}}", {"inner": lambda: inner.render(None)}).render(None)

@@ -43,7 +43,6 @@ def test_all_parts_of_a_selector_must_hold(text: str, labels: dict[str, str], is
         ("matchExpressions: [{key: a, operator: NotIn, value: [b]}]", "unknown key 'value'"),
         ("matchLabels: {a: b}\nmatchlabels: {}", "appears twice"),
         ("matchLabels:", "no label and no expression"),
-        ('{"matchLabels": {}, "matchExpressions": []}', "no label and no expression"),
         (expression("NotIn"), "needs values"),
         (expression("In"), "needs values"),
         (expression("Exists", "[b]"), "takes no values"),
@@ -56,6 +55,13 @@ def test_all_parts_of_a_selector_must_hold(text: str, labels: dict[str, str], is
 def test_a_selector_that_could_admit_too_much_is_rejected(text: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
         read_selector(text)
+
+
+@pytest.mark.parametrize(
+    "text", ['{"matchLabels":{}}', "matchExpressions: []", "---\n{}", "{} # all", "matchlabels: {}"]
+)
+def test_an_empty_selector_selects_every_namespace(text: str) -> None:
+    assert read_selector(text).value.matches({"team": "shop"})
 
 
 def test_rules_are_read_in_any_case_and_from_a_whole_role() -> None:

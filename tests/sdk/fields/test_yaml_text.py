@@ -32,6 +32,10 @@ def test_json_may_have_tabs_and_many_values() -> None:
     assert read_yaml("\ufeff" + json.dumps(value, indent="\t")) == value
 
 
+def test_only_the_length_limits_the_number_of_values() -> None:
+    assert read_yaml("[" + "a," * 32_767 + "]") == ["a"] * 32_767
+
+
 def test_dates_and_endless_numbers_are_texts() -> None:
     assert read_yaml(f"[2026-01-31, {'1:' * 9000}1]") == ["2026-01-31", "1:" * 9000 + "1"]
 
@@ -44,7 +48,6 @@ def test_dates_and_endless_numbers_are_texts() -> None:
         ("[" * (DEPTH_MAX + 1) + "]" * (DEPTH_MAX + 1), "levels"),
         ("- " * 30_000, "levels"),
         ("a: " + "{a: " * 10_000, "levels"),
-        ("rules: [" + "a," * 30_000 + "]", "values"),
         ("a" * 70_000, "characters"),
         ("a: &x 1\nb: *x", "anchor"),
         ("---\na\n" * 5000, "one document"),
@@ -54,7 +57,7 @@ def test_dates_and_endless_numbers_are_texts() -> None:
         ("a: \ud800", "not YAML"),
         ("a: [", "not YAML"),
     ],
-    ids=range(14),
+    ids=range(13),
 )
 def test_a_rejection_names_its_cause(text: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):

@@ -201,7 +201,7 @@ class ToolOperations(Engine):
         del ctx
         level = _parse_level(body.level)
         if name not in _logger_names():
-            raise InvalidRequest(f'logger "{name}" not found')
+            raise InvalidRequest(f'logger "{name}" not found; sys/loggers lists the names')
         _set_levels([name], level)
         return Response()
 
@@ -219,7 +219,7 @@ class ToolOperations(Engine):
         """Reset the level of a logger to that of the configuration."""
         del ctx
         if name not in _logger_names():
-            raise InvalidRequest(f'logger "{name}" not found')
+            raise InvalidRequest(f'logger "{name}" not found; sys/loggers lists the names')
         _set_levels([name], logging.NOTSET)
         return Response()
 

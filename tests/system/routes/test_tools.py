@@ -136,7 +136,7 @@ def test_a_logger_is_set_and_reset() -> None:
     [
         ("loggers", {}, "level is required"),
         ("loggers", {"level": "zz"}, "invalid level provided: unknown log level: zz"),
-        ("loggers/none", {"level": "info"}, 'logger "none" not found'),
+        ("loggers/none", {"level": "info"}, 'logger "none" not found; sys/loggers lists the names'),
     ],
 )
 def test_a_logger_that_is_not_there_is_rejected(path: str, fields: dict[str, Any], message: str) -> None:

@@ -95,5 +95,41 @@ def test_a_policy_that_the_previous_release_cannot_parse_waits(vault, text, is_n
     assert isinstance(vault.write("sys/policies/acl/p", {"policy": text}), Response)
 
 
+@pytest.mark.parametrize(
+    ("path", "name", "value"),
+    [
+        ("auth/approle/role/a", "alias_metadata", {"a": "b"}),
+        ("sys/mounts/pki/tune", "allowed_managed_keys", ["a"]),
+        ("sys/quotas/config", "absolute_rate_limit_exempt_paths", ["a"]),
+        ("pki/config/crl", "max_crl_entries", 7),
+    ],
+)
+def test_a_new_field_that_restricts_no_access_is_ignored_during_an_upgrade(vault, path, name, value):
+    vault.write("sys/auth/approle", {"type": "approle"})
+    vault.write("sys/mounts/pki", {"type": "pki"})
+    set_version(vault, 3)
+
+    assert f"'{name}' was ignored" in vault.write(path, {name: value}).warnings[0]
+    assert vault.data(path).get(name) != value
+
+    set_version(vault, PROTOCOL)
+    vault.write(path, {name: value})
+    assert vault.data(path)[name] == value
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [
+        ("sys/mounts/new", {"type": "kv", "config": {"allowed_managed_keys": ["a"]}}),
+        ("pki/config/auto-tidy", {"revocation_queue_safety_buffer": "1h", "tidy_cert_metadata": True}),
+    ],
+)
+def test_a_request_that_both_versions_accept_succeeds_during_an_upgrade(vault, path, fields):
+    vault.write("sys/mounts/pki", {"type": "pki"})
+    set_version(vault, 3)
+
+    assert vault.write(path, fields).warnings
+
+
 def test_the_protocol_is_that_of_the_newest_feature():
     assert max(feature.version for feature in Feature) == PROTOCOL

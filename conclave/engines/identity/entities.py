@@ -14,7 +14,8 @@ from conclave.core.routing.namespaces import namespace_id_in
 from conclave.engines.identity.aliases import described_alias, mount_fields
 from conclave.engines.identity.records import Records, TrimmedIds, WriteRecord, auth_mounts, changes, identities
 from conclave.engines.identity.settings import Name
-from conclave.sdk import HIDDEN, Engine, Feature, InvalidRequest, Later, Page, Response, common, hints, needs, operation
+from conclave.sdk import HIDDEN, Engine, Feature, InvalidRequest, Later, Page, Response, common, hints, operation
+from conclave.sdk.fields.marks import ignored_until
 from conclave.sdk.formats import rfc3339
 from conclave.sdk.names import ROOT_NAME
 
@@ -36,7 +37,7 @@ class WriteEntity(WriteRecord):
     metadata: Annotated[dict[str, str] | None, Meta(description="Free text by name.")] = None
     disabled: Annotated[bool | None, Meta(description="Reject its tokens.")] = None
     external_id: Annotated[
-        Name | None, Meta(description="Its unique id in an external system."), needs(Feature.VAULT_FIELDS)
+        Name | None, Meta(description="Its unique id in an external system."), ignored_until(Feature.VAULT_FIELDS)
     ] = None
 
 

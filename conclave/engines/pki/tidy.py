@@ -8,18 +8,7 @@ from conclave.engines.pki.acme import cleanup
 from conclave.engines.pki.encoding.fields import merged
 from conclave.engines.pki.encoding.settings import duration_seconds
 from conclave.engines.pki.tidy_runs import State, TidyOptions, last_run, start
-from conclave.sdk import (
-    Context,
-    Engine,
-    Feature,
-    InvalidRequest,
-    MountContext,
-    Response,
-    common,
-    hints,
-    ignored,
-    operation,
-)
+from conclave.sdk import Context, Engine, InvalidRequest, MountContext, Response, common, hints, ignored, operation
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
 AUTOMATIC_TASK: Final = "auto-tidy"
@@ -122,7 +111,7 @@ class TidyOperations(Engine):
         changed.tidy_revoked_certs |= changed.tidy_revocation_list
         changed.tidy_revocation_list = False
         duration_seconds(changed.pause_duration, "pause_duration")
-        _check_ignored_durations(ctx, changed)
+        _check_ignored_durations(changed)
         if changed.enabled and not changed.has_targets:
             raise InvalidRequest(
                 "Auto-tidy enabled but no tidy operations were requested; set tidy_cert_store, for example"
@@ -151,10 +140,8 @@ def resume(ctx: MountContext, settings: AutoTidy, last_run_ns: int) -> None:
         ctx.schedule(AUTOMATIC_TASK, last_run_ns + settings.interval_duration * NANOSECONDS)
 
 
-def _check_ignored_durations(ctx: Context, settings: AutoTidy) -> None:
+def _check_ignored_durations(settings: AutoTidy) -> None:
     seconds = {name: value for name, value in _shown(settings).items() if name in _IGNORED_SECONDS}
-    if seconds != _IGNORED_SECONDS:
-        ctx.require(Feature.VAULT_FIELDS)
     for name, value in seconds.items():
         if value < 1:
             raise InvalidRequest(f"{name} must be at least 1 second")

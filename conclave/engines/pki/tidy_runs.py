@@ -18,7 +18,7 @@ from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import editable_catalog
 from conclave.engines.pki.store.crl_store import FULL, CrlStore
 from conclave.engines.pki.store.inventory import CERTIFICATES, REVOCATIONS
-from conclave.sdk import HIDDEN, Feature, MountContext, Response, Step, Storage, common, ignored, needs
+from conclave.sdk import HIDDEN, MountContext, Response, Step, Storage, common, ignored
 from conclave.sdk.formats import NANOSECONDS, Seconds, parse_duration_ns
 
 TASK: Final = "tidy"
@@ -55,8 +55,8 @@ class TidyOptions(Struct):
     revocation_queue_safety_buffer: Annotated[Seconds | None, ignored("there is no replication between clusters")] = (
         None
     )
-    tidy_cert_metadata: Annotated[bool, ignored("certificates have no metadata"), needs(Feature.VAULT_FIELDS)] = False
-    tidy_cmpv2_nonce_store: Annotated[bool, ignored("there is no CMPv2"), needs(Feature.VAULT_FIELDS)] = False
+    tidy_cert_metadata: Annotated[bool, ignored("certificates have no metadata")] = False
+    tidy_cmpv2_nonce_store: Annotated[bool, ignored("there is no CMPv2")] = False
 
     @property
     def has_targets(self) -> bool:

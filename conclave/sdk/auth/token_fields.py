@@ -13,7 +13,7 @@ from conclave.formats.duration_fields import Seconds
 from conclave.sdk.engine import Feature, TokenParameters
 from conclave.sdk.errors import InvalidRequest
 from conclave.sdk.fields.cidrs import check_cidrs
-from conclave.sdk.fields.marks import HIDDEN, needs
+from conclave.sdk.fields.marks import HIDDEN, ignored_until, needs
 from conclave.sdk.fields.metadata import check_metadata
 from conclave.sdk.names import ROOT
 
@@ -53,7 +53,7 @@ class TokenFields(Struct):
     alias_metadata: Annotated[
         dict[str, str] | None,
         Meta(description="The `custom_metadata` of the alias that a first login creates."),
-        needs(Feature.VAULT_FIELDS),
+        ignored_until(Feature.VAULT_FIELDS),
     ] = None
     policies: Annotated[list[str] | None, Meta(description="The older name of token_policies."), HIDDEN] = None
     ttl: Annotated[Seconds | None, Meta(description="The older name of token_ttl."), HIDDEN] = None

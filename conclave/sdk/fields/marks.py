@@ -3,8 +3,9 @@
     excluded_ranges: Annotated[list[str] | None, needs(Feature.VAULT_FIELDS)] = None
     local: Annotated[bool, ignored("there is no replication between clusters")] = False
 
-An older leader would ignore the stored value of a new field, so a request that sets one is rejected during an upgrade. A
-request that sets an ignored field gets a warning. `tests/repo/test_no_ignored_fields.py` checks that every field is either
+An older leader would ignore the stored value of a new field, so a request that sets one is rejected during an upgrade. If
+the field restricts nothing, `ignored_until` drops it instead, as the older release does.
+A request that sets an ignored field gets a warning. `tests/repo/test_no_ignored_fields.py` checks that every field is either
 used or marked.
 
 The other marks only shape the forms of the web interface, and change nothing in the API:
@@ -24,6 +25,7 @@ from msgspec import Meta, Struct, structs
 from conclave.sdk.engine import Context, Feature
 
 NEEDS: Final = "needs"
+DROPPED: Final = "dropped"
 IGNORED: Final = "ignored"
 FORM: Final = "form."
 """Starts the marks that set an attribute of `descriptions.Field`."""
@@ -50,6 +52,11 @@ REQUESTED: Final = _for_forms(is_requested=True)
 def needs(feature: Feature) -> Meta:
     """Mark a field that takes only an empty value or its default until every member has a feature."""
     return Meta(extra={NEEDS: feature})
+
+
+def ignored_until(feature: Feature) -> Meta:
+    """Mark a field that is dropped with a warning until every member has a feature. It needs an immutable default."""
+    return Meta(extra={DROPPED: feature})
 
 
 def ignored(reason: str) -> Meta:
@@ -106,6 +113,11 @@ def check_marks(ctx: Context, fields: Struct) -> None:
     Raises:
         Unavailable: one needs a feature that some member lacks.
     """
+    for field, feature in marked_fields(type(fields), DROPPED):
+        value = getattr(fields, field.name)
+        if value and value != field.default and not ctx.supports(feature):
+            structs.force_setattr(fields, field.name, field.default)
+            ctx.warn(f"'{field.encode_name}' was ignored; set it again once every node of the cluster is upgraded")
     for field, mark in marked_fields(type(fields), NEEDS, IGNORED):
         value = getattr(fields, field.name)
         if value and isinstance(mark, str):

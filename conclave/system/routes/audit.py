@@ -105,7 +105,7 @@ class AuditOperations(Engine):
         )
         ignored = check_options(device.type, device.options)
         if is_jsonx(device.options):  # an older node would write JSON
-            ctx.require(Feature.VAULT_FIELDS)
+            ctx.require(Feature.VAULT_FIELDS, "format=jsonx")
         if device.type == "file" and await asyncio.to_thread(is_special_file, destination("file", device.options)):
             ctx.require(Feature.AUDIT_SPECIAL_FILES)  # An older node would reject every request.
         run = None

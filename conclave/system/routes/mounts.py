@@ -47,7 +47,7 @@ from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.engine import Engine, Feature, Later, Response, Step, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable, unsupported_path
 from conclave.sdk.fields.bodies import convert_fields
-from conclave.sdk.fields.marks import check_marks, common, ignored, keeps_omitted, needs
+from conclave.sdk.fields.marks import check_marks, common, ignored, ignored_until, keeps_omitted
 from conclave.sdk.hints import hints
 from conclave.sdk.names import table_path_of
 from conclave.system.lifecycle import Lifecycle
@@ -63,7 +63,7 @@ _RELEASED_ENGINES: Final = frozenset({"approle", "kv", "kv-v2", "transit", "user
 """The engines and methods that nodes of release 0.1.0 can serve."""
 _KV_VERSIONS: Final = frozenset({"1", "2"})
 _UNTUNABLE_PATHS: Final = frozenset({SYSTEM_PATH, CUBBYHOLE_PATH, IDENTITY_PATH})
-_NEW: Final = needs(Feature.VAULT_FIELDS)
+_NEW: Final = ignored_until(Feature.VAULT_FIELDS)
 _VERSION: Final = "Only the running version: each node runs the one that is installed."
 
 # -- fields --

@@ -21,7 +21,7 @@ from conclave.formats.durations import parse_seconds
 from conclave.formats.text import clean_value
 from conclave.sdk.engine import Engine, Feature, Response, operation
 from conclave.sdk.errors import InvalidRequest, NotFound, Unavailable
-from conclave.sdk.fields.marks import HIDDEN, common, needs
+from conclave.sdk.fields.marks import HIDDEN, common, ignored_until
 from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_keys
 
@@ -54,7 +54,7 @@ class QuotaConfig(Struct):
     absolute_rate_limit_exempt_paths: Annotated[
         list[str] | None,
         Meta(description="The same, but from the root namespace instead of within each namespace."),
-        needs(Feature.VAULT_FIELDS),
+        ignored_until(Feature.VAULT_FIELDS),
     ] = None
 
 

@@ -459,7 +459,7 @@ def test_settings_of_vault_are_read_back(table: str, kind: str) -> None:
 
 @pytest.mark.parametrize(
     "fields",
-    [{"type": "openldap"}, {"type": "generic", "options": {"version": "2"}}, {"type": "kv", "config": STORED}],
+    [{"type": "openldap"}, {"type": "generic", "options": {"version": "2"}}],
 )
 def test_mounts_that_older_members_would_misread_wait_for_them(fields: dict[str, Any]) -> None:
     with client() as vault:

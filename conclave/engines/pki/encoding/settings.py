@@ -10,7 +10,8 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct
 
 from conclave.engines.pki.encoding.fields import String
-from conclave.sdk import Feature, InvalidRequest, Storage, common, ignored, needs
+from conclave.sdk import Feature, InvalidRequest, Storage, common, ignored
+from conclave.sdk.fields.marks import ignored_until
 from conclave.sdk.formats import parse_seconds
 
 CLUSTER: Final = "config/cluster"
@@ -109,7 +110,7 @@ class CrlSettings(Struct):
     max_crl_entries: Annotated[
         int,
         Meta(description="The most entries of one CRL; further revocations fail. -1: no limit.", ge=-1),
-        needs(Feature.VAULT_FIELDS),
+        ignored_until(Feature.VAULT_FIELDS),
     ] = CRL_ENTRIES_DEFAULT
 
     def check(self) -> None:

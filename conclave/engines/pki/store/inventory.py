@@ -185,7 +185,7 @@ def store_certificate(ctx: Context, certificate: Certificate, authority: str) ->
 def require_readable(ctx: Context, source: Certificate | Request) -> None:
     """Before storing the content of a certificate or request, wait for members that read only strict DER."""
     if not source.is_strict:
-        ctx.require(Feature.VAULT_FIELDS)
+        ctx.require(Feature.VAULT_FIELDS, "a certificate or request that is not strict DER")
 
 
 def _dated_directory(serial: str) -> str:

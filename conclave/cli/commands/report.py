@@ -25,7 +25,7 @@ _IN_TABLE: Final = ("kind", "path", "name", "owner", "detail")
     Flag(
         "kind",
         "Only this kind: unused-secret, overdue-secret, expiring-secret, expired-secret, expiring-certificate, "
-        "unused-role or root-token. Can be repeated.",
+        "unused-role, root-token or incompatible. Can be repeated.",
         Kind.STRINGS,
     ),
     Flag("path", "Only paths that start with this; they include the mount."),

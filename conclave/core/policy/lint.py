@@ -8,8 +8,9 @@ from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
-from conclave.core.policy.policies import Policy, Rule
+from conclave.core.policy.policies import Policy, Rule, StoredPolicy
 from conclave.core.routing.router import Router
+from conclave.sdk.errors import InvalidRequest
 
 WARNINGS_MAX: Final = 20
 KV_V2_DIRECTORIES: Final = (
@@ -104,3 +105,13 @@ def may_be_kv_path(start: str, *, is_open: bool) -> bool:
     if is_open and not slash:
         return any(directory.startswith(first) for directory in KV_V2_DIRECTORIES)
     return first in KV_V2_DIRECTORIES
+
+
+def check_unchanged(stored: StoredPolicy) -> None:
+    """Raise `InvalidRequest` if a stored policy is invalid, or has another effect than up to release 0.2.0."""
+    for rule in stored.parsed.rules:
+        if rule.expires_ns == 1:
+            raise InvalidRequest(f"line {rule.line}: a rule whose expiration is 0 or before 1970 has expired")
+        is_for_roles = "auth/token/roles" in rule.path or rule.path.endswith("auth/token/*")
+        if is_for_roles and rule.capabilities & {"create", "update"} == {"update"}:
+            raise InvalidRequest(f"line {rule.line}: a new token role needs the capability create")

@@ -130,7 +130,12 @@ async def stored_selector(ctx: Context, text: str) -> Selector:
     Raises:
         InvalidRequest: it is invalid, and so selects nothing.
     """
-    selector = await ctx.in_thread(lambda: _selector_or_fault(text))
+    return await ctx.in_thread(lambda: checked_selector(text))
+
+
+def checked_selector(text: str) -> Selector:
+    """Return the result of `stored_selector`, in the caller's thread."""
+    selector = _selector_or_fault(text)
     if isinstance(selector, str):
         raise InvalidRequest(f"the role's namespace selector is invalid: {selector}")
     return selector

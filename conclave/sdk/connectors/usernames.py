@@ -8,6 +8,7 @@ randomness are arguments.
 
 import binascii
 import hashlib
+import re
 import uuid
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
@@ -55,6 +56,15 @@ def account_text(
         return parsed.render(Record(fields))
     except TemplateError as error:
         raise InvalidRequest(f"unable to apply template: {error}") from None
+
+
+def check_template(template: str, functions: Mapping[str, Callable[..., Any]] | None = None) -> None:
+    """Raise `InvalidRequest` if a stored template exceeds a limit with sample values. The message quotes nothing."""
+    try:
+        account_text(template, dict.fromkeys(re.findall(r"\.(\w+)", template), "sample"), 0, bytes, functions)
+    except InvalidRequest as error:
+        if limit := re.search(r"more than \d+ (steps|words|characters)", str(error)):
+            raise InvalidRequest(f"a template needs {limit[0]}") from None
 
 
 def _moment(now_ns: int, random: Callable[[int], bytes]) -> dict[str, Callable[..., Any]]:

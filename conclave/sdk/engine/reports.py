@@ -15,10 +15,11 @@ The core stores the times of use, deletes them with their records, and applies t
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
+from conclave.cluster.features import Feature
 from conclave.sdk.engine.storage import Storage
 from conclave.sdk.messages import Operation
 from conclave.sdk.search import Detail, Disclosure
@@ -92,7 +93,22 @@ class Certificates(Struct, frozen=True):
     find: Callable[[Storage, str, int, int], Iterator[Expiring | None]]
 
 
-Reported: TypeAlias = Stored | Certificates
+class Checked(Struct, frozen=True):
+    """Records that an earlier release accepted, and that this version may reject or read differently.
+
+    Attributes:
+        objects: where they are, and who may see them. An area has at most one check.
+        check: gets a record, in a thread, and raises `InvalidRequest` with the reason. It is logged: include no secret.
+        until: for records that are still valid. They are checked only until every member has this feature.
+    """
+
+    objects: Stored
+    record_type: type[Struct]
+    check: Callable[[Any], object]
+    until: Feature | None = None
+
+
+Reported: TypeAlias = Stored | Certificates | Checked
 
 
 def roles_in(directory: str, *, area: str = "", is_lower_case: bool = False) -> Stored:

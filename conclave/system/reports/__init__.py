@@ -4,6 +4,7 @@
 * `service.py`: starts and stops the background work as the settings change
 * `recording.py`: from the notes of a node (`core/uses`) to the leader
 * `counting.py`: the metrics
+* `upgrades.py`: the log of incompatible objects, while versions are mixed
 * `survey.py`: one walk through the mounts of a namespace, limited to what a token may see
 * `findings.py`: which objects are findings, and how they are described
 * `walking.py`: the names below a directory, in order and in short steps

@@ -4,17 +4,13 @@ import asyncio
 import logging
 import time
 from collections import Counter
-from collections.abc import Iterator
 from typing import Final
 
 from conclave.core.node.vault import Vault
-from conclave.core.policy.acl import Acl
-from conclave.core.policy.policies import ROOT_POLICY
-from conclave.core.request.namespace_routing import open_namespaces
 from conclave.sdk.errors import RequestError
 from conclave.system.reports.findings import Criteria
 from conclave.system.reports.settings import Kind, ReportSettings
-from conclave.system.reports.survey import Survey
+from conclave.system.reports.survey import survey_all
 
 log = logging.getLogger(__name__)
 
@@ -38,21 +34,10 @@ async def keep_counting(vault: Vault, settings: ReportSettings) -> None:
 async def count(vault: Vault, settings: ReportSettings) -> dict[str, int]:
     """Return the number of findings of each kind that can be known."""
     root = vault.view(vault.serving_keys(), vault.store.reading())
-    kinds, acl = settings.knowable(frozenset(Kind)), Acl.compile([ROOT_POLICY])
+    kinds = settings.knowable(frozenset(Kind))
     criteria = Criteria(
         kinds, root.wall_ns, settings.recording_since_ns, settings.unused_for_seconds, settings.expires_within_seconds
     )
     counts: Counter[Kind] = Counter()
-
-    def steps(survey: Survey) -> Iterator[None]:
-        for step in survey.steps():
-            if step is not None and step.findings:
-                counts.update(finding.kind for finding in step.findings)
-            yield
-
-    for view in open_namespaces(root):
-        survey = Survey(vault, view, acl, criteria)
-        await survey.load_engines()
-        await vault.search_indexes.slices.run(steps(survey))
-        await asyncio.sleep(0)
+    await survey_all(vault, criteria, lambda _, finding: counts.update([finding.kind]))
     return {kind.value: counts[kind] for kind in Kind if kind in kinds}

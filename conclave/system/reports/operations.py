@@ -109,8 +109,7 @@ class ReportOperations(Engine):
         survey = Survey(vault, committed, acl, criteria, ctx.request.wrap_ttl_seconds or None)
 
         async def respond() -> Response:
-            await survey.load_engines()
-            await vault.search_indexes.slices.run(page.fill(survey))
+            await survey.run(page.fill(survey))
             for path in survey.unusable:
                 ctx.warn(f"The mount {path} is not in the report: this node cannot load its engine.")
             return Response({**_describe(settings), "findings": to_builtins(page.findings), "next": page.next})
@@ -154,7 +153,7 @@ def _kinds(body: ReportFields) -> frozenset[Kind]:
     except ValueError:
         raise InvalidRequest(f"kind must be one of {', '.join(Kind)}") from None
     if clean_value(body.owner):  # only secrets have one
-        return kinds - {Kind.EXPIRING_CERTIFICATE, Kind.UNUSED_ROLE, Kind.ROOT_TOKEN}
+        return kinds - {Kind.EXPIRING_CERTIFICATE, Kind.UNUSED_ROLE, Kind.ROOT_TOKEN, Kind.INCOMPATIBLE}
     return kinds
 
 

@@ -3,6 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING
 
+from conclave.cluster.features import PROTOCOL
 from conclave.core.local_node import Event, StopPhase
 from conclave.core.node.forwarding import RpcKind
 from conclave.core.node.vault import Vault
@@ -22,8 +23,10 @@ class Reporting:
         self._recorder: Recorder | None = None
         self._recording: asyncio.Task[None] | None = None
         self._counting: asyncio.Task[None] | None = None
+        self._checking: asyncio.Task[None] | None = None
         vault.forwarder.writers[RpcKind.USES] = self._store
         vault.subscribe(Event.RULES_CHANGED, self._follow_settings)
+        vault.subscribe(Event.SEAL_CHANGED, self._restart_checking)
         vault.subscribe(Event.ACTIVE, self._restart_counting)
         vault.subscribe(Event.STANDBY, self._restart_counting)
         vault.stop_steps[StopPhase.SERVING]["storing read times"] = self._flush_if_active
@@ -78,6 +81,16 @@ class Reporting:
             from conclave.system.reports.counting import keep_counting  # noqa: PLC0415  (as above)
 
             self._counting = vault.spawn(keep_counting(vault, self._settings))
+
+    def _restart_checking(self) -> None:
+        vault = self._vault
+        if self._checking is not None:
+            self._checking.cancel()
+            self._checking = None
+        if vault.keys and not vault.is_stopping and vault.membership.cluster_version() < PROTOCOL:
+            from conclave.system.reports.upgrades import keep_checking  # noqa: PLC0415  (only during an upgrade)
+
+            self._checking = vault.spawn(keep_checking(vault))
 
     async def _store(self, notes: bytes) -> bool:
         from conclave.system.reports.recording import store  # noqa: PLC0415  (as above)

@@ -21,6 +21,7 @@ class Kind(StrEnum):
     EXPIRING_CERTIFICATE = "expiring-certificate"
     UNUSED_ROLE = "unused-role"
     ROOT_TOKEN = "root-token"  # noqa: S105
+    INCOMPATIBLE = "incompatible"
 
 
 UNUSED_KINDS: Final = frozenset({Kind.UNUSED_SECRET, Kind.UNUSED_ROLE})

@@ -4,23 +4,29 @@ A token gets only the objects that it could find by listing and reading (`core/s
 neither the findings, nor where a page ends, nor the cursor. There is no index: a survey reads the committed records.
 """
 
+import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import takewhile
 from operator import attrgetter
 from typing import Final, NamedTuple
 
 from msgspec import structs
 
 from conclave.core.leases.revocation import tokens_of
-from conclave.core.local_node import LocalNode
+from conclave.core.node.vault import Vault
 from conclave.core.policy.acl import Acl
-from conclave.core.routing.mounts import TOKEN_PATH, Mount
+from conclave.core.policy.lint import check_unchanged
+from conclave.core.policy.policies import ROOT_POLICY, StoredPolicy
+from conclave.core.request.namespace_routing import open_namespaces
+from conclave.core.routing.mounts import SYSTEM_PATH, TOKEN_PATH, Mount
 from conclave.core.search.visibility import Visibility
-from conclave.core.state.view import AREA_TOKENS, StateView
+from conclave.core.state.view import AREA_POLICIES, AREA_TOKENS, StateView
+from conclave.core.threads.pool import Requester
 from conclave.core.tokens.store import listed_accessor
 from conclave.core.uses.times import UseTimes, read_times
-from conclave.sdk.engine import Operation
-from conclave.sdk.engine.reports import Certificates, Facts, Stored
+from conclave.sdk.engine import Feature, Operation
+from conclave.sdk.engine.reports import Certificates, Checked, Facts, Stored
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from conclave.sdk.records import Records
 from conclave.sdk.search import Detail
@@ -36,6 +42,7 @@ PAGE_BYTES_MAX: Final = 1 << 20
 INTERRUPTED: Final = "a seal or the whole state changed during the report; try again"
 
 _ACCESSORS: Final = "accessors/"
+_POLICIES: Final = "policies/acl/"
 _DEADLINE_KINDS: Final = frozenset({Kind.EXPIRED_SECRET, Kind.EXPIRING_SECRET, Kind.OVERDUE_SECRET})
 _RANKS: Final = {kind: rank for rank, kind in enumerate(Kind)}
 _NO_FACTS: Final = Facts()
@@ -64,7 +71,7 @@ class Survey:
     """
 
     def __init__(
-        self, node: LocalNode, view: StateView, acl: Acl, criteria: Criteria, wrap_ttl_seconds: int | None = None
+        self, node: Vault, view: StateView, acl: Acl, criteria: Criteria, wrap_ttl_seconds: int | None = None
     ) -> None:
         self.unusable: list[str] = []
         self._node = node
@@ -73,12 +80,21 @@ class Survey:
         self._acl = acl
         self._criteria = criteria
         self._wrap_ttl_seconds = wrap_ttl_seconds
+        self._check: Callable[[], object] | None = None  # waits for a thread
+        self._fault = ""  # its result
         reached = (each for each in view.router.mounts if each.overlaps(criteria.prefix) and acl.reaches(each.path))
         self._mounts = sorted(reached, key=attrgetter("path"))
 
-    async def load_engines(self) -> None:
-        """Import the engines that `steps` needs."""
+    async def run(self, consumer: Iterator[None]) -> None:
+        """Run a generator that yields once for each of the `steps`: in slices, and with the checks of records in a thread."""
         await self._view.load_engines(self._mounts)
+        while True:
+            await self._node.search_indexes.slices.run(takewhile(lambda _: self._check is None, consumer))
+            if self._check is None:
+                return
+            requester = Requester(self._view.namespace.id)
+            self._fault = await self._node.pipeline.runtime.in_thread(partial(_fault_of, self._check), requester)
+            self._check = None
 
     def steps(self, start: str = "") -> Steps:
         """Yield the objects from a position on, and None after any other short step.
@@ -112,6 +128,11 @@ class Survey:
                 walks[each.area] = partial(self._stored, mount, each)
             elif isinstance(each, Certificates) and Kind.EXPIRING_CERTIFICATE in kinds:
                 walks[each.area] = partial(self._certificates, mount, each)
+        for each in engine.reported:
+            if isinstance(each, Checked) and self._wants_check(each.until):
+                walks[each.objects.area] = partial(self._checked, mount, each, each.objects.area in walks)
+        if mount.path == SYSTEM_PATH and self._wants_check(Feature.STORED_LOCKOUTS):  # of the version that changed them
+            walks[_POLICIES] = self._policies
         if mount.path == TOKEN_PATH and Kind.ROOT_TOKEN in kinds:
             walks[_ACCESSORS] = self._root_tokens
         return walks
@@ -133,6 +154,46 @@ class Survey:
         times = read_times(self._view, mount.uuid, stored.directories, name) if is_recorded else UseTimes()
         found = findings.of_stored(criteria, place, facts, times, is_role=stored.is_role)
         return Examined(place.path, [each for each in found if each.kind in criteria.kinds])
+
+    def _wants_check(self, until: Feature | None) -> bool:
+        is_relevant = until is None or self._node.membership.cluster_version() < until.version
+        return is_relevant and Kind.INCOMPATIBLE in self._criteria.kinds
+
+    def _checked(self, mount: Mount, checked: Checked, has_other_kinds: bool, start: str, prefix: str) -> Steps:
+        """Walk like `_stored`, and check the records that the token may read."""
+        stored, storage = checked.objects, self._view.mount_storage(mount.uuid)
+        for step in self._stored(mount, stored, start, prefix):
+            if step is None:
+                yield None
+                continue
+            name = step.position.removeprefix(mount.path + stored.area)
+            examined = step if has_other_kinds else Examined(step.position, ())
+            record = storage.get(stored.directories[-1] + name, checked.record_type)
+            if record is None or not self._may_read(step.position):
+                yield examined
+            else:
+                yield from self._with_fault(examined, Place(step.position, mount.path), partial(checked.check, record))
+
+    def _policies(self, start: str, prefix: str) -> Steps:
+        storage, base = self._view.area(AREA_POLICIES), SYSTEM_PATH + _POLICIES
+        if not self._acl.check(base, Operation.LIST, wrap_ttl_seconds=self._wrap_ttl_seconds):
+            return
+        for name in paths_from(storage, ("",), start, "", lambda _: False):  # These names are percent-encoded.
+            policy = storage.get(name, StoredPolicy) if name else None
+            if name and policy and policy.name.startswith(prefix) and self._may_read(base + policy.name):
+                place = Place(base + policy.name, SYSTEM_PATH)
+                yield from self._with_fault(Examined(base + name, ()), place, partial(check_unchanged, policy))
+            else:
+                yield None
+
+    def _may_read(self, path: str) -> bool:
+        return bool(self._acl.check(path, Operation.READ, wrap_ttl_seconds=self._wrap_ttl_seconds))
+
+    def _with_fault(self, examined: Examined, place: Place, check: Callable[[], object]) -> Steps:
+        self._check = check
+        yield None  # `run` executes the check now.
+        found = [Finding(Kind.INCOMPATIBLE, *place, detail=self._fault)] if self._fault else []
+        yield Examined(examined.position, [*examined.findings, *found])
 
     def _certificates(self, mount: Mount, declared: Certificates, start: str, prefix: str) -> Steps:
         criteria, base = self._criteria, mount.path + declared.area
@@ -164,6 +225,30 @@ class Survey:
                 yield Examined(base + name, [findings.of_root_token(Place(base + accessor, TOKEN_PATH), token, view)])
             else:
                 yield Examined(base + name, ())
+
+
+async def survey_all(vault: Vault, criteria: Criteria, note: Callable[[str, Finding], object]) -> None:
+    """Pass each finding of all open namespaces to `note`, after the path of its namespace."""
+
+    def steps(survey: Survey, namespace: str) -> Iterator[None]:
+        for step in survey.steps():
+            for finding in step.findings if step else ():
+                note(namespace, finding)
+            yield
+
+    acl = Acl.compile([ROOT_POLICY])
+    for view in open_namespaces(vault.view(vault.serving_keys(), vault.store.reading())):
+        survey = Survey(vault, view, acl, criteria)
+        await survey.run(steps(survey, view.namespace.path))
+        await asyncio.sleep(0)
+
+
+def _fault_of(check: Callable[[], object]) -> str:
+    try:
+        check()
+    except InvalidRequest as error:
+        return str(error)
+    return ""
 
 
 def _kinds_of(stored: Stored) -> frozenset[Kind]:

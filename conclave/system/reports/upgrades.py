@@ -1,0 +1,51 @@
+"""While older members remain, a node logs the stored objects that it would reject or read differently as the leader."""
+
+import asyncio
+import logging
+import time
+from typing import Final
+
+from conclave.cluster.features import PROTOCOL
+from conclave.core.node.vault import Vault
+from conclave.sdk.cooperative import cooperatively
+from conclave.sdk.errors import RequestError
+from conclave.system.reports.counting import PAUSE_FACTOR
+from conclave.system.reports.findings import Criteria, Finding
+from conclave.system.reports.settings import Kind
+from conclave.system.reports.survey import survey_all
+
+log = logging.getLogger(__name__)
+
+PAUSE_SECONDS_MIN: Final = 30
+"""The check is repeated, because an older leader goes on storing objects, and namespaces are unsealed."""
+LOGGED_MAX: Final = 1000
+"""`conclave report` has the rest."""
+_CRITERIA: Final = Criteria(frozenset({Kind.INCOMPATIBLE}), 0, 0, 0, 0)
+
+
+async def keep_checking(vault: Vault) -> None:
+    """Log each incompatible object once, and their number when it changes, until every member is upgraded."""
+    logged: set[tuple[str, Finding]] = set()
+    last_count = None
+    while vault.membership.cluster_version() < PROTOCOL:
+        began_seconds = time.monotonic()
+        try:
+            if (count := await _check(vault, logged)) != last_count:
+                log.info("checked the stored objects for this version", extra={"incompatible": count})
+                last_count = count
+        except RequestError as error:
+            log.warning("cannot check the stored objects", extra={"reason": str(error)})
+        except Exception as error:  # noqa: BLE001  # the edge of the loop: a plugin or a record may be at fault
+            vault.failure(error)
+        await asyncio.sleep(max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (time.monotonic() - began_seconds)))
+
+
+async def _check(vault: Vault, logged: set[tuple[str, Finding]]) -> int:
+    found: list[tuple[str, Finding]] = []
+    await survey_all(vault, _CRITERIA, lambda namespace, finding: found.append((namespace, finding)))
+    async for namespace, finding in cooperatively(found, LOGGED_MAX):
+        if (namespace, finding) not in logged and len(logged) < LOGGED_MAX:
+            logged.add((namespace, finding))
+            fields = {"object": namespace + finding.path, "reason": finding.detail}
+            log.warning("a stored object is incompatible with this version", extra=fields)
+    return len(found)

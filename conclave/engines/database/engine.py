@@ -32,6 +32,7 @@ from conclave.engines.database.records import (
     StaticRole,
 )
 from conclave.engines.database.rotation import ROOT_TASK, STATIC_TASK, RootPassword, StaticPassword
+from conclave.engines.database.upgrades import CHECKED
 from conclave.sdk import (
     Context,
     Engine,
@@ -63,7 +64,7 @@ class Database(Engine):
     """Accounts in PostgreSQL, MySQL, MariaDB, MongoDB, Redis and Valkey."""
 
     type = "database"
-    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES)
+    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, *CHECKED)
     importer = "conclave.engines.database.importing:DatabaseImporter"
     calls_outside = True
     swept = "spared/"

@@ -9,6 +9,7 @@ from typing_extensions import override
 
 from conclave.engines.kubernetes.cluster import TOKEN_SECONDS_MIN, Cluster, LeasedObjects, object_name
 from conclave.engines.kubernetes.roles import Role, WriteRole, changed, described, parsed_rules, parsed_selector
+from conclave.engines.kubernetes.upgrades import check_role
 from conclave.sdk import (
     MULTILINE,
     Collection,
@@ -40,7 +41,7 @@ from conclave.sdk.connectors.kubernetes_client import (
 )
 from conclave.sdk.connectors.kubernetes_objects import stored_selector
 from conclave.sdk.connectors.usernames import account_text
-from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.reports import Checked, roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, format_duration
 
 NAME_TEMPLATE: Final = (
@@ -109,7 +110,7 @@ class Kubernetes(Engine):
     """Tokens of service accounts, and accounts with roles and bindings that are deleted with their lease."""
 
     type = "kubernetes"
-    reported = (REPORTED_ROLES,)
+    reported = (REPORTED_ROLES, Checked(REPORTED_ROLES, Role, check_role))
     importer = "conclave.engines.kubernetes.importing:KubernetesImporter"
     calls_outside = True
     swept = "created/"

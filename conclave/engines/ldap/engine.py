@@ -15,6 +15,7 @@ from conclave.engines.ldap.dynamic_roles import (
 from conclave.engines.ldap.library import REPORTED_LIBRARIES, LibraryLease, LibraryOperations, renewed_loan, revoke_loan
 from conclave.engines.ldap.ownership import CLAIM_SECONDS, CLAIMS, Claim
 from conclave.engines.ldap.static_roles import REPORTED_STATIC_ROLES, StaticRoleOperations
+from conclave.engines.ldap.upgrades import CHECKED
 from conclave.sdk import Context, HeldLease, Lease, MountContext, Step, Storage
 from conclave.sdk.formats import NANOSECONDS
 
@@ -23,7 +24,7 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     """Accounts of an LDAP directory: static roles, dynamic roles, and libraries for check-out."""
 
     type = "ldap"
-    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES)
+    reported = (REPORTED_ROLES, REPORTED_STATIC_ROLES, REPORTED_LIBRARIES, CHECKED)
     importer = "conclave.engines.ldap.importing:LdapImporter"
     calls_outside = True
     swept = CLAIMS

@@ -4,7 +4,7 @@ from typing_extensions import override
 
 from conclave.engines.pki import tidy, tidy_runs
 from conclave.engines.pki.acme import routes as acme
-from conclave.engines.pki.issuance.roles import REPORTED_ROLES, RoleOperations
+from conclave.engines.pki.issuance.roles import REPORTED_ROLES, Role, RoleOperations
 from conclave.engines.pki.operations import expiring
 from conclave.engines.pki.operations.authorities import AuthorityOperations
 from conclave.engines.pki.operations.config import ConfigOperations
@@ -19,7 +19,9 @@ from conclave.engines.pki.operations.ocsp import OcspOperations
 from conclave.engines.pki.operations.revocation import RevocationOperations
 from conclave.engines.pki.store import crl
 from conclave.engines.pki.store.catalog import catalog_of
-from conclave.sdk import JobResult, MountContext
+from conclave.sdk import Feature, JobResult, MountContext
+from conclave.sdk.engine.reports import Checked
+from conclave.sdk.fields.role_templates import check_template_counts
 
 
 class Pki(
@@ -42,7 +44,12 @@ class Pki(
 
     type = "pki"
     clock_task = "clock"
-    reported = (REPORTED_ROLES, expiring.ISSUED, expiring.ISSUERS)
+    reported = (
+        REPORTED_ROLES,
+        expiring.ISSUED,
+        expiring.ISSUERS,
+        Checked(REPORTED_ROLES, Role, check_template_counts, until=Feature.VAULT_FIELDS),
+    )
     unlisted = ("certs/",)
     importer = "conclave.engines.pki.importing:PkiImporter"
 

@@ -42,6 +42,8 @@ from conclave.sdk.connectors.kubernetes_client import (
     pod_credentials,
     server_address,
 )
+from conclave.sdk.connectors.kubernetes_objects import checked_selector
+from conclave.sdk.engine.reports import Checked, roles_in
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.formats import clean_value
 from conclave.sdk.jwt import (
@@ -135,6 +137,12 @@ class Kubernetes(RoleMethod):
     importer = "conclave.methods.kubernetes.importing:KubernetesImporter"
     calls_outside = True
     role_type = Role
+    reported = (
+        *RoleMethod.reported,
+        Checked(
+            roles_in("role/"), Role, lambda role: role.selector or checked_selector(role.namespace_selector or "{}")
+        ),
+    )
     role_fields = staticmethod(described)
 
     # -- configuration and roles --

@@ -77,6 +77,7 @@ NAMED = {each.__name__: each for each in (routes, flags, configuration, metrics)
 def python_names(module_name: str) -> Iterator[str]:
     """Yield the public names that a module defines or exports, and the members of its classes, as `module:Class.member`."""
     module = import_module(module_name)
+    yield f"{module_name}:"
     names = set(getattr(module, "__all__", ()))
     for node in ast.parse(inspect.getsource(module)).body:
         match node:

@@ -18,7 +18,9 @@ from tests.e2e.upgrade import interface
 from tests.e2e.upgrade.released import PROGRAM, packs, program_of, unpacked
 
 FIRST_MODULES = ["conclave.core.contract", "conclave.core.errors"]
+MAIN_CLASSES = "AclClient|AwsClient|AwsError|AwsSettings|Account|Session|Google|GoogleMount|Credentials|Access"
 EXEMPT = {
+    rf"sdk\.\w+\.(aws|azure|google|acl_client)\S*:(?!({MAIN_CLASSES})? is missing)": "vendors' helpers were in no manual",
     r"sys/(generate-root|rekey)\S* \(without a token\)": "the listener opens these, as it always did",
     r":(Declaration|Directory|Metadata|Policy|Request|Rule|StoredPolicy) (lacks|takes)": "only the server creates these",
     r":PolicyStore\.write lacks|:Request\.is_followed ": "only the server can use these",

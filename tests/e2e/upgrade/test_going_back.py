@@ -6,7 +6,7 @@ from collections.abc import Mapping
 import pytest
 
 from tests.e2e.upgrade.released import HERE, ask, cluster_in, packs, program_of, unpacked
-from tests.e2e.upgrade.test_upgrade import differing, let_lead, restore
+from tests.e2e.upgrade.test_upgrade import differing, restore
 from tests.support.harness import Cluster, Node, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -62,6 +62,12 @@ def restart(cluster: Cluster, node: Node, program: Mapping[str, str]) -> None:
     cluster.unseal(node)
 
 
+def lets_a_new_node_lead(cluster: Cluster) -> bool:
+    if (leader := cluster.leader()).more_environment:
+        leader.request("PUT", "sys/step-down", token=cluster.token)
+    return not leader.more_environment
+
+
 def write(cluster: Cluster, path: str, fields: dict) -> None:
     status, response = ask(cluster.leader(), "POST", path, fields, cluster.token)
     assert status in (200, 204), (path, response)
@@ -71,18 +77,20 @@ def write(cluster: Cluster, path: str, fields: dict) -> None:
 def test_the_first_upgraded_standby_names_incompatible_objects(released):
     cluster, _ = released
     mounts = {f"sys/mounts/{kind}": {"type": kind} for kind in ("database", "kubernetes", "ldap", "pki")}
-    write(cluster, "sys/namespaces/old", {})
+    write(cluster, "sys/namespaces/checked", {})
     for path, fields in {**mounts, "sys/auth/kubernetes": {"type": "kubernetes"}, **INCOMPATIBLE, **COMPATIBLE}.items():
-        write(cluster, f"old/{path}", fields)
+        write(cluster, f"checked/{path}", fields)
     node = cluster.standbys()[0]
     cluster.wait_caught_up(node)
 
     restart(cluster, node, {})
     wait_until(lambda: "checked the stored objects" in node.log.read_text(), "the check has ended")
 
-    report = ask(node, "GET", "old/sys/reports/findings?kind=incompatible", None, cluster.token)[1]
+    report = ask(node, "GET", "checked/sys/reports/findings?kind=incompatible", None, cluster.token)[1]
     assert [each["path"] for each in report["data"]["findings"]] == list(INCOMPATIBLE)
-    assert [path for path in INCOMPATIBLE | COMPATIBLE if f"old/{path}" in node.log.read_text()] == list(INCOMPATIBLE)
+    assert [path for path in INCOMPATIBLE | COMPATIBLE if f"checked/{path}" in node.log.read_text()] == list(
+        INCOMPATIBLE
+    )
 
 
 @pytest.mark.parametrize("released", packs(), indirect=True, ids=lambda path: path.name.partition(".")[0])
@@ -91,13 +99,15 @@ def test_a_node_goes_back_with_its_data_and_a_cluster_with_the_earlier_snapshot(
     first, *others = cluster.nodes
     snapshot = ask(cluster.leader(), "GET", "sys/storage/raft/snapshot", token=cluster.token)[1]
 
-    restart(cluster, first, {})
-    let_lead(cluster, first)
+    for node in cluster.standbys():
+        restart(cluster, node, {})
+    wait_until(lambda: lets_a_new_node_lead(cluster), "a new node leads")
+    leader = cluster.leader()
     write(cluster, "sys/policies/acl/later", {"policy": 'path "a" { policy = "read" }\n' * 2000})
-    restart(cluster, first, old)
-    assert ask(first, "GET", "sys/policies/acl/later", token=cluster.token)[0] == 200
+    restart(cluster, leader, old)
+    assert ask(leader, "GET", "sys/policies/acl/later", token=cluster.token)[0] == 200
 
-    for node in cluster.nodes:
+    for node in [each for each in cluster.nodes if each.more_environment]:
         restart(cluster, node, {})
     cluster.stop(signal.SIGTERM)
     for node in cluster.nodes:

@@ -131,5 +131,14 @@ def test_a_request_that_both_versions_accept_succeeds_during_an_upgrade(vault, p
     assert vault.write(path, fields).warnings
 
 
+def test_an_unlimited_pool_gets_the_older_maximum_during_an_upgrade(vault):
+    fields = {"plugin_name": "mysql-database-plugin", "connection_url": "u@/", "verify_connection": False}
+    vault.write("sys/mounts/db", {"type": "database"})
+    set_version(vault, 3)
+
+    assert "max_open_connections" in vault.write("db/config/a", fields | {"max_open_connections": -1}).warnings[0]
+    assert vault.data("db/config/a")["connection_details"]["max_open_connections"] == 100
+
+
 def test_the_protocol_is_that_of_the_newest_feature():
     assert max(feature.version for feature in Feature) == PROTOCOL

@@ -231,7 +231,7 @@ def test_a_valid_token_is_used_while_entra_id_is_down(vault, azure):
 def test_a_role_is_read_as_leniently_as_by_vault(vault):
     roles = json.dumps([{"Role_Name": "Reader", "role_id": None, "Scope": SHOP}])
 
-    assert not vault.write("azure/roles/app", EXISTING | {"azure_roles": roles}).warnings
+    assert vault.write("azure/roles/app", EXISTING | {"azure_roles": roles}).has_only_advice
 
 
 def test_an_application_that_a_release_has_left_to_its_task_is_completed(vault, azure, monkeypatch):
@@ -395,7 +395,8 @@ def test_the_old_password_is_used_until_the_new_one_is_replicated(vault, azure):
     take = recorded(vault)
     azure.is_lagging = True
     assert is_done(vault.write("azure/rotate-root"))
-    assert not vault.write("azure/rotate-root").warnings
+    assert "already in progress" in vault.write("azure/rotate-root").warnings[0]
+    assert vault.write("azure/rotate-root").has_only_advice
     assert len(azure.passwords) == 2
 
     pass_time(vault, 120)

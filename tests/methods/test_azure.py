@@ -123,7 +123,9 @@ def test_groups_bind_a_role_and_become_memberships(vault):
 
     assert "ops" in auth_of(login(vault, {"groups": [CLIENT, GROUP]})).identity_policies
     assert "groups not authorized" in rejection(login(vault, {"groups": [CLIENT]}))
-    assert not vault.write("auth/azure/role/web", {"bound_group_ids": "*"}).warnings
+    written = vault.write("auth/azure/role/web", {"bound_group_ids": "*"})
+    assert "nobody can log in" in written.warnings[0]
+    assert written.has_only_advice
     assert "both cannot be empty or '*'" in rejection(login(vault, {"groups": [GROUP]}))
 
 

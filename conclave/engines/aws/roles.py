@@ -38,10 +38,11 @@ _STS_TYPES: Final = (ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN)
 _USER_PATH: Final = re.compile(r"/([!-\x7f]{0,510}/)?")
 _IAM_ARN: Final = re.compile(r"arn:[^:]+:iam:[^:]*:[^:]*:(policy|role)/.+")
 _USED_BY: Final = {
+    "iam_tags": (IAM_USER,),
     "iam_groups": (IAM_USER, ASSUMED_ROLE, FEDERATION_TOKEN),
     "mfa_serial_number": (SESSION_TOKEN,),
 }
-"""Vault accepts these fields for other types, too. They look like restrictions there, so they give a warning."""
+"""Vault accepts these fields for other types, too."""
 
 
 class Role(Struct, frozen=True, array_like=True):
@@ -138,7 +139,8 @@ class RoleOperations(Engine):
         _check_size(role)
         for field, types in _USED_BY.items():
             if getattr(role, field) and role.types[0] not in types:
-                ctx.warn(f"{field} has no effect on the credential type {role.types[0]}")
+                tell = ctx.advise if field == "iam_tags" else ctx.warn  # The others look like restrictions.
+                tell(f"{field} has no effect on the credential type {role.types[0]}")
         ctx.storage.put(ROLES.path(name), role)
         return Response()
 

@@ -121,6 +121,8 @@ class Azure(Engine):
             azure = _session(ctx)
             before = await latest(ctx, ROLES.path(name), Role) or Role()
             role = await resolved(azure, _subscription(ctx), changed(before, body))
+            if role.is_static and (role.azure_roles or role.azure_groups):
+                ctx.advise("azure_roles and azure_groups have no effect with application_object_id")
             if role.persist_app:
                 role = await applications.persist(azure, name.lower(), role, before)
 

@@ -73,7 +73,14 @@ class AliasOperations(Engine):
         # As in Vault, null empties a list. Terraform sends that for one that is not set.
         given = ctx.request.parameters()
         sent = structs.replace(body, **{name: [] for name in _METADATA if given.get(name, "") is None})
-        ctx.storage.put(IDENTITY, changed_identity(stored_identity(ctx.storage), sent))
+        identity = changed_identity(stored_identity(ctx.storage), sent)
+        for name in (
+            "ec2_alias",
+            "ec2_metadata",
+        ):  # Not marked as ignored: clients send their defaults, which are not empty.
+            if getattr(sent, name) and getattr(identity, name) != getattr(Identity(), name):
+                ctx.advise(f"'{name}' has no effect: Conclave has no auth type ec2")
+        ctx.storage.put(IDENTITY, identity)
         return Response()
 
     @operation(IDENTITY, read=True)

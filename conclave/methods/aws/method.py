@@ -1,7 +1,5 @@
 """The operations of the aws auth method."""
 
-import logging
-
 import msgspec
 from msgspec import Struct, structs
 from typing_extensions import override
@@ -31,8 +29,6 @@ from conclave.sdk.auth.checks import check_current, check_origin, check_unchange
 from conclave.sdk.auth.named_roles import ROLES, RoleMethod, role_path
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.fields.bodies import decode_fields
-
-log = logging.getLogger(__name__)
 
 
 class Evidence(Struct, frozen=True, array_like=True):
@@ -72,8 +68,8 @@ class Aws(SettingsOperations, AliasOperations, RoleMethod):
                 check_current(arns, role.unresolved_arns)
                 role = structs.replace(role, unique_ids=ids)
             step.storage.put(role_path(name), role)
-            for reason in warnings(role):
-                log.warning("a role has an ARN without effect", extra={"mount": ctx.mount.path, "reason": reason})
+            for text in warnings(role):
+                step.advise(text)
             return Response()
 
         return write

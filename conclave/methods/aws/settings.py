@@ -1,6 +1,5 @@
 """How the method reaches AWS: `config/client`, the rotation of its key, and the roles in other accounts."""
 
-import logging
 import re
 from typing import Annotated, Final, TypeAlias
 
@@ -28,8 +27,6 @@ from conclave.sdk.auth.checks import overwritten
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import Seconds, clean_value
-
-log = logging.getLogger(__name__)
 
 CLIENT: Final = "config/client"
 ACCOUNTS: Final = "config/sts"
@@ -153,7 +150,9 @@ class SettingsOperations(Engine):
                 raise InvalidRequest(f"{name} is not supported: use access_key, or give the nodes an AWS role")
         config = checked_config(ctx, overwritten(stored_config(ctx.storage), body))
         if config.use_sts_region_from_client and config.sts_endpoint:
-            log.warning(FIXED_STS, extra={"mount": ctx.mount.path})
+            ctx.advise(FIXED_STS)
+        if body.endpoint:
+            ctx.advise("'endpoint' has no effect: it is the address of EC2, and Conclave has no auth type ec2")
         ctx.storage.put(CLIENT, config)
         health_of(ctx, self.type).forget("sts", "iam")
         return Response()

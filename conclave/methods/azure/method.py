@@ -1,6 +1,5 @@
 """The operations of the azure auth method."""
 
-import logging
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -46,8 +45,6 @@ from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.formats import NANOSECONDS, SignedSeconds, clean_value
 from conclave.sdk.jwt import BadToken, Leeways, check_audience, check_times, read_token
-
-log = logging.getLogger(__name__)
 
 RETRIES_MAX: Final = 20
 RESOURCE_MANAGER: Final = "Resource Manager"
@@ -151,7 +148,7 @@ class Azure(RoleMethod):
         """Create or change a role."""
         role = changed(ctx.storage.get(role_path(name), Role) or Role(), body)
         if not role.names_principals:
-            log.warning("nobody can log in with a role", extra={"mount": ctx.mount.path, "reason": NO_PRINCIPALS})
+            ctx.advise(f"nobody can log in with this role: {NO_PRINCIPALS}")
         ctx.storage.put(role_path(name), role)
         return Response()
 

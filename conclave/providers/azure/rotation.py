@@ -86,6 +86,8 @@ async def rotate_root(ctx: MountContext) -> Response:
         if running := await ctx.atomically(lambda step: _running(step, azure.account)):
             if running.secret == azure.account.client_secret:
                 ctx.warn("the last rotation has not removed its old password yet; no further password was added")
+            else:
+                ctx.advise("a rotation is already in progress; no further password was added")
             return Response()
         expires_ns = ctx.wall_ns + (azure.account.root_password_ttl or PASSWORD_SECONDS) * NANOSECONDS
         name, own = f"vault-{new_uuid(ctx.random)}", await _own_application(azure)

@@ -234,10 +234,10 @@ def test_another_account_is_looked_into_as_long_as_it_has_a_role(vault, front):
 
 
 @pytest.mark.usefixtures("front")
-def test_a_star_alone_or_inside_matches_nobody(vault, caplog):
+def test_a_star_alone_or_inside_matches_nobody(vault):
     for arn in ("*", "arn:aws:iam::*:role/*"):
-        assert not bind(vault, arn).warnings
-        assert f'"{arn}" matches nobody' in caplog.records[-1].reason
+        assert bind(vault, arn).has_only_advice
+        assert "matches nobody" in bind(vault, arn).warnings[0]
         assert "does not belong" in rejection(log_in(vault))
 
 
@@ -295,15 +295,20 @@ def test_a_missing_extra_is_named(vault, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("path", "fields"),
+    ("path", "name", "default", "other"),
     [
-        ("client", {"endpoint": "http://127.0.0.1:1"}),
-        ("client", {"sts_endpoint": "http://127.0.0.1:1", "use_sts_region_from_client": True}),
-        ("identity", {"ec2_alias": "image_id", "ec2_metadata": "region"}),
+        ("client", "endpoint", "", "http://127.0.0.1:1"),
+        ("identity", "ec2_alias", "role_id", "image_id"),
+        ("identity", "ec2_metadata", "auth_type,account_id", "region"),
     ],
 )
-def test_a_setting_without_effect_gets_an_empty_response_as_in_vault(vault, path, fields):
-    assert not vault.write(f"auth/aws/config/{path}", fields).warnings
+def test_a_field_for_ec2_gives_advice_unless_it_has_its_default(vault, path, name, default, other):
+    assert not vault.write(f"auth/aws/config/{path}", {name: default}).warnings
+
+    written = vault.write(f"auth/aws/config/{path}", {name: other})
+
+    assert written.has_only_advice
+    assert written.warnings[0].startswith(f"'{name}' has no effect: ")
 
 
 @pytest.mark.parametrize("name", ["sts_endpoint", "iam_endpoint"])

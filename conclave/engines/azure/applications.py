@@ -47,6 +47,8 @@ APPLICATIONS: Final = "applications/"
 """The directory of the records. The path of each is also the name of its task."""
 TASK_DELAY_NS: Final = 8 * NANOSECONDS
 """When the task is due. It waits for the lock if the request that has scheduled it is still running."""
+LATE_NS_MAX: Final = 30 * NANOSECONDS
+"""For this long, the task gives a restored grant again, because a delayed call may still remove it."""
 LEFTOVER_SECONDS_MAX: Final = 10
 """How long a revocation spends on objects that give no access without the application."""
 LEFTOVER_NS_MAX: Final = 30 * 86_400 * NANOSECONDS
@@ -79,6 +81,7 @@ class Application(Struct, frozen=True, array_like=True):
     is_revoked: bool = False  # nothing is created any more
     deleted_ns: int = 0
     recycled: list[str] = []  # the objects that must still be deleted permanently
+    restored_ns: int = 0  # when a grant was last wanted again after an attempt to remove it
 
     @property
     def path(self) -> str:
@@ -101,8 +104,6 @@ class Work:
         self.application = application
         self._azure = azure
         self._ctx = azure.ctx
-        # A delayed call may still remove these. If one is wanted again, the task gives it a second time.
-        self._withdrawn = {each.id for each in application.grants if not each.is_wanted}
 
     # -- creation --
 
@@ -131,13 +132,11 @@ class Work:
 
     async def plan(self, role: Role) -> None:
         """Store the grants of a role as the wanted ones. If the request then fails, its lease or the task undoes that."""
-        wanted = grants.planned(self.application.grants, role, self._ctx.random)
-        await self._save(is_scheduled=bool(self.application.role), grants=wanted)
+        await self._want(role, is_scheduled=bool(self.application.role))
 
     async def follow(self, role: Role) -> None:
         """Give the application the grants of its stored role, which differ from the planned ones after a failed write."""
-        wanted = grants.planned(self.application.grants, role, self._ctx.random)
-        await self._save(grants=wanted, permanently_delete=role.permanently_delete)
+        await self._want(role, permanently_delete=role.permanently_delete)
         await self.complete()
         if not all(each.is_wanted for each in self.application.grants):
             raise NotReplicated("Azure does not show a grant yet that must be removed")
@@ -153,10 +152,17 @@ class Work:
             await self._save(principal_id=await self._create_principal())
         for grant in missing:
             given = await grants.give(self._azure, self.application.principal_id, grant)
-            if grant.id in self._withdrawn:
+            if self._ctx.now_ns - application.restored_ns < LATE_NS_MAX:
                 await self._save(is_scheduled=True)
             else:
                 await self._save(grants=[given if each == grant else each for each in self.application.grants])
+
+    async def _want(self, role: Role, **more: Any) -> None:
+        withdrawn = {each.id for each in self.application.grants if not each.is_wanted}
+        wanted = grants.planned(self.application.grants, role, self._ctx.random)
+        if any(each.is_wanted and each.id in withdrawn for each in wanted):
+            more["restored_ns"] = await self._now_ns()
+        await self._save(grants=wanted, **more)
 
     async def _create_principal(self) -> str:
         reply = await self._azure.graph.call(

@@ -55,3 +55,8 @@ async def locked(
 async def latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
     """Read a record in a step, which fails if the leadership or the token was lost during the wait for a lock."""
     return await ctx.atomically(lambda step: step.storage.get(path, as_type))
+
+
+async def is_postponed(ctx: MountContext, task: str) -> bool:
+    """Tell whether a request has moved a task while that was waiting for their lock."""
+    return await ctx.atomically(lambda step: (step.planned(task) or 0) > step.now_ns)

@@ -88,7 +88,7 @@ def name_an_existing_user(vault):
 CASES = {
     "issue": (Users, Action("issue", "GET", CREDS, overlaps=[ROTATE])),
     "taken name": (Account, Action("issue", "GET", CREDS, prepare=name_an_existing_user, is_rejected=True)),
-    "revoke": (Account, Action.revoke(CREDS)),
+    "revoke": (Account, Action.revoke(CREDS, is_idempotent=True)),
     "rotate-root": (Users, ROTATE),
     "create a static role": (NoStaticRole, WRITE),
     "rotate a static role": (StaticRole, Action("rotate", after_seconds=PERIOD_SECONDS, overlaps=[DELETE])),

@@ -22,7 +22,6 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
-from conclave.sdk.connectors.http_client import HttpClients
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
 from conclave.sdk.formats import Seconds, format_duration
 
@@ -198,10 +197,8 @@ def configured(ctx: Context) -> Config:
 
 
 def client_of(ctx: MountContext) -> AwsClient:
-    """Return the client with the mount's current key. Calls of an earlier client go on after a rotation."""
-    settings = _settings(ctx)
-    connections = ctx.resource("connections", settings.with_key(Key("", "")), lambda _: HttpClients())
-    return ctx.resource("aws", settings, lambda _: AwsClient(settings, connections))
+    """Return the client with the mount's current key. Get it again after a wait, because the key may be rotated."""
+    return ctx.resource("aws", _settings(ctx), AwsClient)
 
 
 def lease_times(ctx: Context) -> LeaseTimes:

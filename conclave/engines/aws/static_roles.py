@@ -19,7 +19,6 @@ from conclave.providers.aws.access_keys import (
     create_recorded,
     delete_key,
     delete_unrecorded,
-    is_postponed,
     list_keys,
 )
 from conclave.providers.aws.root_key import TARGET
@@ -39,7 +38,7 @@ from conclave.sdk import (
     or_not_found,
 )
 from conclave.sdk.connectors.http_client import NotSent
-from conclave.sdk.connectors.locks import latest, locked
+from conclave.sdk.connectors.locks import is_postponed, latest, locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, clean_value, rfc3339

@@ -17,7 +17,6 @@ from conclave.providers.aws.replies import AwsError
 from conclave.providers.aws.settings import KEY_TEXT, Key
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.http_client import NotSent
-from conclave.sdk.engine import MountContext
 from conclave.sdk.errors import Unavailable
 
 KEYS_MAX: Final = 2
@@ -70,11 +69,6 @@ async def create_recorded(
     except Unavailable:
         await record(new_intent(username, known_ids, client.skew_seconds))
         raise
-
-
-async def is_postponed(ctx: MountContext, task: str) -> bool:
-    """Tell whether a request has moved a task while that was waiting for their lock."""
-    return await ctx.atomically(lambda step: (step.planned(task) or 0) > step.now_ns)
 
 
 async def list_keys(client: AwsClient, username: str) -> dict[str, float]:

@@ -59,18 +59,14 @@ class _Call(NamedTuple):
 class AwsClient:
     """Connections to IAM and STS, and the credentials for them.
 
-    Args:
-        connections: shared ones, which stay open when this client is closed.
-
     Attributes:
         skew_seconds: how far AWS's clock was ahead of this node's in the last response.
     """
 
-    def __init__(self, settings: AwsSettings, connections: HttpClients | None = None) -> None:
+    def __init__(self, settings: AwsSettings) -> None:
         self.skew_seconds = 0.0
         self._settings = settings
-        self._http = connections or HttpClients()
-        self._owns_connections = connections is None
+        self._http = HttpClients()
         self._node = NodeCredentials()
         self._sessions: dict[tuple[str, ...], tuple[Key, float]] = {}
         self._key: Callable[[], Awaitable[Key]] = self._configured_key
@@ -127,8 +123,7 @@ class AwsClient:
 
     async def aclose(self) -> None:
         """Close the connections."""
-        if self._owns_connections:
-            await self._http.aclose()
+        await self._http.aclose()
 
     async def _call(self, service: str, endpoint: Endpoint, call: _Call) -> Result:
         if not self._is_loaded:
@@ -197,7 +192,7 @@ async def send_with_retries(
 
     def pause(reply: Reply) -> float:
         first = retries.FIRST_PAUSE_SECONDS * THROTTLED_FACTOR if is_deferred(reply) else 0
-        return max(retry_after(reply), backoff_seconds(next(failures), first, retries.PAUSE_SECONDS_MAX))
+        return max(retry_after(reply), backoff_seconds(next(failures), first, retries.PAUSE_SECONDS_MAX / 2))
 
     when = is_retryable if is_idempotent else is_deferred
     return await with_retries(

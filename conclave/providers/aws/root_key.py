@@ -23,7 +23,6 @@ from conclave.providers.aws.access_keys import (
     create_recorded,
     delete_key,
     delete_unrecorded,
-    is_postponed,
     list_keys,
     new_intent,
 )
@@ -31,7 +30,7 @@ from conclave.providers.aws.client import AwsClient
 from conclave.providers.aws.replies import AwsError
 from conclave.providers.aws.settings import AwsSettings, Key
 from conclave.sdk.connectors.http_client import NotSent
-from conclave.sdk.connectors.locks import latest
+from conclave.sdk.connectors.locks import is_postponed, latest
 from conclave.sdk.connectors.retries import Backoff
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InvalidRequest, RequestError, Unavailable

@@ -28,7 +28,7 @@ from conclave.providers.azure.resource_ids import is_same
 from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session
 from conclave.providers.azure.tokens import LoginRejected
 from conclave.sdk.connectors.http_client import NotSent
-from conclave.sdk.connectors.locks import latest
+from conclave.sdk.connectors.locks import is_postponed, latest
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest
@@ -115,8 +115,8 @@ async def finish_rotation(ctx: MountContext, path: str) -> None:
     """Run the task of a rotation; it raises until the rotation is complete or undone."""
     async with _ALL.lock(ctx):
         rotation = await latest(ctx, path, Rotation)
-        if rotation is None or await ctx.atomically(lambda step: (step.planned(path) or 0) > step.now_ns):
-            return  # A slow request has moved the task while that was waiting for the lock.
+        if rotation is None or await is_postponed(ctx, path):
+            return
         with retried_alone():
             if rotation.is_for(_current(ctx)):
                 await _switch(ctx, rotation)

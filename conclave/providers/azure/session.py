@@ -89,16 +89,14 @@ class _Page(Struct, Generic[T]):
 class Connection:
     """What a mount keeps between requests: connections, tokens, and until when each service throttles it."""
 
-    def __init__(self, account: Account, shared: HttpClients | None = None) -> None:
-        self.clients = shared or HttpClients()
-        self._is_shared = shared is not None
+    def __init__(self, account: Account) -> None:
+        self.clients = HttpClients()
         self.tokens = Tokens(account, self.clients)
         self.throttled_until: dict[str, float] = {}
 
     async def aclose(self) -> None:
-        """Close the connections, unless they are shared."""
-        if not self._is_shared:
-            await self.clients.aclose()
+        """Close the connections."""
+        await self.clients.aclose()
 
 
 class Session:
@@ -116,16 +114,9 @@ class Session:
         self.account = account
         self.retries = retries or Retries()
         self.outlasts_throttling = retries is None
-        # Running requests keep their connections when the password is rotated.
-        clients = ctx.resource(f"{resource}/connections", account.cloud, lambda _: HttpClients())
-        self.connection = ctx.resource(resource, account, lambda _: Connection(account, clients))
+        self.connection = ctx.resource(resource, account, Connection)
         self.graph = Service(self, "Microsoft Graph", account.cloud.graph, "/v1.0")
         self.resources = Service(self, "Resource Manager", account.cloud.resource_manager)
-
-    @property
-    def left_seconds(self) -> float:
-        """The time until the deadline."""
-        return seconds_left()
 
     async def patiently(self, work: Callable[[], Awaitable[T]]) -> T:
         """Run `work`, and repeat it until the deadline while it raises `NotReplicated`."""
@@ -256,7 +247,7 @@ class Service:
 
     async def _wait_while_throttled(self) -> None:
         seconds = self._session.connection.throttled_until.get(self._name, 0.0) - _now_seconds()
-        if seconds > 0 and seconds > self._session.left_seconds - 1:
+        if seconds > 0 and seconds > seconds_left() - 1:
             whole = math.ceil(seconds)
             raise NotSent(f"{self._name} throttles this mount for {whole} more seconds", retry_after_seconds=whole)
         await clock.get().sleep(max(0.0, seconds))

@@ -210,7 +210,7 @@ def test_a_failing_azure_lets_nobody_in(vault, azure):
 
 
 def test_the_address_of_the_tenants_keys_is_only_in_the_log(vault, azure, caplog):
-    azure.fail("GET", "/keys", (503, None))
+    azure.fail("GET", "/keys", (503, None), times=9)
 
     assert azure.address not in rejection(login(vault))
     assert azure.address in caplog.records[-1].reason

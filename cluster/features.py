@@ -58,6 +58,8 @@ class Feature(Enum):
     STATE_DIGESTS = 6, "comparing the members' states"
     STATE_REPAIR = 6, "repairing a member's state"
     MONGODB_SETTINGS = 6, "this option of connection_url, or a password beside tls_certificate_key,"
+    ED25519_KEY_BITS = 6, "key_bits in a pki role for Ed25519"
+    WEBHOOK_CONTROLS = 6, "a webhook's timeout, or skipping its events"
     STORED_LOCKOUTS = 6, "lockouts that survive a failover"
     AZURE_CLEANUP = 6, "removing Azure role assignments after their lease"
     TIME_RESET = 6, "resetting the cluster's time"

@@ -54,6 +54,7 @@ _CIPHERTEXT: Final = slice(HEADER_BYTES, None)
 _BUCKET_END: Final = ID_BYTES + 2  # leaves 112 bits of the name's hash
 _PERSON_CHILD: Final = b"conclave.child"
 _PERSON_AUDIT_CHAIN: Final = b"conclave.audit"
+_PERSON_CLIENT: Final = b"conclave.client"
 _PERSON_COOKIE: Final = b"conclave.cookie"
 _PERSON_DIRECTORY: Final = b"conclave.dir"
 _PERSON_ROW: Final = b"conclave.row"
@@ -156,6 +157,10 @@ class Barrier:
     def audit_chain_key(self) -> bytes:
         """Return the 32-byte key of chained audit logs. It is the same after a rotation, and in every snapshot."""
         return blake2b(digest_size=32, key=self._name_key, person=_PERSON_AUDIT_CHAIN).digest()
+
+    def client_id(self, token: str) -> str:
+        """Return a hash of a token that may be shown. It is keyed, because a chosen token could be guessed."""
+        return blake2b(token.encode(), digest_size=32, key=self._name_key, person=_PERSON_CLIENT).hexdigest()
 
     def child_key(self, directory_id: bytes, name: bytes) -> bytes:
         """Return the storage key of a directory's child: the directory's id and a keyed hash of the name; 32 bytes."""

@@ -72,7 +72,7 @@ def test_a_token_has_this_layout() -> None:
     )
     of_format_2 = structs.replace(record, has_lease=True, evidence="x")
     of_protocol_3, more = structs.replace(of_format_2, namespace_id="n"), "c3" + "a178" + "a16e"
-    imported = structs.replace(of_protocol_3, groups=["g"], imported_lease_id="l", is_imported=True)
+    imported = structs.replace(of_protocol_3, groups=["g"], stored_lease_id="l", is_imported=True)
     assert holds("dc001b" + fields + more + "91a167" + "a16c" + "c3", imported)
     assert msgspec.msgpack.decode(bytes.fromhex("dc0018" + fields + more), type=TokenRecord) == of_protocol_3
     assert msgspec.msgpack.decode(bytes.fromhex("dc0017" + fields + "c3" + "a178"), type=TokenRecord) == of_format_2

@@ -111,7 +111,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
     evidence: str = ""  # confidential data of the auth method, for renewals
     namespace_id: str = ""
     groups: list[str] | None = None  # the names of its login's external groups, for renewals; None: unknown
-    imported_lease_id: str = ""  # the id that its lease had in Vault or OpenBao
+    stored_lease_id: str = ""  # from Vault or OpenBao, or random for a chosen token; empty: derived from the name
     is_imported: bool = False
 
     @property
@@ -134,7 +134,7 @@ class TokenRecord(Struct, array_like=True, frozen=True):
         if not (self.expires_ns or self.has_lease) or self.is_batch:
             return ""
         if self.is_indexed:
-            return self.imported_lease_id or f"{self.path}/h{self.name}"
+            return self.stored_lease_id or f"{self.path}/h{self.name}"
         # The right to list leases must not reveal accessors.
         hashed = hash_text(self.name, "conclave-lease")
         digits = hashed if self.name == self.accessor else bucketed_digits(hashed, self.created_ns)
@@ -356,8 +356,12 @@ class Tokens:
                     f"{TEXT_CHARACTERS_MAX}, so create a service token"
                 )
             return text, record
-        if is_chosen and storage.exists(name):  # a random token has too many bits to exist already
-            raise InvalidRequest("cannot create a token with a duplicate ID")
+        if is_chosen:  # a random token has too many bits to exist already, or to be guessed from its hash
+            if storage.exists(name):
+                raise InvalidRequest("cannot create a token with a duplicate ID")
+            if cluster_version >= Feature.IMPORT.version:  # from which on members read this field
+                lease_id = qualified(f"{path}/h{self._random(32).hex()}", namespace_id)
+                record = msgspec.structs.replace(record, stored_lease_id=lease_id)
         self.add(storage, record)
         return text, record
 

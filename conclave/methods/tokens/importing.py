@@ -168,7 +168,7 @@ class _ServiceTokens:
             evidence="" if login is None else login.evidence,
             namespace_id=self._namespace_id,
             groups=None if aliases is None else kept_names([each.name for each in aliases if each]),
-            imported_lease_id=lease.lease_id if lease else "",
+            stored_lease_id=lease.lease_id if lease else "",
             is_imported=True,
         )
 

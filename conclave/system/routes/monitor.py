@@ -13,7 +13,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from conclave.crypto.primitives import hash_text
+from conclave.core.context.request_context import RequestContext
 from conclave.formats.durations import NANOSECONDS
 from conclave.formats.timestamps import rfc3339
 from conclave.sdk.engine import Context, Engine, Request, Response, operation
@@ -111,14 +111,14 @@ class MonitorOperations(Engine):
 
     @operation("in-flight-req", read=True, is_local=True)
     @hints(title="Requests in progress", is_viewable=True)
-    async def in_flight_requests(self, ctx: Context) -> Response:
+    async def in_flight_requests(self, ctx: RequestContext) -> Response:
         """List this node's requests in progress; clients are identified by a hash."""
         rules = self.lifecycle.vault.http_rules
         if rules.poll_workers is not None:
             await rules.poll_workers()
         shown = {
             each.request.id: {
-                "client_id": hash_text(each.request.token, "conclave-client") if each.request.token else "",
+                "client_id": ctx.view.barrier.client_id(each.request.token) if each.request.token else "",
                 "client_remote_address": _address(each.request),
                 "request_method": each.method,
                 "request_path": f"/v1/{each.request.namespace}{each.request.path}",

@@ -8,6 +8,7 @@ import pytest
 from conclave.cluster.features import PROTOCOL
 from conclave.core.state.token_buckets import bucket_at
 from conclave.core.state.view import AREA_LEASES, AREA_TOKENS
+from conclave.core.tokens.store import name_of
 from conclave.sdk.errors import NotFound
 from conclave.storage.state.overlay import Overlay
 from tests.clients import DEAD_TOKEN, auth_of, client, rejection
@@ -208,3 +209,54 @@ def test_the_storage_keys_of_bucketed_records_never_change(vault):
         directory = view.area(area).directory
         of_bucket, of_name = (view.barrier.child_key(directory.id, each.encode()) for each in (bucket, name))
         assert directory.key_of(name) == of_bucket[:18] + of_name[18:]
+
+
+def chosen_with_lease(vault, version=PROTOCOL, **fields):
+    with patch.object(FakeReplica, "cluster_version", return_value=version):
+        auth = vault.new_token(id="my-chosen-token", **fields)
+    (name,) = vault.keys("sys/leases/lookup/auth/token/create")
+    return auth, f"auth/token/create/{name}"
+
+
+@pytest.mark.parametrize("fields", [{"ttl": "1h"}, {}], ids=["expiring", "endless"])
+def test_the_lease_id_of_a_chosen_token_does_not_follow_from_the_token(vault, fields):
+    auth, first = chosen_with_lease(vault, **fields)
+    as_token(vault, auth, "revoke-self")
+    auth, second = chosen_with_lease(vault, **fields)
+
+    vault.write("sys/leases/revoke", {"lease_id": first})
+    vault.write("sys/leases/revoke", {"lease_id": f"auth/token/create/h{name_of(auth.client_token)}"})
+
+    assert first != second
+    assert data_of(look_up(vault, auth))
+
+
+def test_a_chosen_token_has_the_lease_id_that_a_member_of_protocol_3_derives(vault):
+    auth, lease_id = chosen_with_lease(vault, 3, ttl="1h")
+
+    assert lease_id.endswith(name_of(auth.client_token))
+
+
+@pytest.mark.parametrize("version", [3, 5])
+@pytest.mark.parametrize("end", ["revoke/{}", "revoke-prefix/auth/token/create", "expiry"])
+def test_a_chosen_token_is_renewed_and_ends_with_its_lease(vault, version, end):
+    auth, lease_id = chosen_with_lease(vault, version, ttl="1h", policies=["parent"])
+    as_token(vault, auth, "renew-self", {"increment": "2h"})
+    assert data_of(vault.write("sys/leases/lookup", {"lease_id": lease_id}))["ttl"] > 3600
+
+    if end != "expiry":
+        vault.write(f"sys/leases/{end.format(lease_id)}")
+    vault.pass_time(7201 if end == "expiry" else 600)
+
+    assert rejection(look_up(vault, auth)) == DEAD_TOKEN
+    assert isinstance(vault.list("sys/leases/lookup/auth/token/create"), NotFound)
+
+
+@pytest.mark.parametrize("text", ["my-chosen-token", "hvs.mine", "a.b", "beyond-the-quota"])
+def test_a_rejected_chosen_token_leaves_no_lease(vault, text):
+    _, lease_id = chosen_with_lease(vault, ttl="1h")
+    vault.write("sys/quotas/lease-count/few", {"max_leases": 1 if "quota" in text else 9})
+    vault.pass_time(1)
+
+    assert rejection(vault.write("auth/token/create", {"id": text, "ttl": "1h"}))
+    assert vault.keys("sys/leases/lookup/auth/token/create") == [lease_id.rpartition("/")[2]]

@@ -99,3 +99,13 @@ def test_requests_that_wait_are_listed_without_their_tokens(host: str, address: 
         assert (shown["request_path"], shown["request_method"]) == ("/v1/secret/data/a", "GET")
         assert shown["client_remote_address"] == address
         assert "hvs.x" not in str(shown)
+
+
+def test_the_id_of_a_client_depends_on_a_secret_of_the_cluster() -> None:
+    waiting, ids = request_for(Operation.READ, "secret/data/a", token="chosen"), []
+    for _ in range(2):
+        with client() as vault:
+            vault.fake.vault.http_rules.listeners.append(lambda: [InFlight(waiting, "GET", 2.0)])
+            ids += [vault.data("sys/in-flight-req")[waiting.id]["client_id"] for _ in range(2)]
+
+    assert ids[0] == ids[1] != ids[2] == ids[3]

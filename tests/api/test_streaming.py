@@ -147,11 +147,12 @@ async def test_an_old_client_gets_events_without_chunks():
     async with served() as fake:
         reader, writer = await raw(fake, "Accept: text/event-stream", "1.0")
 
-        head, first = await reader.readuntil(b"\r\n\r\n"), await reader.readline()
+        head, first = await reader.readuntil(b"\r\n\r\n"), await reader.readuntil(b"\n\n")
         writer.close()
 
     assert b"content-type: text/event-stream" in head
-    assert first == b"retry: 1000\n"
+    assert first.startswith(b"retry: 1000\nid: ")
+    assert first.endswith(b"\nevent: checkpoint\n\n")
 
 
 @on_loop

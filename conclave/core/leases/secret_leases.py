@@ -164,16 +164,12 @@ def renew(view: StateView, record: LeaseRecord, expires_ns: int) -> None:
 
 
 def _emit(view: StateView, event_type: str, record: LeaseRecord) -> None:
-    """Name the lease by a hash, because the default policy lets everybody who knows its id renew it."""
+    """Name a lease only by a hash until it has ended, because the default policy lets everybody with its id renew it."""
     if is_recording(view):
-        lease_hash = sha256(record.id.encode()).hexdigest()
-        emit(
-            view,
-            event_type,
-            record.path,
-            lease_id_sha256=lease_hash,
-            expire_time=rfc3339(view.to_wall(record.expires_ns)),
-        )
+        names = {"lease_id_sha256": sha256(record.id.encode()).hexdigest()}
+        if event_type in ("lease/revoked", "lease/expired"):
+            names["lease_id"] = record.id
+        emit(view, event_type, record.path, **names, expire_time=rfc3339(view.to_wall(record.expires_ns)))
 
 
 def add_imported(view: StateView, record: LeaseRecord) -> None:

@@ -66,8 +66,8 @@ def event_frame(cursor: Cursor, text: bytes) -> bytes:
 
 
 def checkpoint_frame(cursor: Cursor) -> bytes:
-    """Return a frame without data: it moves a client's last id, and is no event."""
-    return b"id: %b\n\n" % str(cursor).encode()
+    """Return a frame without data: it moves a client's last id. It has a name, because some libraries pass it on."""
+    return b"id: %b\nevent: checkpoint\n\n" % str(cursor).encode()
 
 
 def end_frame(error: RequestError) -> bytes:

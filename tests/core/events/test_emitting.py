@@ -270,7 +270,7 @@ def database(tmp_path):
         yield vault
 
 
-def test_leases_have_events_that_name_them_by_a_hash(database):
+def test_leases_have_events_that_name_them_by_a_hash_until_they_end(database):
     first, second = (database.read("db/creds/r").lease.lease_id for _ in range(2))
     database.write("sys/leases/renew", {"lease_id": first})
     database.write("sys/leases/revoke", {"lease_id": first})
@@ -288,7 +288,19 @@ def test_leases_have_events_that_name_them_by_a_hash(database):
         ("lease/expired", second),
     ]
     assert {event.path for event in events} == {"db/creds/r"}
-    assert first.rpartition("/")[2] not in str(events)
+    assert first.rpartition("/")[2] not in str(events[:-2])
+    assert [event.metadata.get("lease_id") for event in events] == [*[None] * 5, first, second]
+
+
+@pytest.mark.parametrize("route", ["revoke", "revoke-prefix", "revoke-force"])
+def test_the_lease_id_in_an_event_cannot_be_renewed(database, route):
+    lease_id = database.read("db/creds/r").lease.lease_id
+
+    database.write(f"sys/leases/{route}/{lease_id}", {"sync": False})
+
+    assert database.take_events()[-1].metadata["lease_id"] == lease_id
+    with pytest.raises(InvalidRequest, match=r"lease (expired|not found)"):
+        database.write("sys/leases/renew", {"lease_id": lease_id})
 
 
 def test_the_passwords_of_a_database_have_events(database, monkeypatch):

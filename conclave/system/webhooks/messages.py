@@ -54,7 +54,8 @@ def gap_message(view: StateView, name: str, gap: Gap) -> Message:
         "missing_from": rfc3339(view.to_wall(gap.after.time_ns)),
         "missing_until": rfc3339(view.to_wall(gap.resumes_at.time_ns)),
     }
-    return event_message(view, gap.resumes_at, _notice(GAP, name, times), "gap-")
+    skipped = {"skipped_id": gap.event_id} if gap.event_id else {}
+    return event_message(view, gap.resumes_at, _notice(GAP, name, times | skipped), "gap-")
 
 
 def trial_message(view: StateView, name: str) -> Message:

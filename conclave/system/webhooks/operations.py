@@ -27,7 +27,7 @@ from conclave.sdk.hints import hints
 from conclave.sdk.listing import Page, list_page
 from conclave.system.lifecycle import Lifecycle
 from conclave.system.webhooks.permissions import acls_of, may_see_nothing, with_writer
-from conclave.system.webhooks.records import DIRECTORY, Gap, Secret, Webhook, WebhookStore, progress_of
+from conclave.system.webhooks.records import DIRECTORY, TIMEOUT_SECONDS, Gap, Secret, Webhook, WebhookStore, progress_of
 from conclave.system.webhooks.service import Webhooks
 from conclave.system.webhooks.urls import Url
 
@@ -35,6 +35,8 @@ NAME_CHARACTERS_MAX: Final = 128
 POLICIES_MAX: Final = 64
 CA_CHARACTERS_MAX: Final = 64 * 1024
 OVERLAP_SECONDS_MAX: Final = 30 * 24 * 3600
+TIMEOUT_SECONDS_MAX: Final = 300
+"""A change of a webhook takes effect only after its current attempt."""
 SECRETS_MAX: Final = 4
 """That sign at the same time."""
 KEY_BYTES: Final = 32
@@ -66,6 +68,7 @@ class WebhookWrite(Struct):
     ca_cert: Annotated[
         str | None, Meta(description="The authorities of the receiver, in PEM; by default the system's."), MULTILINE
     ] = None
+    timeout: Annotated[Seconds | None, Meta(description="How long an attempt may take; 30 seconds by default.")] = None
     replace_writers: Annotated[
         bool, Meta(description="Make this token the only writer, so that the receiver gets all events that it may see.")
     ] = False
@@ -75,6 +78,10 @@ class SecretRotation(Struct):
     overlap: Annotated[Seconds, Meta(description="How long earlier secrets still sign; 0 ends them at once.")] = (
         24 * 3600
     )
+
+
+class Skip(Struct):
+    id: Annotated[str, Meta(description="Skip only if this is still the `failing_id` of the status.")] = ""
 
 
 class WebhookOperations(Engine):
@@ -103,6 +110,7 @@ class WebhookOperations(Engine):
                 "paused": webhook.is_paused,
                 "policies": webhook.policies,
                 "previous_secret_expires": _overlap_end(ctx, webhook),
+                "timeout": webhook.timeout_seconds,
                 "url": Url.parse(webhook.url).shown,
                 "writers": [
                     {"display_name": each.display_name, "entity_id": each.entity_id, "policies": each.policies}
@@ -175,6 +183,7 @@ class WebhookOperations(Engine):
             filter=before.filter if body.filter is None else clean_value(body.filter),
             policies=sorted({policy.lower() for policy in _cleaned(body.policies, before.policies)}),
             ca_cert=before.ca_cert if body.ca_cert is None else clean_value(body.ca_cert) and body.ca_cert,
+            timeout_seconds=before.timeout_seconds if body.timeout is None else _timeout_seconds(ctx, body.timeout),
         )
         Selection(webhook.event_types, webhook.paths, expression=webhook.filter)
         if len(webhook.policies) > POLICIES_MAX:
@@ -205,6 +214,7 @@ class WebhookOperations(Engine):
         return Response(
             {
                 "consecutive_failures": progress.failures,
+                "failing_id": progress.failing_id,
                 "gap": progress.gap and _described(ctx, progress.gap),
                 "last_attempt_time": _time(ctx, progress.attempt_ns),
                 "last_delivered_id": progress.delivered_id,
@@ -231,7 +241,7 @@ class WebhookOperations(Engine):
         headers = message.headers(webhook.secrets_at(ctx.now_ns), ctx.wall_ns)
         self.webhooks.tested.add(webhook.id)
         try:
-            result = await receiver.post(message.body, headers, self.webhooks.rules)
+            result = await receiver.post(message.body, headers, self.webhooks.rules, webhook.timeout_seconds)
         finally:
             self.webhooks.tested.remove(webhook.id)
             await receiver.aclose()
@@ -267,6 +277,28 @@ class WebhookOperations(Engine):
         """Continue the deliveries of a paused or disabled webhook, or retry a failed one now."""
         WebhookStore(ctx.view).update(name, structs.replace(_existing(ctx, name), is_paused=False))
         return Response()
+
+    @operation("events/webhooks/{name}/skip", update=Skip, sudo=True)
+    @hints(title="Skip the failing event", destroys="The receiver gets a gap notice instead of the event.")
+    def skip_webhook_message(self, ctx: RequestContext, name: str, body: Skip) -> Response:
+        """Stop repeating the message that fails. The receiver gets a gap notice in place of an event."""
+        ctx.require(Feature.WEBHOOK_CONTROLS, "skipping an event")
+        webhook = _existing(ctx, name)
+        failing_id = progress_of(ctx.view, webhook.id).failing_id
+        if not failing_id:
+            raise InvalidRequest("the webhook has no failing message")
+        if clean_value(body.id) not in ("", failing_id):
+            raise InvalidRequest(f"the failing message has another id, {failing_id}")
+        WebhookStore(ctx.view).update(name, structs.replace(webhook, skipped_id=failing_id))
+        return Response({"skipped_id": failing_id})
+
+
+def _timeout_seconds(ctx: RequestContext, sent: int) -> int:
+    if not 0 <= sent <= TIMEOUT_SECONDS_MAX:
+        raise InvalidRequest(f"timeout is from 1 to {TIMEOUT_SECONDS_MAX} seconds, or 0 for the default")
+    if sent not in (0, TIMEOUT_SECONDS):
+        ctx.require(Feature.WEBHOOK_CONTROLS, "'timeout'")
+    return sent or TIMEOUT_SECONDS
 
 
 def _existing(ctx: RequestContext, name: str) -> Webhook:

@@ -23,7 +23,8 @@ from msgspec import Struct
 
 import conclave
 from conclave.formats.address_rules import Address, AddressRules
-from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClient, HttpSettings, Reply
+from conclave.sdk.connectors.deadlines import within
+from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply
 from conclave.sdk.connectors.retries import retry_after
 from conclave.sdk.errors import RequestError, Unavailable
 from conclave.system.webhooks.urls import Url, bracketed
@@ -57,15 +58,16 @@ class Receiver:
         self._lookup: Future[list[Address]] | None = None
         self._client: tuple[Address, HttpClient] | None = None
 
-    async def post(self, body: bytes, headers: Mapping[str, str], rules: AddressRules) -> Result:
-        """Make one attempt, within `CALL_SECONDS_MAX`."""
+    async def post(self, body: bytes, headers: Mapping[str, str], rules: AddressRules, seconds: float) -> Result:
+        """Make one attempt, within a time limit."""
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX):
+            async with asyncio.timeout(seconds):
                 self.url.check(rules)
                 await self._resolve()
-                reply = await self._call_any(body, headers, rules)
+                with within(seconds + 1):  # The client's own timeout would count against the untried addresses, too.
+                    reply = await self._call_any(body, headers, rules)
         except TimeoutError:
-            return Result(error=f"the receiver does not respond within {CALL_SECONDS_MAX:g} seconds")
+            return Result(error=f"the receiver does not respond within the webhook's timeout of {seconds:g}s")
         except RequestError as error:
             return Result(error=str(error))
         if reply.is_success:

@@ -19,6 +19,8 @@ WEBHOOKS_MAX: Final = 256
 """In a cluster: each has a task and a connection on the leader."""
 WEBHOOKS_EACH_MAX: Final = 32
 """In one namespace, so that it cannot take all."""
+TIMEOUT_SECONDS: Final = 30
+"""The default for an attempt. Standard Webhooks recommends 15 to 30 seconds."""
 AREA_REGISTRATIONS: Final = "webhooks"
 AREA_PROGRESS: Final = "webhook-progress"
 DIRECTORY: Final = "webhooks/"
@@ -51,6 +53,7 @@ class Webhook(Struct, frozen=True, array_like=True):
         secrets: the current one first.
         writers: the one that has sent the URL, and all later ones.
         policies: those that an event must satisfy in addition to the writers'.
+        skipped_id: of the last message that an operator has skipped.
     """
 
     id: str
@@ -63,6 +66,8 @@ class Webhook(Struct, frozen=True, array_like=True):
     policies: list[str] = []
     ca_cert: str = ""
     is_paused: bool = False
+    timeout_seconds: int = TIMEOUT_SECONDS
+    skipped_id: str = ""
 
     def __repr__(self) -> str:
         """Leave out the URL, which may contain a password."""
@@ -82,12 +87,18 @@ class Registration(Struct, frozen=True, array_like=True):
 
 
 class Gap(Struct, frozen=True, array_like=True):
-    """Events between two cursors that are no longer in the log, or that a restore has undone."""
+    """Events between two cursors that are no longer in the log, that a restore has undone, or that were skipped."""
 
     after: Cursor
     resumes_at: Cursor
     found_ns: int
     is_delivered: bool = False
+    event_id: str = ""  # if the gap is one skipped event
+    is_notice_skipped: bool = False
+
+    @property
+    def needs_notice(self) -> bool:
+        return not (self.is_delivered or self.is_notice_skipped)
 
 
 class Progress(Struct, frozen=True, array_like=True):
@@ -100,6 +111,7 @@ class Progress(Struct, frozen=True, array_like=True):
         failures: the failed attempts since the last success.
         status: the HTTP status of the last attempt; 0 if there was no response.
         gap: the latest one.
+        failing_id: of the message that is being repeated.
     """
 
     cursor: Cursor
@@ -113,6 +125,7 @@ class Progress(Struct, frozen=True, array_like=True):
     success_ns: int = 0
     delivered_id: str = ""
     gap: Gap | None = None
+    failing_id: str = ""
 
     def is_gone(self, revision: int) -> bool:
         """Tell whether the receiver has asked for no more deliveries, and the webhook was not changed since."""

@@ -2,7 +2,8 @@
 
 Rules it enforces:
 
-* Only committed events are sent, in the order of the log. The cursor passes an event after its delivery, never before.
+* Only committed events are sent, in the order of the log. The cursor passes an event once it is delivered, or skipped
+  by an operator.
 * The settings, the policies and the allowed addresses are those at the time of the attempt.
 * If events are missing after the cursor, the next message says so.
 * Events that are not selected move the cursor in memory, and only rarely cause a write.
@@ -210,13 +211,13 @@ class Sender:
             has_more = self._read_ahead(view)
         except CursorExpired:
             return self._skip_gap(view)
-        if (gap := self.progress.gap) and not gap.is_delivered:
+        if (gap := self.progress.gap) and gap.needs_notice:
             return await self._send_gap(view, settings, gap)
         if self._ahead:
             return await self._send_event(view, settings)
         if has_more:
             return 0
-        self._note(pending_ns=0, failures=0, retry_ns=0)  # A failing event may no longer be selected.
+        self._note_settled()  # A failing event may no longer be selected.
         self.is_idle, self._is_behind_gap = True, False
         return SLEEP_SECONDS_MAX
 
@@ -256,22 +257,29 @@ class Sender:
         if cursor is None:  # just after a restore
             return BLOCKED_SECONDS
         gap = self.progress.gap
-        if gap is None or gap.is_delivered:
-            gap = Gap(self.progress.cursor, cursor, view.now_ns)
-            self._node.pipeline.metrics.webhook_gaps.add()
-            log.warning("a webhook has missed events", extra={"webhook": self.label})
-        self._note(cursor=cursor, gap=structs.replace(gap, resumes_at=cursor))
+        if gap is None or not gap.needs_notice:
+            gap = self._new_gap(view, cursor)
+        self._note(cursor=cursor, gap=structs.replace(gap, resumes_at=cursor, event_id=""))
         return 0
+
+    def _new_gap(self, view: StateView, end: Cursor, event_id: str = "") -> Gap:
+        self._node.pipeline.metrics.webhook_gaps.add()
+        log.warning("a webhook has missed events", extra={"webhook": self.label})
+        return Gap(self.progress.cursor, end, view.now_ns, event_id=event_id)
 
     # -- attempts --
 
     async def _send_gap(self, view: StateView, settings: _Settings, gap: Gap) -> float:
+        message = gap_message(view, self.registration.name, gap)
+        if message.id == settings.webhook.skipped_id:
+            self._note_settled(gap=structs.replace(gap, is_notice_skipped=True))
+            return 0
         self._note(pending_ns=self.progress.pending_ns or gap.found_ns)
         if seconds := self._seconds_to_wait(view, settings):
             return seconds
-        if await self._attempt(view, settings, gap_message(view, self.registration.name, gap)):
+        if await self._attempt(view, settings, message):
             self._note(gap=structs.replace(gap, is_delivered=True))
-            self._is_behind_gap = True
+            self._is_behind_gap |= not gap.event_id
         return 0
 
     async def _send_event(self, view: StateView, settings: _Settings) -> float:
@@ -284,6 +292,9 @@ class Sender:
         acls = acls_of(settings.webhook, view, self._node.pipeline.caches)
         if not all(acl.may_subscribe(event.path, event.type) for acl in acls):
             self._pass(self._ahead.popleft()[0], 1)
+            return 0
+        if str(cursor) == settings.webhook.skipped_id:
+            self._note_settled(cursor=self._ahead.popleft()[0], gap=self._new_gap(view, cursor, str(cursor)))
             return 0
         self._note(pending_ns=cursor.time_ns)
         if seconds := self._seconds_to_wait(view, settings):
@@ -308,7 +319,7 @@ class Sender:
             receiver = self._receiver = Receiver(settings.url, webhook.ca_cert)
         began = time.perf_counter()
         headers = message.headers(webhook.secrets_at(view.now_ns), view.wall_ns)
-        result = await receiver.post(message.body, headers, self._rules())
+        result = await receiver.post(message.body, headers, self._rules(), webhook.timeout_seconds)
         metrics = self._node.pipeline.metrics
         metrics.webhook_duration.observe((time.perf_counter() - began) * 1e3)
         metrics.webhook_deliveries.add("failure" if result.error else "success")
@@ -320,13 +331,17 @@ class Sender:
         self._note(revision=revision, attempt_ns=now_ns, status=result.status, error=result.error)
         if result.error:
             seconds = pause_seconds(failures + 1, result.retry_after_seconds, random.random())
-            self._note(failures=failures + 1, retry_ns=now_ns + int(seconds * NANOSECONDS))
+            self._note(failures=failures + 1, retry_ns=now_ns + int(seconds * NANOSECONDS), failing_id=message_id)
             if not failures:
                 log.warning("a webhook is failing", extra={"webhook": self.label, "reason": result.error})
         else:
-            self._note(failures=0, retry_ns=0, pending_ns=0, success_ns=now_ns, delivered_id=message_id)
+            self._note_settled(success_ns=now_ns, delivered_id=message_id)
             if failures:
                 log.info("a webhook works again", extra={"webhook": self.label, "failures": failures})
+
+    def _note_settled(self, **changes: Any) -> None:
+        """Note that the current message needs no further attempt."""
+        self._note(pending_ns=0, failures=0, retry_ns=0, failing_id="", **changes)
 
     def _note(self, **changes: Any) -> None:
         """Change the progress, and have it saved."""

@@ -72,7 +72,7 @@ SYSTEM_RECORDS = {
     "sys: events/webhooks/{name}": Record(
         "events/webhooks/a",
         {"url": "$outside/in"},
-        samples={"url": "$outside/other", "filter": 'operation == "write"'},
+        samples={"url": "$outside/other", "filter": 'operation == "write"', "timeout": 45},
         unread={"replace_writers"},
     ),
     "sys: internal/counters/config": setting(

@@ -7,7 +7,6 @@ from cryptography import x509
 
 from conclave.core.events.demand import demand_of
 from conclave.core.events.log import Cursor
-from conclave.system.webhooks import receiver as receiver_module
 from conclave.system.webhooks import records
 from tests.clients import is_done, rejection
 from tests.support.certificates import CA, issue
@@ -44,6 +43,8 @@ def test_a_webhook_is_listed_read_and_deleted_and_its_secret_is_shown_once(stand
         ({"url": "http://***@127.0.0.1/"}, "send the complete URL"),
         ({"url": "http://127.0.0.2/"}, "allowed_addresses"),
         ({"ca_cert": "text"}, "PEM is expected"),
+        ({"timeout": "6m"}, "timeout"),
+        ({"timeout": -1}, "timeout"),
         ({"filter": "(("}, "filter"),
         ({"policies": [f"p{number}" for number in range(65)]}, "at most 64"),
     ],
@@ -124,8 +125,7 @@ def test_a_name_is_checked_by_the_address_that_it_resolves_to(stand):
 
 def test_neither_a_redirect_nor_a_proxy_changes_the_address(stand, monkeypatch):
     with receiving() as other:
-        monkeypatch.setenv("HTTP_PROXY", f"http://127.0.0.1:{other.server_port}")
-        monkeypatch.setattr("conclave.sdk.connectors.http_client._LOOPBACK", ())
+        monkeypatch.setattr("conclave.sdk.connectors.http_client.proxy_for", lambda *_: other.url.removesuffix("/in"))
         stand.receiver.response = response(307, f"Location: {other.url}")
         stand.create()
 
@@ -149,12 +149,22 @@ def test_only_the_status_of_a_response_is_shown(stand, reply, status):
     assert "private" not in str(result)
 
 
-def test_a_silent_receiver_times_out(stand, monkeypatch):
-    monkeypatch.setattr(receiver_module, "CALL_SECONDS_MAX", 0.05)
+def test_a_silent_receiver_times_out(stand):
     stand.receiver.is_responding.clear()
+    stand.create({"timeout": "1s"})
+    stand.put("a")
+
+    assert "does not respond within the webhook's timeout of 1s" in stand.test()["error"]
+    stand.until(lambda: "timeout of 1s" in stand.status()["last_error"])
+
+
+def test_another_timeout_and_a_skip_wait_for_the_upgrade(stand):
+    stand.vault.add_member(5)
     stand.create()
 
-    assert "does not respond" in stand.test()["error"]
+    assert is_done(stand.vault.write(HOOK, {"timeout": stand.vault.data(HOOK)["timeout"]}))
+    assert rejection(stand.vault.write(HOOK, {"timeout": 60})).startswith("Unavailable")
+    assert rejection(stand.vault.write(f"{HOOK}/skip")).startswith("Unavailable")
 
 
 def test_a_certificate_must_be_from_the_given_authority_and_for_the_name(stand, tmp_path):
@@ -198,7 +208,17 @@ def test_stored_records_keep_their_form():
     webhook = records.Webhook("i", [records.Secret(b"k")], [records.Writer("n", ["p"], "e", "d")], "u")
     progress = records.Progress(Cursor(1, 2), gap=records.Gap(Cursor(3, 4), Cursor(5, 6), 7))
 
-    assert msgspec.msgpack.encode([webhook, records.Registration("n", "a"), progress]).hex(" ") == (
+    stored = webhook, records.Registration("n", "a"), progress
+    of_format_7 = bytes.fromhex(
         "93 9a a1 69 91 92 c4 01 6b 00 91 94 a1 6e 91 a1 70 a1 65 a1 64 a1 75 90 90 a0 90 a0 c2 93 a1 6e a1 61 00 "
         "9b 92 01 02 00 00 00 00 00 00 a0 00 a0 94 92 03 04 92 05 06 07 c2"
+    )
+
+    assert (
+        msgspec.msgpack.decode(of_format_7, type=tuple[records.Webhook, records.Registration, records.Progress])
+        == stored
+    )
+    assert msgspec.msgpack.encode(stored).hex(" ") == (
+        "93 9c a1 69 91 92 c4 01 6b 00 91 94 a1 6e 91 a1 70 a1 65 a1 64 a1 75 90 90 a0 90 a0 c2 1e a0 93 a1 6e a1 61 00 "
+        "9c 92 01 02 00 00 00 00 00 00 a0 00 a0 96 92 03 04 92 05 06 07 c2 a0 c2 a0"
     )

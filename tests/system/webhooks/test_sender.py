@@ -5,6 +5,7 @@ import pytest
 
 from conclave.core.events.demand import LogSettings, configure_log, demand_of
 from conclave.core.events.log import EventLog
+from conclave.sdk.connectors import deadlines
 from conclave.system.webhooks import sender
 from conclave.system.webhooks.records import AREA_PROGRESS, AREA_REGISTRATIONS, progress_of
 from conclave.system.webhooks.sender import pause_seconds
@@ -184,6 +185,66 @@ def test_receiver_and_status_are_told_when_the_log_has_overtaken_a_webhook(stand
     times = {name: notice.metadata[name] for name in ("missing_from", "missing_until")}
     stand.until(lambda: stand.status()["gap"] == {"delivered": True, **times})
     assert stand.vault.fake.pipeline.metrics.webhook_gaps.value == 1
+
+
+def test_a_delivery_has_its_own_time_limit(stand, monkeypatch):
+    monkeypatch.setattr(deadlines, "DEFAULT_SECONDS", 0)
+    stand.create()
+
+    stand.put("a", "b")
+
+    assert (stand.names_up_to("b"), stand.vault.data(HOOK)["timeout"]) == (["a", "b"], 30)
+
+
+@pytest.fixture
+def failing_id(stand):
+    stand.receiver.response = response(422)
+    stand.create()
+    stand.put("a", "b")
+    stand.until(lambda: stand.status()["failing_id"])
+    return stand.status()["failing_id"]
+
+
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_gap_notice_replaces_a_skipped_event(stand, failing_id, fails_over):
+    stand.vault.write(f"{HOOK}/pause")
+    stand.receiver.response = response(200)
+
+    assert data_of(stand.vault.write(f"{HOOK}/skip")) == {"skipped_id": failing_id}
+    stand.vault.write(f"{HOOK}/skip")  # as a client that retries
+    if fails_over:
+        stand.fail_over()
+    stand.vault.write(f"{HOOK}/resume")
+
+    assert stand.names_up_to("b") == ["a", "app", "b"]
+    notice = stand.receiver.requests[1]
+    assert (notice.type, notice.metadata["skipped_id"]) == ("webhook/gap", failing_id)
+
+
+def test_a_rejected_gap_notice_can_be_skipped_too(stand, failing_id):
+    stand.vault.write(f"{HOOK}/skip", {"id": failing_id})
+    stand.until(lambda: stand.status()["failing_id"] == f"gap-{failing_id}")
+    stand.receiver.response = response(200)
+
+    assert "another id" in rejection(stand.vault.write(f"{HOOK}/skip", {"id": failing_id}))
+    stand.vault.write(f"{HOOK}/skip")
+
+    assert stand.names_up_to("b") == ["a", "app", "b"]
+    stand.until(lambda: stand.status()["state"] == "active")
+    assert not stand.status()["gap"]["delivered"]
+    assert "no failing message" in rejection(stand.vault.write(f"{HOOK}/skip"))
+
+
+def test_a_skip_during_a_successful_attempt_skips_nothing(stand, failing_id):
+    stand.receiver.response = response(200)
+    stand.receiver.is_responding.clear()
+    stand.vault.write(f"{HOOK}/resume")
+    stand.until(lambda: len(stand.receiver.requests) == 2)
+
+    data_of(stand.vault.write(f"{HOOK}/skip", {"id": failing_id}))
+    stand.receiver.is_responding.set()
+
+    assert stand.names_up_to("b") == ["a", "a", "b"]
 
 
 def test_writing_a_webhook_needs_sudo(stand):

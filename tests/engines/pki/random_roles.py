@@ -94,6 +94,8 @@ def _reason_of_their_rejection(peer: Server, asked: Case, message: str) -> str:
         return "URI scheme" if isinstance(_theirs(peer, asked._replace(fields=fields)), set) else UNEXPLAINED
     if re.fullmatch(r'idna: invalid label ".* .*"', message):
         return "text as name"
+    if re.search(r'\w\.("| not allowed by this role)$', message):
+        return "final dot"
     rejected = re.fullmatch(
         r"(?:common name|subject alternate name|email address) (.*) not allowed by this role", message
     )

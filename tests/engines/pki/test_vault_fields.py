@@ -4,6 +4,8 @@ from typing import Any
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ed25519
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from tests.engines.pki.world import Mount, csr, parsed, value_of
 
@@ -61,3 +63,52 @@ def test_a_key_outside_the_vault_is_rejected(pki: Mount, path: str, field: str) 
 
 def test_metadata_of_certificates_is_rejected(pki: Mount) -> None:
     assert "metadata is not supported" in pki.rejection("issue/any", common_name="a", cert_metadata="aGk=")
+
+
+@pytest.mark.parametrize(("protocol", "bits"), [(5, 0), (6, 2048)])
+def test_a_role_for_ed25519_keeps_key_bits_once_no_member_enforces_them(pki: Mount, protocol: int, bits: int) -> None:
+    builder = x509.CertificateSigningRequestBuilder(x509.Name.from_rfc4514_string("CN=a"))
+    request = builder.sign(ed25519.Ed25519PrivateKey.generate(), None).public_bytes(Encoding.PEM).decode()
+    pki.vault.add_member(protocol)
+
+    pki.write("roles/ed", key_type="ed25519", key_bits=2048, allow_any_name=True, ttl="1h")
+
+    assert pki.read("roles/ed")["key_bits"] == bits
+    assert pki.issue("issue/ed")["private_key_type"] == "ed25519"
+    assert pki.write("sign/ed", csr=request)["certificate"]
+
+
+DOMAINS = {"key_type": "ec", "ttl": "1h", "require_cn": False, "allow_subdomains": True, "allow_glob_domains": True}
+
+
+def ways_to_request(name: str) -> list[tuple[str, dict[str, str]]]:
+    request = csr("", x509.SubjectAlternativeName([x509.DNSName(name)]))
+    return [("issue/r", {"common_name": name}), ("issue/r", {"alt_names": name}), ("sign/r", {"csr": request})]
+
+
+@pytest.mark.parametrize("name", ["db.shop.local.", "*.shop.local."])
+@pytest.mark.parametrize("domain", ["", "shop.local.", "*.local.", "*.shop.*"])
+def test_a_name_keeps_its_final_dot(pki: Mount, domain: str, name: str) -> None:
+    pki.write("roles/r", allowed_domains=domain, allow_any_name=not domain, **DOMAINS)
+
+    for path, fields in ways_to_request(name):
+        assert list(value_of(parsed(pki.write(path, **fields)), x509.SubjectAlternativeName)) == [x509.DNSName(name)]
+
+
+@pytest.mark.parametrize(
+    ("domain", "name"),
+    [
+        ("shop", "db.shop."),
+        ("shop.", "shop."),
+        ("db.*", "db."),
+        ("", "db.shop."),
+        ("*", "db.."),
+        ("*", "."),
+        ("*", "*."),
+    ],
+)
+def test_a_final_dot_does_not_widen_a_role(pki: Mount, domain: str, name: str) -> None:
+    pki.write("roles/r", allowed_domains=[domain, "other"], **DOMAINS)
+
+    for path, fields in ways_to_request(name):
+        assert name in pki.rejection(path, **fields)

@@ -2,7 +2,7 @@
 
 As in Vault, a domain includes its subdomains, also in email addresses and URIs; with a leading dot, it has only those. As in
 OpenSSL, a common name counts as a host name if it looks like one and the certificate has no other. A check takes a lookup for
-each part of a name, whatever the number of constraints.
+each part of a name, whatever the number of constraints. A name with a final dot matches nothing, and is rejected.
 
 Source: RFC 5280, section 4.2.1.10.
 """
@@ -98,7 +98,7 @@ def constrained_names(subject: x509.Name, extensions: Iterable[Extension]) -> li
     names = [name for each in extensions if isinstance(each.value, x509.SubjectAlternativeName) for name in each.value]
     if not any(isinstance(name, x509.DNSName) for name in names):
         hosts = (host_name(str(each.value)) for each in subject.get_attributes_for_oid(NameOID.COMMON_NAME))
-        names += [x509.DNSName(host) for host in hosts if "." in host and not _is_address(host)]
+        names += [x509.DNSName(host) for host in hosts if "." in host[:-1] and not _is_address(host)]
     emails = subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)
     # The public constructor rejects malformed addresses; here they must count as names that match nothing.
     names += [x509.RFC822Name._init_without_validation(str(each.value)) for each in emails]  # noqa: SLF001

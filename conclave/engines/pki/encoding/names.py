@@ -26,7 +26,7 @@ HOST_CHARACTERS_MAX: Final = 253
 INTERNATIONAL_CHARACTERS_MAX: Final = 1024
 """Of all names that one request converts to Punycode, which is slow."""
 _LABEL: Final = r"(?!-)[A-Za-z0-9-]{1,63}(?<!-)"
-_HOST: Final = re.compile(rf"(?:\*\.)?(?:{_LABEL}\.)*{_LABEL}")
+_HOST: Final = re.compile(rf"(?:\*\.)?(?:{_LABEL}\.)*{_LABEL}\.?")
 _PRINTABLE: Final = re.compile(r"[A-Za-z0-9 '()+,./:=?-]*")
 _SCHEME: Final = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:")
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f]")
@@ -187,7 +187,10 @@ def attribute_of(subject: x509.Name, oid: x509.ObjectIdentifier) -> str:
 
 
 def host_name(name: str) -> str:
-    """Return a host name in ASCII, international labels as Punycode; empty if it is not one. It may start with "*."."""
+    """Return a host name in ASCII, international labels as Punycode; empty if it is not one.
+
+    It may start with "*.", and end with a dot.
+    """
     if len(name) <= HOST_CHARACTERS_MAX and not name.isascii():
         name = ".".join(map(_ascii_label, name.split(".")))
     return name if len(name) <= HOST_CHARACTERS_MAX and _HOST.fullmatch(name) else ""

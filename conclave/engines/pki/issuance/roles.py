@@ -17,7 +17,18 @@ from conclave.engines.pki.encoding.fields import String, Strings, merged
 from conclave.engines.pki.encoding.formats import parse_time
 from conclave.engines.pki.encoding.names import folded, organization_parts, other_name
 from conclave.engines.pki.store.catalog import DEFAULT, NAME, catalog_of
-from conclave.sdk import Collection, Context, Engine, InvalidRequest, Response, Storage, common, operation, or_not_found
+from conclave.sdk import (
+    Collection,
+    Context,
+    Engine,
+    Feature,
+    InvalidRequest,
+    Response,
+    Storage,
+    common,
+    operation,
+    or_not_found,
+)
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.cidrs import check_cidrs
 from conclave.sdk.formats import Seconds, clean_value
@@ -219,7 +230,8 @@ def _complete(ctx: Context, role: Role) -> None:
     role.allowed_domains = [clean_value(domain) for domain in role.allowed_domains]
     role.allowed_ip_sans_cidr = check_cidrs(role.allowed_ip_sans_cidr, keeps_length=True)
     role.cn_validations = [kind.lower() for kind in role.cn_validations] or Role().cn_validations
-    if role.key_type != "any":
+    # Ed25519 has one size, but Terraform expects to read back the 2048 that it sends.
+    if role.key_type != "any" and not (role.key_type == "ed25519" and ctx.supports(Feature.ED25519_KEY_BITS)):
         role.key_bits = key_kind(role.key_type, role.key_bits).bits
     if role.no_store and role.generate_lease:
         ctx.warn("no_store and generate_lease exclude each other; no_store takes priority")

@@ -78,7 +78,7 @@ class NameRules:
         candidates = [name, host, *parents] if role.allow_bare_domains else parents
         for domains in self._domains:
             if not domains.names.isdisjoint(candidates) or (
-                role.allow_glob_domains and self._matches(domains.globs, name)
+                role.allow_glob_domains and self._matches_name(domains.globs, name)
             ):
                 return True
         return False
@@ -139,6 +139,12 @@ class NameRules:
                 f"URI Subject Alternative Names were provided via {source} which are not valid for this role"
             )
 
+    def _matches_name(self, globs: Sequence[str], name: str) -> bool:
+        """Compare without a final dot: "db." is the host "db", which "db.*" does not allow."""
+        if name.endswith("."):
+            globs, name = [each.removesuffix(".") for each in globs if each.endswith((".", "*"))], name[:-1]
+        return self._matches(globs, name)
+
     def _matches(self, patterns: Sequence[str], text: str) -> bool:
         if text in patterns:
             return True
@@ -170,7 +176,7 @@ def check_key(role: Role, kind: KeyKind) -> None:
     """Reject the key of a signing request if it has another type than the role's, or is smaller."""
     if role.key_type not in ("any", kind.type):
         raise InvalidRequest(f"role requires keys of type {role.key_type}")
-    if role.key_type != "any" and kind.bits < role.key_bits:
+    if role.key_type in ("rsa", "ec") and kind.bits < role.key_bits:
         raise InvalidRequest(f"role requires a minimum of a {role.key_bits}-bit key, but CSR's key is {kind.bits} bits")
     if kind.type == "rsa" and kind.bits < RSA_BITS[0]:
         raise InvalidRequest("RSA keys < 2048 bits are unsafe and not supported")
@@ -178,7 +184,7 @@ def check_key(role: Role, kind: KeyKind) -> None:
 
 def _parents(host: str) -> list[str]:
     parents = []
-    while "." in host:
+    while "." in host[:-1]:
         host = host.partition(".")[2]
         parents.append(host)
     return parents

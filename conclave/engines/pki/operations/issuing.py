@@ -141,7 +141,7 @@ def _kind_to_generate(ctx: Context, role: Role, body: Issue) -> KeyKind:
     if role.key_type != "any":
         if body.key_type or body.key_bits:
             ctx.warn("key_type and key_bits have no effect: the role determines them")
-        return KeyKind(role.key_type, role.key_bits)
+        return key_kind(role.key_type, role.key_bits)
     if not body.key_type:
         raise InvalidRequest('role key type "any" not allowed for issuing certificates without the field key_type')
     return key_kind(body.key_type, body.key_bits)

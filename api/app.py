@@ -26,7 +26,14 @@ from conclave.api.handler import new_request_id, outcome_of
 from conclave.api.listener_context import ListenerContext
 from conclave.api.protocol import cors, envelope
 from conclave.api.protocol.envelope import HttpResponse
-from conclave.api.protocol.translate import METRICS_PATH, PREFIX, UI_PREFIX, request_headers_of, request_of
+from conclave.api.protocol.translate import (
+    METRICS_PATH,
+    PREFIX,
+    UI_PREFIX,
+    audited_headers_of,
+    request_headers_of,
+    request_of,
+)
 from conclave.core.state.http_settings import TRACE_HEADER
 from conclave.sdk.engine import Operation, Request, Response
 from conclave.sdk.errors import InvalidRequest, RequestError
@@ -62,6 +69,7 @@ class Endpoint:
         else:
             assert response.download is not None, "see `_respond`"
             head = envelope.download(response.content_type)
+            head = structs.replace(head, headers=(*head.headers, *envelope.encoded(response.headers)))
             headers = envelope.headers_of(head, self._context.response_headers(head.status))
             await send_download(response.download, headers, http_request, send)
 
@@ -99,12 +107,13 @@ class Endpoint:
         except RequestError as error:
             response: HttpResponse | Response = envelope.rejection(error)
         else:
+            request.headers = audited_headers_of(http_request.state.caller.headers, self._context.rules.audited_headers)
             if TRACE_HEADER in self._context.rules.passed_headers:
                 request.passed_headers = {TRACE_HEADER: http_request.headers.getlist(TRACE_HEADER)}
             response = await (self._metrics if request.path == METRICS_PATH else self._stream)(http_request, request)
-        if added and isinstance(response, HttpResponse):
+        if isinstance(response, HttpResponse):
             return structs.replace(response, headers=(*response.headers, *added))
-        return response
+        return structs.replace(response, headers={name.decode(): value.decode("latin-1") for name, value in added})
 
     async def _stream(self, http_request: HttpRequest, request: Request) -> HttpResponse | Response:
         """Serve a request whose body or response is streamed."""

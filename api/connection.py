@@ -53,7 +53,7 @@ from conclave.api.protocol.translate import (
 from conclave.api.streaming import Streaming
 from conclave.core.request.outcomes import Outcome
 from conclave.core.state.http_settings import InFlight
-from conclave.sdk.engine import Request, Response
+from conclave.sdk.engine import AuditedHeader, Request, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
 from conclave.sdk.registry import Registry
 
@@ -109,6 +109,8 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         self._request_headers = RequestHeaders()  # of `_known`
         self._passed: dict[str, list[str]] = {}  # of `_known`, for the names in `_passed_names`
         self._passed_names: object = None
+        self._audited: dict[str, AuditedHeader] = {}  # likewise
+        self._audited_names: object = None
         self._client = ("", 0)  # of `_known`: the remote address, or the one reported by a proxy
         self._body: Body | None = None  # the incomplete one
         self._collected: Collected | None = None  # unless the body goes to the ASGI bridge
@@ -348,7 +350,7 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
 
     def _read_request_headers(self, headers: Headers) -> None:
         self._known = headers
-        self._passed_names = None
+        self._passed_names = self._audited_names = None
         self._request_headers = request_headers_of(headers.values)
         if self._context.client_of is not None:
             try:
@@ -384,8 +386,10 @@ class Connection(asyncio.Protocol, OpenConnection, ClientStream):
         except RequestError as error:
             return envelope.rejection(error)
         request.client_certificates = self._certificates
-        if rules.audited_headers:
-            request.headers = audited_headers_of(head.headers, rules.audited_headers)
+        if rules.audited_headers is not self._audited_names:
+            self._audited_names = rules.audited_headers
+            self._audited = audited_headers_of(head.headers, rules.audited_headers)
+        request.headers = self._audited
         if rules.passed_headers is not self._passed_names:
             self._passed, self._passed_names = head.headers.decoded(rules.passed_headers), rules.passed_headers
         request.passed_headers = self._passed

@@ -12,8 +12,9 @@ from conclave.api.protocol.envelope import HttpResponse, rejection
 from conclave.core.state.http_settings import CorsRules
 from conclave.sdk.errors import PermissionDenied
 
-METHODS: Final = (b"DELETE", b"GET", b"OPTIONS", b"POST", b"PUT", b"LIST", b"SCAN")
-"""The same as a real server's; a page cannot send a PATCH."""
+METHODS: Final = (b"DELETE", b"GET", b"OPTIONS", b"POST", b"PUT", b"PATCH", b"LIST", b"SCAN")
+EXPOSED_HEADERS: Final = b"Retry-After,X-Conclave-Cursor,X-Conclave-Warnings"
+"""A browser hides most other response headers from the page."""
 PREFLIGHT_SECONDS: Final = 300
 """How long a browser caches the response to a preflight request."""
 
@@ -36,11 +37,12 @@ def check(
     if rules.allow_credentials:
         allowed = (*allowed, (b"access-control-allow-credentials", b"true"))
     if method != b"OPTIONS":
-        return allowed
+        return (*allowed, (b"access-control-expose-headers", EXPOSED_HEADERS))
     if headers.get(b"access-control-request-method") not in METHODS:
         return HttpResponse(405, content_type=b"")
+    names = (*rules.allowed_headers, "Last-Event-ID")  # resumes a subscription; the settings read as Vault's
     preflight = (
-        (b"access-control-allow-headers", ",".join(rules.allowed_headers).encode("latin-1", "replace")),
+        (b"access-control-allow-headers", ",".join(names).encode("latin-1", "replace")),
         (b"access-control-allow-methods", b",".join(METHODS)),
         (b"access-control-max-age", b"%d" % PREFLIGHT_SECONDS),
     )

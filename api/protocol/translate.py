@@ -329,6 +329,8 @@ def request_headers_of(headers: Mapping[bytes, bytes]) -> RequestHeaders:
     try:
         if b"x-vault-wrap-ttl" in headers:
             wrap_ttl_seconds = _wrap_ttl_seconds(_text(headers[b"x-vault-wrap-ttl"]))
+            if wrap_ttl_seconds and headers.get(b"x-vault-wrap-format") == b"jwt":
+                rejection = InvalidRequest("wrapping tokens cannot be JWTs; leave out X-Vault-Wrap-Format")
         if b"x-vault-index" in headers:
             _check_index(headers[b"x-vault-index"])
     except InvalidRequest as error:
@@ -358,7 +360,7 @@ def _stream(headers: Mapping[bytes, bytes]) -> Stream | None:
 
 
 def audited_headers_of(headers: Headers, is_hashed: Mapping[str, bool]) -> dict[str, AuditedHeader]:
-    """Return the headers for audit records; `is_hashed` has the names that the operator has chosen."""
+    """Return the headers for audit records; `is_hashed` has their names."""
     return {name: AuditedHeader(values, is_hashed[name]) for name, values in headers.decoded(is_hashed).items()}
 
 

@@ -266,3 +266,25 @@ def test_the_command_line_shows_advice(cluster: Cluster, tmp_path: Path) -> None
 
     assert "[typo]" in done.stderr
     assert done.stdout.startswith("Success!")
+
+
+@pytest.mark.parametrize("path", ["sys/mounts", "sys/metrics", "sys/storage/raft/snapshot", "sys/events/subscribe/*"])
+def test_each_kind_of_response_is_audited_with_its_correlation_id_and_readable_for_a_page(
+    cluster: Cluster, client: hvac.Client, tmp_path: Path, path: str
+) -> None:
+    log, url = tmp_path / "audit.log", f"{cluster.leader().address}/v1/{path}"
+    client.sys.enable_audit_device("file", options={"file_path": str(log)})
+    client.write_data("sys/config/cors", data={"allowed_origins": "https://ui.test"})
+    headers = {"X-Vault-Token": cluster.token, "Origin": "https://ui.test", "Accept": "text/event-stream"}
+
+    with client.session.get(url, headers=headers | {"X-Correlation-Id": "c7"}, stream=True) as response:
+        client.sys.disable_audit_device("file")
+
+    assert (response.status_code, response.headers["Access-Control-Allow-Origin"]) == (200, "https://ui.test")
+    assert "X-Conclave-Cursor" in response.headers["Access-Control-Expose-Headers"]
+    assert '"x-correlation-id":["c7"]' in log.read_text()
+
+
+def test_a_wrapping_token_cannot_be_a_jwt(client: hvac.Client) -> None:
+    with pytest.raises(InvalidRequest, match="X-Vault-Wrap-Format"):
+        client.adapter.post("/v1/auth/token/create", wrap_ttl=60, headers={"X-Vault-Wrap-Format": "jwt"})

@@ -26,6 +26,8 @@ CORS_HEADERS: Final = (
     "X-Vault-Policy-Override",
 )
 """Request headers that web pages may always send."""
+AUDITED_BY_DEFAULT: Final[tuple[str, ...]] = ("correlation-id", "user-agent", "x-correlation-id")
+"""Request headers that audit records have in clear, as in Vault."""
 ALWAYS_EXEMPT: Final = (
     "sys/generate-root/attempt",
     "sys/generate-root/update",
@@ -53,6 +55,11 @@ class HeaderNames(Struct, array_like=True, frozen=True):
     """The request headers in audit records, in lower case, and whether their values are hashed."""
 
     hashed: dict[str, bool] = {}
+    deleted: list[str] = []  # of `AUDITED_BY_DEFAULT`
+
+    @property
+    def with_defaults(self) -> dict[str, bool]:
+        return {name: False for name in AUDITED_BY_DEFAULT if name not in self.deleted} | self.hashed
 
 
 class UiHeaders(Struct, array_like=True, frozen=True):
@@ -122,7 +129,7 @@ class Settings:
             if cors.allowed_origins
             else None
         )
-        rules.audited_headers = self.audited_headers.hashed
+        rules.audited_headers = self.audited_headers.with_defaults
         rules.ui_headers = self.ui_headers.values
 
     def _put(self, name: str, value: Struct, entries: int) -> None:

@@ -11,6 +11,7 @@ from msgspec import Meta, Struct
 
 from conclave.core.context.request_context import RequestContext
 from conclave.core.state.cluster_settings import (
+    AUDITED_BY_DEFAULT,
     CORS_HEADERS,
     Cors,
     HeaderNames,
@@ -115,13 +116,13 @@ class ConfigurationOperations(Engine):
     @hints(title="Audited request headers", lists="data.headers")
     def list_audited_headers(self, ctx: RequestContext) -> Response:
         """List the request headers in audit records."""
-        hashed = _settings(ctx).audited_headers.hashed
+        hashed = _settings(ctx).audited_headers.with_defaults
         return Response({"headers": {name: {"hmac": hashed[name]} for name in sorted(hashed)}}, is_doubled=True)
 
     @operation("config/auditing/request-headers/{header}", read=True, sudo=True)
     def read_audited_header(self, ctx: RequestContext, header: str) -> Response:
         """Show how a request header is audited."""
-        hashed = _settings(ctx).audited_headers.hashed.get(header.lower())
+        hashed = _settings(ctx).audited_headers.with_defaults.get(header.lower())
         if hashed is None:
             raise InvalidRequest("Could not find header in config")
         return Response({header: {"hmac": hashed}}, is_doubled=True)
@@ -131,7 +132,8 @@ class ConfigurationOperations(Engine):
         """Include a request header in audit records."""
         check_header_name(header)
         settings = _settings(ctx)
-        settings.audited_headers = HeaderNames(settings.audited_headers.hashed | {header.lower(): body.hmac})
+        before = settings.audited_headers
+        settings.audited_headers = HeaderNames(before.hashed | {header.lower(): body.hmac}, before.deleted)
         return Response()
 
     @operation("config/auditing/request-headers/{header}", delete=True, sudo=True)
@@ -139,7 +141,8 @@ class ConfigurationOperations(Engine):
         """Remove a request header from audit records."""
         settings = _settings(ctx)
         left = {name: value for name, value in settings.audited_headers.hashed.items() if name != header.lower()}
-        settings.audited_headers = HeaderNames(left)
+        deleted = [name for name in AUDITED_BY_DEFAULT if name in (header.lower(), *settings.audited_headers.deleted)]
+        settings.audited_headers = HeaderNames(left, deleted)
         return Response()
 
     # headers of the interface

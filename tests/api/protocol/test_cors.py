@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from conclave.core.state.http_settings import CorsRules, HttpRules
 
 RULES = CorsRules(("http://a.example",), ("Content-Type", "X-My"))
@@ -54,14 +56,15 @@ def test_nothing_is_said_to_pages_while_cors_is_off(serve: Callable[..., Any]) -
     assert b"access-control" not in ask(serve, read(b"Origin: http://a.example"), None)
 
 
-def test_a_browser_that_asks_beforehand_learns_what_it_may_send(serve: Callable[..., Any]) -> None:
-    preflight = read(b"Origin: http://a.example", b"Access-Control-Request-Method: LIST", method=b"OPTIONS")
+@pytest.mark.parametrize("method", [b"LIST", b"PATCH"])
+def test_a_browser_that_asks_beforehand_learns_what_it_may_send(serve: Callable[..., Any], method: bytes) -> None:
+    preflight = read(b"Origin: http://a.example", b"Access-Control-Request-Method: " + method, method=b"OPTIONS")
 
     response = ask(serve, preflight)
 
     assert response.startswith(b"HTTP/1.1 200 ")
-    assert b"access-control-allow-headers: Content-Type,X-My\r\n" in response
-    assert b"access-control-allow-methods: DELETE,GET,OPTIONS,POST,PUT,LIST,SCAN\r\n" in response
+    assert b"access-control-allow-headers: Content-Type,X-My,Last-Event-ID\r\n" in response
+    assert b"access-control-allow-methods: DELETE,GET,OPTIONS,POST,PUT,PATCH,LIST,SCAN\r\n" in response
     assert b"access-control-max-age: 300\r\n" in response
 
 

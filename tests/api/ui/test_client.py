@@ -1,6 +1,7 @@
 """Pages are clients of the API: its audit, quotas and tokens apply, and their cookie opens nothing there."""
 
 import json
+from unittest.mock import ANY
 
 import httpx
 import pytest
@@ -33,9 +34,11 @@ def test_audit_records_name_the_client_and_its_headers_but_never_the_cookie(tmp_
         visitor.get("", headers={"x-ticket": "1234"})
 
     requests = [json.loads(line).get("request", {}) for line in (tmp_path / "audit.log").read_text().splitlines()]
-    marked = [each for each in requests if each.get("headers")]
+    marked = [each for each in requests if "x-ticket" in each.get("headers", ())]
     assert "sys/internal/ui/mounts" in [each["path"] for each in marked]
-    assert all((each["remote_address"], each["headers"]) == ("127.0.0.1", {"x-ticket": ["1234"]}) for each in marked)
+    expected = "127.0.0.1", {"user-agent": [ANY], "x-ticket": ["1234"]}
+    assert all((each["remote_address"], each["headers"]) == expected for each in marked)
+    assert not any("cookie" in each.get("headers", ()) for each in requests)
 
 
 def test_rate_limits_count_the_calls_of_pages(site, admin):

@@ -46,6 +46,9 @@ def test_origins_that_make_no_sense_are_rejected(fields: dict[str, Any], cause: 
 def test_audited_headers_are_kept_in_lower_case_and_shown_as_they_are_asked_for() -> None:
     path = "sys/config/auditing/request-headers"
     with client() as vault:
+        assert vault.data(f"{path}/user-agent") == {"user-agent": {"hmac": False}}
+        for default in ("Correlation-Id", "User-Agent", "X-Correlation-Id"):
+            vault.delete(f"{path}/{default}")
         vault.write(f"{path}/X-Forwarded-For", {"hmac": True})
         vault.write(f"{path}/X-B")
 
@@ -83,7 +86,7 @@ def test_a_vault_without_a_server_has_nothing_to_reload() -> None:
     ("value", "written"),
     [
         (Cors(["*"], ["X-A"], allow_credentials=True), "9391a12a91a3582d41c3"),
-        (HeaderNames({"x-a": True}), "9181a3782d61c3"),
+        (HeaderNames({"x-a": True}), "9281a3782d61c390"),
         (UiHeaders({"X-A": ["b"]}), "9181a3582d4191a162"),
         (QuotaSettings(is_rejection_audited=True, exempt_paths=["a/"]), "94c3c291a2612f90"),
     ],

@@ -35,7 +35,7 @@ def import_settings(run: Import, obstacles: Obstacles) -> None:
         with run.item("sys/config/auditing/request-headers", "", record):
             hashed = {name.lower(): record.child(name).flag("hmac") for name in record.fields}
             merged = _merged(settings.audited_headers.hashed, hashed, "the audited header", obstacles)
-            settings.audited_headers = HeaderNames(merged)
+            settings.audited_headers = HeaderNames(merged, settings.audited_headers.deleted)
     if record := run.source.record(_UI_HEADERS):
         with run.item("sys/config/ui/headers", "", record):
             values = _ui_headers_of(run, record.child("headers"))

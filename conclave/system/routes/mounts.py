@@ -253,7 +253,7 @@ class MountOperations(Engine):
         def show(mount: Mount) -> None:
             table = tables["auth" if mount.is_auth else "secret"]
             if acl is not None and acl.reaches(mount.path):
-                table[mount.table_path] = mount.describe(ctx.view.version_of(mount))
+                table[mount.table_path] = _described_for_clients(ctx, mount)
             elif mount.listing_visibility == "unauth":
                 table[mount.table_path] = {
                     "description": mount.description,
@@ -277,7 +277,15 @@ class MountOperations(Engine):
                 f'"{path.strip("/")}/"'
             )
         below = view.namespace.path.removeprefix(ctx.view.namespace.path)
-        return Response(mount.describe(ctx.view.version_of(mount)) | {"path": below + mount.table_path})
+        return Response(_described_for_clients(ctx, mount) | {"path": below + mount.table_path})
+
+
+def _described_for_clients(ctx: RequestContext, mount: Mount) -> dict[str, Any]:
+    """Describe a mount with the lifetimes in effect, where sys/mounts shows 0 for the system's."""
+    described, limits = mount.describe(ctx.view.version_of(mount)), ctx.view.limits
+    described["config"]["default_lease_ttl"] = mount.default_lease_ttl_seconds or limits.default_lease_ttl_seconds
+    described["config"]["max_lease_ttl"] = mount.max_lease_ttl_seconds or limits.max_lease_ttl_seconds
+    return described
 
 
 def _table(ctx: RequestContext) -> MountTable:

@@ -527,3 +527,14 @@ def test_clients_can_tell_whether_a_generic_mount_has_versions(is_versioned, key
     mount = replace(new_mount("old/", "generic", bytes, 0, {"version": "2"}), is_versioned=is_versioned)
 
     assert mount.engine_key == engine_key_of(mount.type, mount.shown_options) == key
+
+
+def test_clients_are_told_the_lifetimes_in_effect() -> None:
+    with client() as vault:
+        vault.write("sys/mounts/secret/tune", {"default_lease_ttl": "1h"})
+
+        config = vault.data("sys/internal/ui/mounts/secret")["config"]
+
+        assert (config["default_lease_ttl"], config["max_lease_ttl"]) == (3600, 2764800)
+        assert vault.data("sys/internal/ui/mounts")["secret"]["secret/"]["config"] == config
+        assert vault.data("sys/mounts/secret")["config"]["max_lease_ttl"] == 0

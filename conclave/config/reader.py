@@ -277,7 +277,7 @@ class _Reader:
         values["storage"] = self._complete_storage(values["storage"], environment)
         if values.get("traces") is not None:
             try:
-                values["traces"] = complete_traces(values["traces"], environment)
+                values["traces"] = complete_traces(values["traces"], environment, self._warn)
             except WrongValue as error:
                 raise ConfigError(f"traces: {error}") from error
         config = ServerConfig(**values)

@@ -6,7 +6,8 @@ Source: OpenTelemetry's specification, "Environment Variable Specification" and 
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
@@ -20,23 +21,24 @@ _PATH: Final = "/v1/traces"
 _HEADER_NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _FOLLOWING: Final = "parentbased_"
 _RATIOS: Final = {"always_on": 1.0, "always_off": 0.0, "traceidratio": None}
+_NUMBERS: Final = {r"OTEL_BSP_\w+": "0*[1-9][0-9]{0,9}", r"OTEL_\w+_(COUNT|LENGTH)_LIMIT": "[0-9]{1,10}"}
 
 
-def complete_traces(block: Traces, environment: Mapping[str, str]) -> Traces | None:
+def complete_traces(block: Traces, environment: Mapping[str, str], warn: Callable[[str], None]) -> Traces | None:
     """Return the settings in effect; None if a variable turns traces off.
 
     Raises:
-        WrongValue: a key or a variable is invalid.
+        WrongValue: a key is invalid, or the variable of the endpoint or the headers. Others are ignored with a warning.
     """
     is_disabled = variable(environment, "OTEL_SDK_DISABLED")[1].lower() == "true"
     if is_disabled or variable(environment, "OTEL_TRACES_EXPORTER")[1].lower() == "none":
         return None
     name, protocol = _exporter_variable(environment, "PROTOCOL")
     if protocol.lower() not in ("", "http/protobuf") and not block.endpoint:
-        raise WrongValue(f"{name}: only http/protobuf is supported; collectors usually take it on port 4318")
+        warn(f"{name} is ignored: only http/protobuf is supported; collectors usually take it on port 4318")
     if block.sample_ratio is not None and not 0 <= block.sample_ratio <= 1:
         raise WrongValue(f"sample_ratio: {block.sample_ratio} is not between 0 and 1")
-    ratio, follows_clients = _sampler(environment)
+    ratio, follows_clients = _sampler(environment, warn)
     settings = structs.replace(
         block,
         endpoint=_endpoint(block.endpoint, environment),
@@ -52,6 +54,16 @@ def complete_traces(block: Traces, environment: Mapping[str, str]) -> Traces | N
     if (block.tls_ca_file or block.tls_cert_file) and urlsplit(settings.endpoint).scheme != "https":
         raise WrongValue("tls_ca_file and tls_cert_file need an endpoint with https")
     return settings
+
+
+def invalid_numbers(environment: Mapping[str, str]) -> list[str]:
+    """Return the names of the variables that the library reads itself, and would fail on."""
+    return [
+        name
+        for name, value in environment.items()
+        for names, values in _NUMBERS.items()
+        if value and re.fullmatch(names, name) and not re.fullmatch(values, value.strip())
+    ]
 
 
 def _exporter_variable(environment: Mapping[str, str], name: str) -> tuple[str, str]:
@@ -89,17 +101,17 @@ def _checked(source: str, given: Mapping[str, str]) -> dict[str, str]:
     return headers
 
 
-def _sampler(environment: Mapping[str, str]) -> tuple[float, bool]:
+def _sampler(environment: Mapping[str, str], warn: Callable[[str], None]) -> tuple[float, bool]:
     """Return the ratio that the variables choose, and whether clients override it."""
     sampler = variable(environment, "OTEL_TRACES_SAMPLER")[1].lower() or f"{_FOLLOWING}always_on"
     if sampler.removeprefix(_FOLLOWING) not in _RATIOS:
-        raise WrongValue(f"OTEL_TRACES_SAMPLER: expected one of {', '.join(_RATIOS)}, with or without {_FOLLOWING}")
+        warn(f"OTEL_TRACES_SAMPLER is ignored: expected one of {', '.join(_RATIOS)}, with or without {_FOLLOWING}")
+        return 1.0, True
     ratio = _RATIOS[sampler.removeprefix(_FOLLOWING)]
     if ratio is None:
-        try:
+        with suppress(WrongValue):
             ratio = number(variable(environment, "OTEL_TRACES_SAMPLER_ARG")[1] or 1)
-        except WrongValue as error:
-            raise WrongValue(f"OTEL_TRACES_SAMPLER_ARG: {error}") from error
-        if not 0 <= ratio <= 1:
-            raise WrongValue(f"OTEL_TRACES_SAMPLER_ARG: {ratio} is not between 0 and 1")
+    if ratio is None or not 0 <= ratio <= 1:
+        warn("OTEL_TRACES_SAMPLER_ARG is ignored: expected a number between 0 and 1")
+        ratio = 1.0
     return ratio, sampler.startswith(_FOLLOWING)

@@ -1,12 +1,17 @@
 """Starts the traces of a node. Their code and OpenTelemetry are imported only if it has a `traces` block."""
 
 import importlib
+import logging
+import os
 from collections.abc import Awaitable, Callable
 
 from conclave.config.schema import Traces
+from conclave.config.trace_rules import invalid_numbers
 from conclave.core.node.vault import Vault
 from conclave.core.state.http_settings import TRACE_HEADER
 from conclave.server.options import StartFailed
+
+log = logging.getLogger(__name__)
 
 
 def load() -> None:
@@ -15,6 +20,9 @@ def load() -> None:
     Raises:
         StartFailed: the extra is missing.
     """
+    for name in invalid_numbers(os.environ):
+        log.warning("ignoring a variable that is not a positive integer", extra={"variable": name})
+        del os.environ[name]
     try:
         importlib.import_module("conclave.core.node.tracing")
     except ImportError as error:

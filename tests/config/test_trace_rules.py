@@ -65,8 +65,6 @@ def test_keys_override_variables(read):
         (f'{ENDPOINT}tls_ca_file = "ca.pem"', {}, "https"),
         (f'{ENDPOINT}tls_key_file = "key.pem"', {}, "needs tls_cert_file"),
         (ENDPOINT, {"EXPORTER_OTLP_HEADERS": "Bearer hidden"}, "OTEL_EXPORTER_OTLP_HEADERS: expected name=value"),
-        (ENDPOINT, {"TRACES_SAMPLER": "xray"}, "OTEL_TRACES_SAMPLER: expected"),
-        ("", {"EXPORTER_OTLP_ENDPOINT": URL, "EXPORTER_OTLP_PROTOCOL": "grpc"}, "only http/protobuf"),
     ],
 )
 def test_a_wrong_setting_is_named_without_its_secret(read, keys, variables, message):
@@ -74,3 +72,22 @@ def test_a_wrong_setting_is_named_without_its_secret(read, keys, variables, mess
         read(keys, **variables)
 
     assert "hidden" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("OTEL_TRACES_SAMPLER", "xray"),
+        ("OTEL_TRACES_SAMPLER_ARG", "endpoint=a"),
+        ("OTEL_TRACES_SAMPLER_ARG", "nan"),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
+    ],
+)
+def test_an_unsupported_value_of_a_variable_is_ignored_with_a_warning(tmp_path, name, value):
+    file = tmp_path / "server.hcl"
+    file.write_text('storage "inmem" {}\nlistener "tcp" { tls_disable = true }\ntraces { sample_ratio = 0.5 }')
+
+    loaded = load([file], {"OTEL_EXPORTER_OTLP_ENDPOINT": URL, "OTEL_TRACES_SAMPLER": "traceidratio", name: value})
+
+    assert loaded.config.traces.sample_ratio == 0.5
+    assert any(each.startswith(f"{name} is ignored") for each in loaded.warnings)

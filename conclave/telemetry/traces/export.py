@@ -10,12 +10,15 @@ import logging
 import os
 import ssl
 import threading
+import time
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 import requests
+from google.protobuf.message import DecodeError
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceResponse
 from opentelemetry.sdk.resources import OTELResourceDetector, Resource
 from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter, SpanExportResult
@@ -26,11 +29,14 @@ log = logging.getLogger(__name__)
 
 QUEUED_SPANS_MAX: Final = 8192
 """About 15 MB; beyond it, the oldest spans are dropped."""
+BATCH_SPANS_MAX: Final = 512
 BATCH_MILLISECONDS: Final = 1000
 """How long spans wait for others."""
 STOP_SECONDS_MAX: Final = 0.5
 """How long a stopping process waits for its last spans, unless exports are failing."""
 REASON_CHARACTERS_MAX: Final = 400
+WARNING_PAUSE_SECONDS: Final = 3600
+"""Between warnings about partial successes, which can alternate with full ones."""
 
 
 class Collector(NamedTuple):
@@ -81,10 +87,12 @@ class _Exporter(SpanExporter):
 
     def __init__(self, collector: Collector) -> None:
         self.is_failing = False
+        self._quiet_until = 0.0
         self._complaints = _Complaints()
         library = logging.getLogger("opentelemetry")
         library.handlers, library.propagate = [self._complaints], False
         session = requests.Session()
+        session.hooks["response"].append(self._warn_of_partial_success)
         session.max_redirects = 0  # The headers would go to an address that nobody configured.
         session.trust_env = not _is_loopback(collector.endpoint)  # as for the proxies of other calls
         self._inner = OTLPSpanExporter(
@@ -114,6 +122,19 @@ class _Exporter(SpanExporter):
     def shutdown(self) -> None:
         self._inner.shutdown()  # type: ignore[no-untyped-call]  # the library lacks this annotation
 
+    def _warn_of_partial_success(self, response: requests.Response, **_options: object) -> None:
+        """Read the body of a success, which the library ignores."""
+        if response.status_code != 200 or time.monotonic() < self._quiet_until:
+            return
+        try:
+            partial = ExportTraceServiceResponse.FromString(response.content).partial_success
+        except DecodeError:
+            return
+        if partial.rejected_spans or partial.error_message:
+            self._quiet_until = time.monotonic() + WARNING_PAUSE_SECONDS
+            fields = {"rejected_spans": partial.rejected_spans, "reason": partial.error_message[:REASON_CHARACTERS_MAX]}
+            log.warning("the collector reports a problem with spans", extra=fields)
+
 
 class _Complaints(logging.Handler):
     """Keeps the first warning of the library's exporter, which has the cause of a failure."""
@@ -128,9 +149,11 @@ class _Complaints(logging.Handler):
 
 def _batches(exporter: SpanExporter) -> BatchSpanProcessor:
     """Return the queue. The library reads its variables for the arguments that are None."""
+    size = int(os.environ.get("OTEL_BSP_MAX_QUEUE_SIZE") or QUEUED_SPANS_MAX)
     return BatchSpanProcessor(
         exporter,
-        max_queue_size=None if os.environ.get("OTEL_BSP_MAX_QUEUE_SIZE") else QUEUED_SPANS_MAX,
+        max_queue_size=size,
+        max_export_batch_size=min(size, int(os.environ.get("OTEL_BSP_MAX_EXPORT_BATCH_SIZE") or BATCH_SPANS_MAX)),
         schedule_delay_millis=None if os.environ.get("OTEL_BSP_SCHEDULE_DELAY") else BATCH_MILLISECONDS,
     )
 

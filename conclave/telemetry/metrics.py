@@ -319,6 +319,7 @@ class Metrics:
             "namespace",
             "token_type",
         )
+        self.tokens_issued = Counter("token.issued", "All tokens that were created; starts at 0, so rates miss none.")
         self.prepared_writes = LabelledCounter(
             "core.prepared_writes",
             "Writes prepared on a standby, or by the leader's workers. The leader counts them, and executes refused ones.",
@@ -352,6 +353,7 @@ class Metrics:
             "audit.checkpoint_failure", "Failed attempts to commit a checkpoint; one a second while that lasts."
         )
         self.webhook_deliveries = LabelledCounter("webhook.deliveries", "Attempts to deliver a message.", "result")
+        self.webhook_deliveries.values = {("failure",): 0, ("success",): 0}  # A rate misses a series' first value.
         self.webhook_duration = Summary("webhook.duration", "Duration of an attempt to deliver a message.")
         self.webhook_gaps = Counter("webhook.gaps", "Times that a webhook has missed events.")
         self.webhook_lag = LabelledGauge(
@@ -416,6 +418,11 @@ class Metrics:
         self.snapshot_interval = Gauge(
             "autosnapshots.interval_seconds", "Interval of this node's schedule; 0 without one."
         )
+
+    def count_token(self, *labels: str) -> None:
+        """Count a new token, with the labels of `token_creation`."""
+        self.tokens_issued.value += 1
+        self.token_creation.add(*labels)
 
     def take_requests(self) -> list[Samples]:
         """Return the durations of a worker's requests since the last call."""

@@ -2,10 +2,11 @@
 
 import pytest
 
+from conclave.cluster.replica import Peer
 from conclave.core.leases.jobs import FAILING_ATTEMPTS, Job, JobKind, Jobs
 from conclave.server.gauges import Gauges
 from conclave.telemetry.metrics import Metrics
-from tests.support.fakes import on_loop, started_vault, until
+from tests.support.fakes import data_of, on_loop, started_vault, until
 
 
 @on_loop
@@ -47,3 +48,19 @@ async def test_leases_that_fail_to_end_are_counted(monkeypatch: pytest.MonkeyPat
         Gauges(fake.vault, metrics).start()
 
         await until(lambda: metrics.num_irrevocable_leases.value == 1)
+
+
+@pytest.mark.parametrize(("sealed", "tolerance"), [("", 1), ("b", 0), ("bc", 0)])
+@on_loop
+async def test_a_sealed_standby_is_unhealthy_and_adds_no_failure_tolerance(monkeypatch, sealed, tolerance):
+    peers = [Peer(name, 1, "", "", is_voter=True, is_sealed=name in sealed, keeps_up=True) for name in "abc"]
+    async with started_vault() as fake:
+        monkeypatch.setattr(fake.vault.membership, "peers", lambda: peers)
+        metrics = Metrics()
+        Gauges(fake.vault, metrics)
+
+        state = data_of(await fake.read("sys/storage/raft/autopilot/state"))
+
+        assert state["failure_tolerance"] == metrics.failure_tolerance.value == tolerance
+        assert state["healthy"] == metrics.autopilot_healthy.value == (not sealed)
+        assert metrics.sealed_members.value == len(sealed)

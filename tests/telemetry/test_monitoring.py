@@ -1,5 +1,6 @@
 """The dashboard and the alert rules agree with the code, the chart and the manual. `make test-events` runs their queries."""
 
+import json
 import re
 import subprocess
 from pathlib import Path
@@ -7,8 +8,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from conclave.telemetry.metrics import Metrics, Summary, prometheus_name
+from conclave.telemetry.metrics import LabelledCounter, Metrics, Summary, prometheus_name
 from conclave.telemetry.monitoring import ALERTS, DASHBOARD
+from tests.clients import client
 from tests.support.harness import conclave
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -28,6 +30,28 @@ def test_queries_use_metrics_that_exist():
     }
 
     assert set(re.findall(r"vault_\w+", ALERTS.read_text() + DASHBOARD.read_text())) - names == set()
+
+
+def test_no_panel_skips_samples_in_a_long_range():
+    assert re.findall(r"\[\d+[smhd]\]", DASHBOARD.read_text()) == []
+
+
+def test_each_panel_has_a_series_from_the_start():
+    late = {prometheus_name(each.name) for each in Metrics() if isinstance(each, LabelledCounter) and not each.values}
+
+    for panel in json.loads(DASHBOARD.read_text())["panels"]:
+        names = set(re.findall(r"vault_\w+", str(panel)))
+        assert not names or names - late, panel["title"]
+
+
+def test_the_total_of_new_tokens_starts_at_zero():
+    with client() as vault:
+        total = vault.fake.pipeline.metrics.tokens_issued
+        before = total.value
+
+        vault.new_token(ttl="5m")
+
+        assert (before, total.value) == (0, 1)
 
 
 def test_each_alert_names_its_section_in_the_manual():

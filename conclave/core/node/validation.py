@@ -124,7 +124,7 @@ class Validation(Validator):
     def _record(self, write: PreparedWrite) -> Verdict:
         """Count a committed write, and record its response."""
         for labels in write.tokens:
-            self._node.pipeline.metrics.token_creation.add(*labels)
+            self._node.pipeline.metrics.count_token(*labels)
         try:
             if write.records is not None:
                 self._broker.write_response_lines(write.records.response)

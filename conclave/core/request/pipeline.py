@@ -81,7 +81,7 @@ class Pipeline:
         self.metrics = Metrics()
         self.planner = Planner(self.caches, self.metrics)
         self.authorizer = Authorizer(self.caches, runtime)
-        self.completion = Completion(self.caches, self.metrics.token_creation.add, runtime)
+        self.completion = Completion(self.caches, self.metrics.count_token, runtime)
 
     def install_system(self, system: Engine) -> None:
         """Add the engine of `sys/`, which needs the node and this pipeline."""

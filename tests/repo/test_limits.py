@@ -314,7 +314,12 @@ FIGURES: dict[str, list[float]] = {
         WRITERS_MAX,
     ],
     "secrets of a webhook": [webhooks.SECRETS_MAX, webhooks.OVERLAP_SECONDS_MAX // 3600],
-    "attempt of a webhook": [http_client.CALL_SECONDS_MAX, receiver.ADDRESSES_MAX, http_client.DROPPED_BYTES_MAX],
+    "attempt of a webhook": [
+        webhook_records.TIMEOUT_SECONDS,
+        webhooks.TIMEOUT_SECONDS_MAX,
+        receiver.ADDRESSES_MAX,
+        http_client.DROPPED_BYTES_MAX,
+    ],
     "pause after a failed attempt": [sender.PAUSE_SECONDS_MAX, sender.RETRY_AFTER_SECONDS_MAX],
     "retention of events": [
         demand.LogSettings().retention_seconds,

@@ -3,20 +3,26 @@
 import subprocess
 import sys
 
+import pytest
+
 ABANDONED_START = """
 import os, socket
 from conclave.workers.pool.fork_server import Descriptors, ForkServer
 
 server = ForkServer()
 ours, theirs = socket.socketpair()
-ours.close()
+{}
 server.order(Descriptors(*[theirs.fileno()] * 3, server.memory))
+{}
 os.wait()
 server.close()
 """
 
 
-def test_a_worker_ends_silently_if_the_node_stops_during_its_start():
-    ended = subprocess.run([sys.executable, "-c", ABANDONED_START], capture_output=True, timeout=60, check=True)
+@pytest.mark.parametrize("steps", [("ours.close()", ""), ("", "ours.recv(16); ours.close()")])
+def test_a_worker_ends_silently_if_the_node_stops_during_its_start(steps):
+    ended = subprocess.run(
+        [sys.executable, "-c", ABANDONED_START.format(*steps)], capture_output=True, timeout=60, check=True
+    )
 
     assert ended.stderr == b""

@@ -1,5 +1,6 @@
 """methods/cert: trust, constraints, revocation and renewal."""
 
+import socket
 import ssl
 from collections.abc import Iterator
 from random import Random
@@ -13,6 +14,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
 
 from conclave.core.request.outcomes import Outcome, decode, encode
+from conclave.methods.cert import responders
+from conclave.sdk.connectors import failover, retries
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.certificates import CA, HOUR, NOW, Holder, issue
@@ -294,6 +297,41 @@ def test_one_revocation_counts_if_all_responders_are_asked(vault: Client) -> Non
         assert auth_of(login(vault, WEB))
         role(vault, ocsp_query_all_servers=True, ocsp_fail_open=True)
         assert "OCSP status is revoked" in rejection(login(vault, WEB))
+
+
+@pytest.fixture
+def silent_address():
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        yield f"http://127.0.0.1:{silent.getsockname()[1]}"
+
+
+def test_a_silent_responder_leaves_time_for_the_next_and_for_failing_open(vault, silent_address, monkeypatch):
+    monkeypatch.setattr(failover, "FAILOVER_SECONDS", 1)
+    monkeypatch.setattr(responders, "FAIL_OPEN_SECONDS", 0.05)
+    with outside_server(lambda _: (200, ROOT.ocsp_response(WEB))) as server:
+        role(vault, ocsp_enabled=True, ocsp_servers_override=[silent_address, server.address])
+        assert auth_of(login(vault, WEB))
+
+    role(vault, ocsp_fail_open=True, ocsp_servers_override=silent_address)
+    assert auth_of(login(vault, WEB))
+
+
+def test_a_role_does_not_fail_open_because_the_request_has_no_time_left(vault, silent_address, call_seconds):
+    role(vault, ocsp_enabled=True, ocsp_fail_open=True, ocsp_servers_override=silent_address)
+    call_seconds(0)
+
+    assert "no time left" in rejection(login(vault, WEB))
+
+
+def test_responses_and_lists_are_fetched_again_after_a_short_failure(vault, monkeypatch):
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0)
+    replies = [(503, b""), (200, ROOT.revocation_list(MAIL, encoding=Encoding.DER))]
+    replies += [*[(429, b"")] * 6, (200, ROOT.ocsp_response(WEB))]
+    with outside_server(lambda _: replies.pop(0)) as server:
+        role(vault, ocsp_enabled=True, ocsp_max_retries=6, ocsp_servers_override=server.address)
+
+        assert is_done(vault.write("auth/cert/crls/root", {"url": server.address}))
+        assert auth_of(login(vault, WEB))
 
 
 def test_only_authorities_of_a_bundle_may_sign(vault: Client) -> None:

@@ -26,10 +26,12 @@ PASSWORD = "the-users-password"
 BACK = "http://localhost:8250/oidc/callback"
 LOGINS = {
     "cert": ("login", {}),
+    "github": ("login", {"token": PASSWORD}),
     "jwt": ("login", {"role": "app", "jwt": IdentityProvider().token()}),
     "kubernetes": ("login", {"role": "app", "jwt": Cluster().token()}),
     "ldap": ("login/alice", {"password": PASSWORD}),
     "oidc": ("oidc/auth_url", {"role": "app", "redirect_uri": BACK}),
+    "okta": ("login/alice", {"password": PASSWORD}),
     "radius": ("login/alice", {"password": PASSWORD}),
 }
 
@@ -38,6 +40,7 @@ async def enable(vault: FakeVault, method: str, port: int) -> None:
     address, unchecked = f"http://127.0.0.1:{port}", {"skip_jwks_validation": True}
     records: dict[str, dict[str, Any]] = {
         "cert": {"certs/app": {"certificate": ROOT.pem, "ocsp_enabled": True, "ocsp_servers_override": address}},
+        "github": {"config": {"organization": "acme", "organization_id": 1, "base_url": address}},
         "jwt": {
             "config": {"jwks_url": address, **unchecked},
             "role/app": {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "app"},
@@ -51,6 +54,7 @@ async def enable(vault: FakeVault, method: str, port: int) -> None:
             "config": {"oidc_discovery_url": address, "oidc_client_id": "a", "oidc_client_secret": "b", **unchecked},
             "role/app": {"user_claim": "sub", "allowed_redirect_uris": BACK},
         },
+        "okta": {"config": {"org_name": "acme", "base_url": address}},
         "radius": {"config": {"host": "127.0.0.1", "port": port, "secret": "shared"}},
     }
     await vault.write(f"sys/auth/{method}", {"type": method})
@@ -86,10 +90,9 @@ async def provider(method: str, fault: str) -> AsyncIterator[int]:
 @pytest.mark.parametrize("fault", ["hangs", "down", "nonsense"])
 @on_loop
 async def test_a_failing_provider_admits_nobody_and_is_reported_once(
-    method: str, fault: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    method: str, fault: str, call_seconds, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for module in ("core.http_calls", "methods.cert.responders", "methods.ldap.connection", "methods.radius.exchange"):
-        monkeypatch.setattr(f"conclave.{module}.CALL_SECONDS_MAX", 0.2)
+    call_seconds(0.5)
     path, fields = LOGINS[method]
     sender = {"token": "", "client_certificates": (issue("CN=web", ROOT).der,)}
     async with provider(method, fault) as port, started_vault() as vault:

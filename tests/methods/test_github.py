@@ -116,9 +116,39 @@ def test_bad_input_is_rejected_without_a_call(vault, github):
 
 
 def test_a_short_failure_is_retried(vault, github):
-    github.failures = [(502, None), (403, {"message": "secondary rate limit"}, {"Retry-After": "0"})]
+    github.failures = [
+        (502, None),
+        ConnectionResetError(),
+        (403, {"message": "secondary rate limit"}, {"Retry-After": "0"}),
+    ]
 
     assert auth_of(log_in(vault))
+
+
+def test_a_token_that_cannot_show_the_membership_gets_the_cause(vault, github):
+    github.needs_saml = [OTHER]
+    assert auth_of(log_in(vault))
+    github.needs_saml = [OTHER, ACME]
+    assert "SAML" in rejection(log_in(vault))
+    github.needs_saml, github.organizations = [OTHER], [OTHER]
+    assert "SAML" not in rejection(log_in(vault))
+    github.token = "github_pat_canary"
+    assert "use a classic token" in rejection(log_in(vault, github.token))
+
+
+def test_a_denial_has_the_reason_of_github(vault, github):
+    github.failures = [(403, {"message": f"{TOKEN}: acme has an IP allow list"})] * 2
+
+    assert rejection(log_in(vault)).endswith("403 Forbidden: [token]: acme has an IP allow list")
+    assert "IP allow list" in rejection(vault.write("auth/github/config", {"organization": "other"}))
+
+
+@pytest.mark.slow
+def test_slow_pages_have_the_time_of_the_request(vault, github):
+    github.teams[:0] = [team(f"team-{number}") for number in range(300)]
+    github.page_seconds = 2.2
+
+    assert "deploy" in auth_of(log_in(vault)).policies
 
 
 def test_a_failing_github_lets_nobody_in(vault, github):

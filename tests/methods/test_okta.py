@@ -4,8 +4,6 @@ import asyncio
 
 import pytest
 
-from conclave.core.node import forwarding
-from conclave.core.request import pipeline
 from conclave.methods.okta import factors
 from conclave.methods.okta.settings import Config, WriteConfig, changed
 from conclave.sdk.connectors import retries
@@ -95,7 +93,7 @@ def test_a_code_goes_to_the_factor_of_its_provider(vault, okta):
     assert rejection(log_in(vault, totp="654321")) == FAILED
 
 
-def test_a_push_must_be_confirmed_in_time(vault, okta, monkeypatch):
+def test_a_push_must_be_confirmed_before_the_request_ends(vault, okta, call_seconds):
     okta.factors, okta.push_result = [TOTP, PUSH], "REJECTED"
     assert rejection(log_in(vault)) == "InvalidRequest: multi-factor authentication denied"
     okta.push_result = "TIMEOUT"
@@ -103,7 +101,7 @@ def test_a_push_must_be_confirmed_in_time(vault, okta, monkeypatch):
     okta.push_result, okta.failures = "SUCCESS", [None, (503, None)]
     assert "deploy" in auth_of(log_in(vault)).policies
     okta.push_result = "WAITING"
-    monkeypatch.setattr(factors, "PUSH_SECONDS_MAX", 0.02)
+    call_seconds(1)
     assert "not confirmed within" in rejection(log_in(vault))
 
 
@@ -117,7 +115,6 @@ async def test_a_push_outlasts_the_limits_of_a_call_through_a_standby_and_shows_
         await leader.write("auth/okta/config", {"org_name": "acme", "base_url": okta.address})
         async with started_standby(leader) as standby:
             real, limits = standby.replica.call_leader, []
-            monkeypatch.setattr(pipeline, "CALL_SECONDS_MAX", 0)
             monkeypatch.setattr(factors, "PUSHES_MAX", 1)
             standby.replica.call_leader = lambda body, **more: limits.append(more) or real(body, **more)
 
@@ -132,8 +129,36 @@ async def test_a_push_outlasts_the_limits_of_a_call_through_a_standby_and_shows_
             assert data_of(challenge) == {"correct_answer": 92}
             assert rejection(second).startswith("TooManyRequests")
             assert isinstance(await standby.read("auth/okta/verify/n", token=""), NotFound)
-            seconds = {each["timeout_seconds"] - forwarding.RESPONSE_SECONDS_MAX for each in limits}
-            assert seconds == {0, factors.PUSH_SECONDS_MAX}
+            assert limits[0]["timeout_seconds"] >= 90
+
+
+def test_a_number_challenge_without_a_nonce_is_rejected_at_once(vault, okta):
+    okta.factors, okta.push_result, okta.number = [PUSH], "WAITING", 92
+
+    assert "nonce must be provided" in rejection(log_in(vault))
+    assert okta.polls == 2
+
+
+@pytest.mark.parametrize("failure", [ConnectionResetError(), (502, b"<html>"), (429, None)])
+def test_a_push_outlasts_failed_polls(vault, okta, failure):
+    okta.factors, okta.failures = [PUSH], [None, None, *[failure] * (retries.ATTEMPTS_MAX + 1)]
+
+    assert auth_of(log_in(vault))
+    assert [each.path for each in okta.asked].count("/api/v1/authn") == 1
+
+
+@pytest.mark.parametrize(("status", "cause"), [("MFA_ENROLL", "MFA enrollment"), ("MFA_REQUIRED", "'totp' passcode")])
+def test_a_password_that_expires_soon_does_not_replace_the_second_factor(vault, okta, status, cause):
+    okta.status, okta.status_after_warning = "PASSWORD_WARN", status
+
+    assert cause in rejection(log_in(vault))
+
+
+def test_the_log_has_the_reason_of_okta(vault, okta, caplog):
+    okta.failures = [None, (403, {"errorCode": "E0000006", "errorSummary": "No permission"})]
+
+    assert "the server's log has the reason" in rejection(log_in(vault))
+    assert any("403 E0000006 No permission" in vars(each).get("reason", "") for each in caplog.records)
 
 
 def test_a_bypass_needs_only_the_password_and_warns(vault, okta):
@@ -180,6 +205,7 @@ def test_a_failing_okta_lets_nobody_in_and_gets_a_password_once(vault, okta):
     odd_user = {"status": "SUCCESS", "_embedded": {"user": {"id": "../me"}}}
     for failures, start in [
         ([(500, None)], "Unavailable"),
+        ([ConnectionResetError()], "Unavailable"),
         ([(200, b"<html>")], "Unavailable"),
         ([(200, {})], "Unavailable"),
         ([(200, {"status": "SUCCESS"})], "Unavailable"),
@@ -193,5 +219,5 @@ def test_a_failing_okta_lets_nobody_in_and_gets_a_password_once(vault, okta):
 
         assert rejection(log_in(vault)).startswith(start)
         assert len(okta.asked) == count + len(failures)
-    okta.failures = [(429, None)]
+    okta.failures = [(429, None), None, ConnectionResetError()]
     assert auth_of(log_in(vault))

@@ -29,6 +29,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.checks import check_origin, check_same_policies, check_unchanged, overwritten, shown_fields
 from conclave.sdk.auth.provider_health import health_of
+from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.fields.bodies import decode_fields
 from conclave.sdk.x509 import Certificate
@@ -235,7 +236,8 @@ async def _ocsp_problem(
         except Unverifiable:
             return "its OCSP status is unavailable: there is no valid response; the server's log has the reason"
         except Unavailable:
-            status = None
+            if not seconds_left():  # Earlier roles may have used the time, so this does not show an outage.
+                return "its OCSP status is unavailable: the request has no time left"
     if status != "good" and responders.was_revoked(certificates[0]):
         status = "revoked"
     is_allowed = status == "good" or (role.ocsp_fail_open and status != "revoked")

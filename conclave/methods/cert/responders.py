@@ -10,7 +10,6 @@ response is not an outage, and a revocation counts however old it is.
 Source: RFC 6960, sections 3.2 and 4.2.2.2, and appendix A.
 """
 
-import asyncio
 import hashlib
 from collections import OrderedDict
 from collections.abc import Sequence
@@ -29,14 +28,18 @@ from msgspec import Struct
 from conclave.methods.cert.certificates import UNREADABLE, extension, read_bundle
 from conclave.methods.cert.roles import RESPONDERS_MAX, Role
 from conclave.sdk import Unavailable
-from conclave.sdk.connectors.http_client import CALL_SECONDS_MAX, HttpClients
+from conclave.sdk.connectors.deadlines import seconds_left, within
+from conclave.sdk.connectors.failover import in_turn
+from conclave.sdk.connectors.http_client import HttpClients, NotSent, Reply
+from conclave.sdk.connectors.retries import Backoff, attempts_for, retry_after
 from conclave.sdk.formats import shown_address
 from conclave.sdk.x509 import Certificate
 
 Status = Literal["good", "revoked", "unknown"]
 
 RESPONSE_BYTES_MAX: Final = 32 * 1024
-RETRY_SECONDS: Final = 0.1
+FAIL_OPEN_SECONDS: Final = 10.0
+"""How long a role that fails open waits for its responders. Its clients must be admitted before they give up."""
 CLOCK_TOLERANCE: Final = timedelta(minutes=5)
 """How far a responder's clock may be ahead."""
 _STATUS: Final[dict[ocsp.OCSPCertStatus, Status]] = {
@@ -102,7 +105,9 @@ class Responders:
             raise Unverifiable("the certificate's issuer is unknown: add it to ocsp_ca_certificates")
         if not addresses:
             raise Unverifiable("the certificate names no OCSP responder: set ocsp_servers_override")
-        response = await self._decide(addresses, _Query(_request(own, issuer), (issuer, *extra), role, now))
+        # If the role rejects the client, the next role needs time, too.
+        with within(FAIL_OPEN_SECONDS if role.ocsp_fail_open else seconds_left() / 2):
+            response = await self._decide(addresses, _Query(_request(own, issuer), (issuer, *extra), role, now))
         if response.status != "unknown":
             self._responses[own] = role, response
             if len(self._responses) > self._size:
@@ -117,8 +122,11 @@ class Responders:
         """Query the responders in order. "revoked" overrides "good", then come invalid responses, then "unknown"."""
         responses: dict[Status, _Response] = {}
         failures: list[Unavailable] = []
-        for address in addresses:
-            response = await self._with_retries(address, query, CALL_SECONDS_MAX / len(addresses), failures)
+        for tried, (address, seconds) in enumerate(in_turn(addresses)):
+            if tried >= len(addresses) and "good" in responses:
+                break
+            with within(seconds):
+                response = await self._with_retries(address, query, failures)
             if response is None:
                 continue
             if response.status == "revoked" or (response.status == "good" and not query.role.ocsp_query_all_servers):
@@ -133,33 +141,29 @@ class Responders:
             raise Unavailable(*reasons)
         return responses["unknown"]
 
-    async def _with_retries(
-        self, address: str, query: _Query, seconds_max: float, failures: list[Unavailable]
-    ) -> _Response | None:
+    async def _with_retries(self, address: str, query: _Query, failures: list[Unavailable]) -> _Response | None:
         """Return a responder's response; without one, add the failures of all attempts."""
-        failed: list[Unavailable] = []
-        try:
-            async with asyncio.timeout(seconds_max):
-                for retry in range(query.role.ocsp_max_retries + 1):
-                    await asyncio.sleep(RETRY_SECONDS if retry else 0)
-                    try:
-                        return await self._once(address, query)
-                    except Unavailable as error:
-                        failed.append(error)
-        except TimeoutError:
-            failed.append(Unavailable(f"{shown_address(address)} does not respond in time"))
-        failures.extend(failed)
-        return None
-
-    async def _once(self, address: str, query: _Query) -> _Response:
         content, headers = query.request.public_bytes(Encoding.DER), {"Content-Type": "application/ocsp-request"}
-        reply = await self._clients.call("POST", address.strip(), value=content, headers=headers)
-        if not reply.is_success:
-            raise Unverifiable(f"{shown_address(address)}: {reply.status} {reply.reason}")
-        try:
-            return _verified(reply.body, query)
-        except UNREADABLE as error:
-            raise Unverifiable(f"{shown_address(address)}: invalid OCSP response: {str(error)[:200]}") from None
+        backoff, failed = Backoff(attempts_for(query.role.ocsp_max_retries)), []
+        while True:
+            reply = None
+            try:
+                reply = await self._clients.call("POST", address.strip(), value=content, headers=headers)
+                return _response_in(reply, address, query)
+            except Unavailable as error:
+                failed.append(error)
+                if isinstance(error, NotSent) or not await backoff.pause(retry_after(reply) if reply else 0):
+                    failures.extend(failed)
+                    return None
+
+
+def _response_in(reply: Reply, address: str, query: _Query) -> _Response:
+    if not reply.is_success:
+        raise Unverifiable(f"{shown_address(address)}: {reply.status} {reply.reason}")
+    try:
+        return _verified(reply.body, query)
+    except UNREADABLE as error:
+        raise Unverifiable(f"{shown_address(address)}: invalid OCSP response: {str(error)[:200]}") from None
 
 
 def _request(own: Certificate, issuer: Certificate) -> ocsp.OCSPRequest:

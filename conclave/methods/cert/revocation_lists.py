@@ -31,6 +31,7 @@ from conclave.sdk import (
 )
 from conclave.sdk.auth.provider_health import health_of
 from conclave.sdk.connectors.http_client import HttpClients, check_address
+from conclave.sdk.connectors.retries import with_retries
 from conclave.sdk.formats import NANOSECONDS, TextError, pem, rfc3339, shown_address
 from conclave.sdk.x509 import Certificate
 
@@ -156,7 +157,7 @@ def schedule_refresh(step: MountContext, path: str, found: RevocationList) -> No
 async def _fetched(ctx: Context, url: str, *, issued_seconds_min: int) -> RevocationList:
     """Return the list at an address, or raise `Unavailable`."""
     async with aclosing(HttpClients()) as clients:
-        reply = await clients.call("GET", url)
+        reply = await with_retries(lambda: clients.call("GET", url), is_idempotent=True)
     if not reply.is_success:
         raise Unavailable(f"{shown_address(url)}: {reply.status} {reply.reason}")
     try:

@@ -2,10 +2,12 @@
 
 GitHub limits the calls of each user, so a rate limit rejects one login, and does not count as an outage.
 
-Source: GitHub's pages "Using pagination in the REST API" and "Rate limits for the REST API".
+Source: GitHub's pages "Using pagination in the REST API", "Rate limits for the REST API" and
+"Authenticating to the REST API".
 """
 
 import math
+import re
 from functools import partial
 from typing import Annotated, Final
 from urllib.parse import quote, urlencode
@@ -13,7 +15,7 @@ from urllib.parse import quote, urlencode
 from msgspec import Meta, Struct
 
 from conclave.sdk import InvalidCredentials, InvalidRequest, Unavailable
-from conclave.sdk.connectors.http_client import HttpClient, Reply
+from conclave.sdk.connectors.http_client import HttpClient, Reply, rejected
 from conclave.sdk.connectors.paging import linked_pages
 from conclave.sdk.connectors.retries import is_transient, reset_after, retry_after, with_retries
 from conclave.sdk.errors import TooManyRequests
@@ -66,7 +68,8 @@ class GitHubApi:
     """
 
     def __init__(self, client: HttpClient, token: str) -> None:
-        self._client = client
+        self._client, self._token = client, token
+        self._withheld: set[str] = set()  # the ids of organizations that GitHub has left out of a list
         self._headers = {"Accept": "application/vnd.github+json", "User-Agent": "conclave"}
         if token:
             self._headers["Authorization"] = f"Bearer {token}"
@@ -84,7 +87,7 @@ class GitHubApi:
         else:
             found = [each for each in joined if each.login.lower() == organization_name.lower()]
         if not found:
-            raise InvalidCredentials("user is not part of required org")
+            raise InvalidCredentials(f"user is not part of required org{self._why_unlisted(organization_id)}")
         teams = await linked_pages(partial(self._page, "/user/teams"), list[_Team], "page", "teams")
         names = {name for team in teams if team.organization.id == found[0].id for name in (team.name, team.slug)}
         return Member(user.login, found[0], sorted(names))
@@ -98,24 +101,40 @@ class GitHubApi:
         reply = await self._call(f"/orgs/{quote(name, safe='')}")
         if not reply.is_success:
             raise InvalidRequest(
-                f"unable to fetch the organization_id of {name}: GitHub responds with {reply.status}; "
-                "check organization and base_url, or set organization_id"
+                self._failure(reply, f"unable to fetch the organization_id of {name}")
+                + "; check organization and base_url, or set organization_id"
             )
         return reply.read(_Identified).id
 
+    def _why_unlisted(self, organization_id: int) -> str:
+        if str(organization_id) in self._withheld or (self._withheld and not organization_id):
+            return ": the token is not authorized for the organization's SAML single sign-on; authorize it at GitHub"
+        if self._token.startswith("github_pat_"):
+            return (
+                ": GitHub lists no organizations for a fine-grained token; use a classic token with the scope read:org"
+            )
+        return ""
+
+    def _failure(self, reply: Reply, what: str) -> str:
+        """Return a message with GitHub's own reason, and without the token."""
+        body = reply.body.replace(self._token.encode(), b"[token]") if self._token else reply.body
+        return str(rejected(Reply(reply.status, reply.reason, body), what))
+
     async def _page(self, path: str, position: dict[str, str]) -> Reply:
-        return await self._get(f"{path}?{urlencode({**position, 'per_page': PAGE_ITEMS})}")
+        reply = await self._get(f"{path}?{urlencode({**position, 'per_page': PAGE_ITEMS})}")
+        if (notice := reply.headers.get("x-github-sso", "")).startswith("partial-results"):
+            self._withheld.update(re.findall(r"\d+", notice))
+        return reply
 
     async def _get(self, path: str) -> Reply:
         reply, shown = await self._call(path), path.partition("?")[0]
         if reply.status == 401:
-            raise InvalidCredentials("GitHub rejects the token: 401 Bad credentials")
+            raise InvalidCredentials(self._failure(reply, "GitHub rejects the token"))
         if reply.status == 403 or (reply.status == 404 and shown != "/user"):
-            raise InvalidCredentials(
-                f"GitHub denies {shown} to the token ({reply.status}); it needs the scope read:org"
-            )
+            hint = "; it needs the scope read:org" if reply.status == 404 else ""  # A 403 names its cause.
+            raise InvalidCredentials(self._failure(reply, f"GitHub denies {shown} to the token") + hint)
         if reply.status != 200:
-            raise Unavailable(f"GitHub responds to {shown} with {reply.status}")
+            raise Unavailable(self._failure(reply, f"GitHub's response to {shown}"))
         return reply
 
     async def _call(self, path: str) -> Reply:
@@ -123,13 +142,15 @@ class GitHubApi:
             lambda: self._client.call("GET", path, headers=self._headers),
             when=lambda each: is_transient(each) or _is_rate_limit(each),
             pause=_pause,
+            seconds_max=UNNAMED_PAUSE_SECONDS,  # Clients give up after a minute, and would not see the cause.
+            is_idempotent=True,
         )
         if _is_rate_limit(reply):
             seconds = max(1, math.ceil(min(_pause(reply), PAUSE_SECONDS_MAX)))
             message = f"GitHub's rate limit is exceeded; try again in {seconds} seconds"
             raise TooManyRequests(message, headers={"Retry-After": str(seconds)})
         if reply.status >= 500:
-            raise Unavailable(f"GitHub responds to {path.partition('?')[0]} with {reply.status}")
+            raise Unavailable(self._failure(reply, f"GitHub's response to {path.partition('?')[0]}"))
         return reply
 
 

@@ -7,8 +7,8 @@ Source: Okta's API references "Authentication", "Users" and "Rate limits".
 """
 
 import math
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Annotated, Any, ClassVar, Final
 from urllib.parse import urlencode
 
@@ -16,7 +16,7 @@ from msgspec import Meta, Struct, field
 
 from conclave.sdk import InvalidCredentials, InvalidRequest, Unavailable
 from conclave.sdk.auth.provider_health import ProviderHealth
-from conclave.sdk.connectors.http_client import HttpClient, Reply
+from conclave.sdk.connectors.http_client import REASON_CHARACTERS_MAX, HttpClient, Reply
 from conclave.sdk.connectors.paging import linked_pages
 from conclave.sdk.connectors.retries import is_throttled, is_transient, reset_after, retry_after, with_retries
 from conclave.sdk.errors import TooManyRequests
@@ -65,6 +65,7 @@ class Transaction(Struct, rename="camel"):
     state_token: str = ""
     factor_result: str = ""
     parts: _Parts = field(default_factory=_Parts, name="_embedded")
+    links: dict[str, Any] = field(default_factory=dict, name="_links")
 
     @property
     def factors(self) -> list[Factor]:
@@ -88,6 +89,7 @@ class _Group(Struct):
 
 class _Error(Struct, rename="camel"):
     error_code: str = ""
+    error_summary: str = ""
 
 
 class OktaApi:
@@ -118,8 +120,9 @@ class OktaApi:
         Raises:
             InvalidCredentials: Okta rejects the name or the password.
         """
+        body = {"username": username, "password": password, "options": {"warnBeforePasswordExpired": True}}
         with self._watching():
-            reply = await self._call("POST", "/authn", {"username": username, "password": password}, is_throttled)
+            reply = await self._call("POST", "/authn", body, is_idempotent=False)
             if reply.status == 401 and reply.read(_Error).error_code == _INVALID_TOKEN:
                 raise Unavailable("Okta rejects the api_token")
             if reply.status not in {400, 401, 403}:
@@ -134,11 +137,17 @@ class OktaApi:
         """
         body = {"stateToken": transaction.state_token} | ({"passCode": code} if code else {})
         with self._watching():
-            path, when = f"/authn/factors/{factor.id}/verify", is_throttled if code else is_transient
-            reply = await self._call("POST", path, body, when, self._origin)
+            path = f"/authn/factors/{factor.id}/verify"
+            reply = await self._call("POST", path, body, self._origin, is_idempotent=not code)
             if reply.status not in {400, 401, 403}:
                 return _successful(reply, "a second factor").read(Transaction)
         raise InvalidRequest(f"{FAILED}: {'the one-time code' if code else 'the push'} is not valid, or has expired")
+
+    async def skip(self, transaction: Transaction) -> Transaction:
+        """Decline to change a password that expires soon, and return the login's next state."""
+        with self._watching():
+            reply = await self._call("POST", "/authn/skip", {"stateToken": transaction.state_token})
+            return _successful(reply, "a skipped change of the password").read(Transaction)
 
     async def groups(self, transaction: Transaction) -> list[str]:
         """Return the names of the groups of a login's user."""
@@ -148,7 +157,7 @@ class OktaApi:
             if user is None:
                 raise Unavailable("Okta's response to a login names no user")
             path = f"/users/{user.id}/groups" + (f"?{urlencode(position)}" if position else "")
-            return _successful(await self._call("GET", path, None, is_transient), "a read of groups with the api_token")
+            return _successful(await self._call("GET", path, None), "a read of groups with the api_token")
 
         with self._watching():
             return [each.profile.name for each in await linked_pages(get, list[_Group], "after", "groups")]
@@ -163,11 +172,14 @@ class OktaApi:
             raise Unavailable(_NO_RESPONSE) from None
 
     async def _call(
-        self, method: str, path: str, body: Any, when: Callable[[Reply], bool], headers: dict[str, str] | None = None
+        self, method: str, path: str, body: Any, headers: dict[str, str] | None = None, *, is_idempotent: bool = True
     ) -> Reply:
         sent = self._headers | (headers or {})
         reply = await with_retries(
-            lambda: self._client.call(method, f"/api/v1{path}", body, headers=sent), when=when, pause=_pause
+            lambda: self._client.call(method, f"/api/v1{path}", body, headers=sent),
+            when=is_transient if is_idempotent else is_throttled,
+            pause=_pause,
+            is_idempotent=is_idempotent,
         )
         if is_throttled(reply):
             seconds = max(1, math.ceil(min(_pause(reply), PAUSE_SECONDS_MAX)))
@@ -178,7 +190,11 @@ class OktaApi:
 
 def _successful(reply: Reply, what: str) -> Reply:
     if reply.status != 200:
-        raise Unavailable(f"Okta responds to {what} with {reply.status}")
+        error = _Error()
+        with suppress(Unavailable):  # A proxy's response has another form.
+            error = reply.read(_Error)
+        reason = f"{reply.status} {error.error_code} {error.error_summary}".strip()
+        raise Unavailable(f"Okta responds to {what} with {reason[:REASON_CHARACTERS_MAX]}")
     return reply
 
 

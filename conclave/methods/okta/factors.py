@@ -6,22 +6,27 @@ Logins and that path both run on the leader, so the numbers are only in its memo
 
 import asyncio
 import re
+from contextlib import suppress
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, structs
 
 from conclave.methods.okta.api import Factor, OktaApi, Transaction
-from conclave.sdk import InvalidRequest, MountContext, confidential
+from conclave.sdk import InvalidRequest, MountContext, Unavailable, confidential
+from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.errors import TooManyRequests
 
-PUSH_SECONDS_MAX: Final = 45
-"""With the time for the other calls, this is below the 60 seconds after which clients give up."""
+PUSH_SHARE: Final = 0.95
+"""Of the request's remaining time. The rest is for reading the groups."""
 POLL_SECONDS: Final = 1.0
+POLL_SECONDS_MAX: Final = 15.0
+"""After this, a poll without a response is replaced by the next."""
 PUSHES_MAX: Final = 256
 """Limit of a mount's logins that wait at the same time."""
 NONCE_CHARACTERS_MAX: Final = 128
 PROVIDERS: Final = ("GOOGLE", "OKTA")
 _TOTP: Final = "token:software:totp"
+_NO_NONCE: Final = "nonce must be provided during login request when presented with number challenge"
 _NOT_COMPLETED: Final = "failed to complete multi-factor authentication"
 
 
@@ -99,22 +104,33 @@ async def _push(pushes: Pushes, api: OktaApi, transaction: Transaction, factor: 
         raise TooManyRequests(f"{PUSHES_MAX} logins are waiting for a push; try again later, or use a one-time code")
     if nonce in pushes.numbers:
         raise InvalidRequest("another login is waiting with this nonce")
-    numbers = pushes.numbers if nonce else {}
-    numbers[nonce] = None
+    if nonce:
+        pushes.numbers[nonce] = None
     pushes.count += 1
+    seconds = seconds_left() * PUSH_SHARE
     try:
-        async with asyncio.timeout(PUSH_SECONDS_MAX):
-            while True:
-                transaction = await api.verify(transaction, factor)
-                if (transaction.status, transaction.factor_result) != ("MFA_CHALLENGE", "WAITING"):
-                    return transaction
+        async with asyncio.timeout(seconds):
+            transaction = await api.verify(transaction, factor)
+            while (transaction.status, transaction.factor_result) == ("MFA_CHALLENGE", "WAITING"):
                 if transaction.number is not None:
-                    numbers[nonce] = transaction.number
-                await asyncio.sleep(POLL_SECONDS)
+                    if not nonce:
+                        raise InvalidRequest(_NO_NONCE)
+                    pushes.numbers[nonce] = transaction.number
+                transaction = await _poll(api, transaction, factor)
+            return transaction
     except TimeoutError:  # This is no 503, because clients would repeat the login, and so the push.
-        raise InvalidRequest(
-            f"{_NOT_COMPLETED}: the push was not confirmed within {PUSH_SECONDS_MAX} seconds"
-        ) from None
+        raise InvalidRequest(f"{_NOT_COMPLETED}: the push was not confirmed within {seconds:.0f} seconds") from None
     finally:
         pushes.count -= 1
-        del numbers[nonce]
+        pushes.numbers.pop(nonce, None)
+
+
+async def _poll(api: OktaApi, transaction: Transaction, factor: Factor) -> Transaction:
+    """Return the state of a push after a pause. After a failed poll, the user can still confirm it."""
+    await asyncio.sleep(POLL_SECONDS)
+    try:
+        with suppress(Unavailable), within(POLL_SECONDS_MAX):
+            return await api.verify(transaction, factor)
+    except TooManyRequests as error:
+        await asyncio.sleep(int(error.headers["Retry-After"]))
+    return transaction

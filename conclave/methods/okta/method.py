@@ -6,7 +6,7 @@ from msgspec import Meta, structs
 
 from conclave.methods.okta import factors
 from conclave.methods.okta.api import FAILED, OktaApi, Transaction
-from conclave.methods.okta.factors import PUSH_SECONDS_MAX, SecondFactor, pushes_of
+from conclave.methods.okta.factors import SecondFactor, pushes_of
 from conclave.methods.okta.mappings import MappingOperations, groups_and_policies
 from conclave.methods.okta.settings import Config, WriteConfig, changed, described
 from conclave.sdk import (
@@ -52,7 +52,7 @@ class Okta(MappingOperations):
     feature = Feature.PROVIDERS
     calls_outside = True
 
-    @operation("login/{username...}", update=Credentials, authenticated=False, person_seconds=PUSH_SECONDS_MAX)
+    @operation("login/{username...}", update=Credentials, authenticated=False)
     async def login(self, ctx: MountContext, username: str, body: Credentials) -> Response:
         """Log in with a name, a password, and a one-time code or a push to Okta Verify."""
         config = _configured(ctx)
@@ -60,10 +60,10 @@ class Okta(MappingOperations):
         _check_credentials(username, body.password)
         factors.check_fields(body)
         api = _api(ctx, config)
-        transaction = await api.authenticate(username, body.password)
+        transaction = await _past_warning(ctx, api, await api.authenticate(username, body.password))
         if transaction.status == "MFA_REQUIRED" and not config.bypass_okta_mfa:
-            transaction = await factors.verify(ctx, api, transaction, body)
-        _check_status(ctx, config, transaction, is_factor_needed=not config.bypass_okta_mfa)
+            transaction = await _past_warning(ctx, api, await factors.verify(ctx, api, transaction, body))
+        _check_status(config, transaction, is_factor_needed=not config.bypass_okta_mfa)
         okta_groups = await _okta_groups(ctx, config, api, transaction)
         groups, policies = groups_and_policies(ctx.storage, username, okta_groups)
 
@@ -94,8 +94,8 @@ class Okta(MappingOperations):
         config, username = _configured(ctx), token.metadata["username"]
         _check_credentials(username, token.evidence)
         api = _api(ctx, config)
-        transaction = await api.authenticate(username, token.evidence)
-        _check_status(ctx, config, transaction, is_factor_needed=False)
+        transaction = await _past_warning(ctx, api, await api.authenticate(username, token.evidence))
+        _check_status(config, transaction, is_factor_needed=False)
         groups, policies = groups_and_policies(ctx.storage, username, await _okta_groups(ctx, config, api, transaction))
         parameters = with_policies(config.parameters, policies)
         check_same_policies(token, parameters)
@@ -118,13 +118,19 @@ class Okta(MappingOperations):
         return Response(described(config), warnings=[_BYPASS_WARNING] if config.bypass_okta_mfa else [])
 
 
-def _check_status(ctx: Context, config: Config, transaction: Transaction, *, is_factor_needed: bool) -> None:
+async def _past_warning(ctx: Context, api: OktaApi, transaction: Transaction) -> Transaction:
+    """Pass on a warning about the password. Okta may still ask for a second factor, or its enrollment, after it."""
+    if transaction.status != "PASSWORD_WARN":
+        return transaction
+    ctx.warn("Your Okta password expires soon; change it.")
+    return await api.skip(transaction) if "skip" in transaction.links else transaction
+
+
+def _check_status(config: Config, transaction: Transaction, *, is_factor_needed: bool) -> None:
     """Reject all but the known good states. A locked or expired account gets the message of a wrong password."""
     match transaction.status:
-        case "SUCCESS":
+        case "SUCCESS" | "PASSWORD_WARN":
             pass
-        case "PASSWORD_WARN":
-            ctx.warn("Your Okta password expires soon; change it.")
         case "MFA_REQUIRED" if not is_factor_needed:
             pass
         case "MFA_ENROLL" if config.bypass_okta_mfa:

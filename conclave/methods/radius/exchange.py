@@ -13,11 +13,10 @@ from typing import Any, Final
 from msgspec import Struct
 
 from conclave.sdk import TokenParameters, Unavailable
+from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call
 from conclave.sdk.connectors.http_client import cause_of
 
-CALL_SECONDS_MAX: Final = 9.0
-"""Below `sdk.CALL_SECONDS_MAX`, so that the cause is reported."""
 RESEND_SECONDS: Final = 1.0
 REQUESTS_MAX: Final = 256
 """Limit of simultaneous requests of a mount; further ones wait."""
@@ -64,7 +63,7 @@ class RadiusClient:
         config = self._config
         receiver = _Receiver(self._request(name, password), is_strict=config.require_message_authenticator)
         try:
-            async with asyncio.timeout(CALL_SECONDS_MAX), self._slots:
+            async with asyncio.timeout(seconds_left()), self._slots:
                 return bool(await self._exchange(receiver) == self._packets.AccessAccept)
         except TimeoutError:
             cause = "its responses are invalid" if receiver.has_ignored else "no response in time"

@@ -70,9 +70,9 @@ class WriteConfig(TokenFields):
         list[str] | None, Meta(description="Policies of users who have no entry below `users/`.")
     ] = None
     dial_timeout: Annotated[Seconds | None, Meta(description="Time limit for resolving the host's name.")] = None
-    read_timeout: Annotated[
-        Seconds | None, Meta(description="Time limit for the response; a login never waits more than 9 seconds.")
-    ] = None
+    read_timeout: Annotated[Seconds | None, Meta(description="Time limit for the response; 10 seconds by default.")] = (
+        None
+    )
     nas_port: Annotated[int | None, Meta(description="The NAS-Port of requests; 10 by default.")] = None
     nas_identifier: Annotated[str | None, Meta(description="The NAS-Identifier of requests.")] = None
     require_message_authenticator: Annotated[

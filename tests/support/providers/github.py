@@ -1,5 +1,6 @@
 """A mock of the four paths of GitHub's REST API that the github method reads."""
 
+import time
 from contextlib import contextmanager
 
 from tests.support.outside import outside_server
@@ -13,10 +14,11 @@ def team(name, slug="", organization=ACME):
 
 
 class GitHub:
-    """The user Ada. `failures` are sent first, one for each request."""
+    """The user Ada. `failures` are sent first, one for each request; an `OSError` closes the connection."""
 
     def __init__(self):
-        self.token, self.failures = TOKEN, []
+        self.token, self.failures, self.page_seconds = TOKEN, [], 0
+        self.needs_saml = []  # the organizations for which the token is not authorized
         self.known = [ACME, OTHER]
         self.organizations = [OTHER, ACME]
         self.teams = [team("Platform Team", "platform-team"), team("ops"), team("admins", organization=OTHER)]
@@ -24,7 +26,9 @@ class GitHub:
 
     def respond(self, asked):
         if self.failures:
-            return self.failures.pop(0)
+            if isinstance(failure := self.failures.pop(0), OSError):
+                raise failure
+            return failure
         if asked.path.startswith("/orgs/"):
             found = [each for each in self.known if f"/orgs/{each['login']}" == asked.path.lower()]
             return (200, found[0]) if found else (404, {"message": "Not Found"})
@@ -33,12 +37,18 @@ class GitHub:
         if asked.path == "/user":
             return 200, {"id": 1, "login": "Ada"}
         items = {"/user/orgs": self.organizations, "/user/teams": self.teams}[asked.path]
+        if asked.path == "/user/orgs" and self.token.startswith("github_pat_"):
+            return 200, []
+        items = [each for each in items if each.get("organization", each) not in self.needs_saml]
+        withheld = ",".join(str(each["id"]) for each in self.needs_saml)
+        notice = {"X-GitHub-SSO": f"partial-results; organizations={withheld}"} if withheld else {}
+        time.sleep(self.page_seconds)
         page, size = int(asked.query.get("page", 1)), min(100, int(asked.query.get("per_page", 30)))
         links = {"prev": page - 1} if page > 1 else {}
         links |= {"next": page + 1, "last": -(-len(items) // size)} if len(items) > page * size else {}
         url = f"{self.address}{asked.path}?per_page={size}"
         header = ", ".join(f'<{url}&page={number}>; rel="{name}"' for name, number in links.items())
-        return 200, items[(page - 1) * size : page * size], {"Link": header} if header else {}
+        return 200, items[(page - 1) * size : page * size], notice | ({"Link": header} if header else {})
 
 
 @contextmanager

@@ -18,10 +18,14 @@ def error(status, code, summary):
 
 
 class Okta:
-    """One user, whose state follows all factors. `failures` are sent first, one for each request; None skips one."""
+    """One user, whose state follows all factors.
+
+    `failures` are sent first, one for each request. None skips one, and an `OSError` closes the connection.
+    """
 
     def __init__(self):
         self.password, self.status, self.factors = PASSWORD, "SUCCESS", []
+        self.wants_warning, self.status_after_warning = False, "SUCCESS"
         self.groups = ["Everyone", "Engineering", "Berlin/Ops"]
         self.push_result, self.number, self.polls = "SUCCESS", None, 0
         self.push_field = "factor"  # as clients read it; the examples of Okta's reference have "factors"
@@ -29,12 +33,16 @@ class Okta:
 
     def respond(self, asked):
         if self.failures and (failure := self.failures.pop(0)):
+            if isinstance(failure, OSError):
+                raise failure
             return failure
         path, token = asked.path.removeprefix("/api/v1"), asked.headers.get("authorization")
         if token != f"SSWS {API_TOKEN}" and (token or not path.startswith("/authn")):
             return error(401, "E0000011", "Invalid token provided")
         if path == "/authn":
             return self._authenticate(asked.body)
+        if path == "/authn/skip":
+            return self._state(self.status_after_warning, factors=[TOTP])
         if path.startswith("/authn/factors/"):
             return self._verify(path.split("/")[3], asked.body)
         assert path == "/users/00u1/groups"
@@ -46,6 +54,7 @@ class Okta:
     def _authenticate(self, body):
         if (body["username"].lower(), body["password"]) != (USER, self.password):
             return error(401, "E0000004", "Authentication failed")
+        self.wants_warning = body.get("options", {}).get("warnBeforePasswordExpired")
         if self.status == "LOCKED_OUT":
             return 200, {"status": self.status}
         return self._state("MFA_REQUIRED", factors=self.factors) if self.factors else self._state(self.status)
@@ -66,10 +75,13 @@ class Okta:
         return 200, self._state("MFA_CHALLENGE", **{self.push_field: PUSH | challenge})[1] | {"factorResult": result}
 
     def _state(self, status, **embedded):
+        if status == "PASSWORD_WARN" and not self.wants_warning:
+            status = self.status_after_warning
         token = {"sessionToken": "00session"} if status == "SUCCESS" else {"stateToken": "00state"}
         return 200, {
             "status": status,
             **token,
+            "_links": {"skip": {"href": f"{self.address}/api/v1/authn/skip"}} if status == "PASSWORD_WARN" else {},
             "_embedded": {"user": {"id": "00u1", "profile": {"login": USER}}, **embedded},
         }
 

@@ -1,0 +1,28 @@
+"""How the addresses of one external system share the time of a request."""
+
+import time
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from conclave.sdk.connectors.deadlines import seconds_left
+
+FAILOVER_SECONDS: Final = 4.0
+"""How long a silent address delays the next one."""
+
+
+def in_turn(addresses: Sequence[str]) -> Iterator[tuple[str, float]]:
+    """Yield each address with the seconds in which it must respond. The caller stops at the first that does.
+
+    Addresses that have used up their seconds may only be slow. They come again at the end, and share the remaining time.
+    """
+    if len(addresses) == 1:
+        yield addresses[0], seconds_left()
+        return
+    slow = []
+    for address in addresses:
+        seconds, began = min(FAILOVER_SECONDS, seconds_left() / len(addresses)), time.monotonic()
+        yield address, seconds
+        if time.monotonic() - began >= seconds * 0.9:  # Timers can fire slightly early.
+            slow.append(address)
+    for done, address in enumerate(slow):
+        yield address, seconds_left() / (len(slow) - done)

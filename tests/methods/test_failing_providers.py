@@ -90,7 +90,7 @@ async def provider(method: str, fault: str) -> AsyncIterator[int]:
 @pytest.mark.parametrize("fault", ["hangs", "down", "nonsense"])
 @on_loop
 async def test_a_failing_provider_admits_nobody_and_is_reported_once(
-    method: str, fault: str, call_seconds, caplog: pytest.LogCaptureFixture
+    method: str, fault: str, call_seconds: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     call_seconds(0.5)
     path, fields = LOGINS[method]

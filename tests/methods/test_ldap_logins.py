@@ -13,6 +13,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.methods.ldap.accounts import common_name
 from conclave.methods.ldap.connection import Connection
 from conclave.methods.ldap.settings import Config
+from conclave.sdk.connectors import failover, retries
 from conclave.sdk.connectors.ldap_client import Directory, EntryChange, connected
 from conclave.sdk.errors import InvalidRequest, Unavailable
 from tests.clients import Client, auth_of, client, is_done, rejection
@@ -198,7 +199,10 @@ def test_many_logins_wait_for_the_directory_at_the_same_time(vault: Client, slap
     assert len({auth_of(outcome).client_token for outcome in vault.run(burst())}) == 24
 
 
-def test_corrupt_answers_admit_nobody_and_the_next_address_is_tried(vault: Client, slapd: Slapd) -> None:
+def test_corrupt_answers_admit_nobody_and_the_next_address_is_tried(
+    vault: Client, slapd: Slapd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0)
     random = Random(1)
     responses = [b"", b"\x30\x84\x7f\xff\xff\xff", BOUND * 2, BOUND + BOUND.replace(b"\x01\x61", b"\x02\x61")]
     responses += [BOUND[:at] + random.randbytes(1) + BOUND[at + 1 :] for at in range(len(BOUND)) for _ in range(8)]
@@ -254,10 +258,11 @@ def test_several_values_of_the_naming_attribute_give_no_alias(vault: Client, sla
 @pytest.mark.parametrize(
     ("fields", "count"), [({}, 1), ({"userattr": "sAMAccountName"}, 0), ({"username_as_alias": True}, 0)]
 )
-def test_a_domain_whose_users_may_share_an_entity_causes_a_warning(vault: Client, fields: Any, count: int) -> None:
+def test_a_domain_whose_users_may_share_an_entity_gets_advice_and_204(vault: Client, fields: Any, count: int) -> None:
     outcome: Any = configure(vault, upndomain="corp.example", **fields)
 
     assert sum("share one entity" in each for each in outcome.warnings) == count
+    assert outcome.has_only_advice or not count
 
 
 def test_groups_may_keep_the_names_of_old_versions_of_vault(vault: Client) -> None:
@@ -322,6 +327,10 @@ def test_a_rotation_whose_response_is_lost_keeps_logins_working_and_is_finished_
 
     def change_and_fail(directory: Directory, entry: EntryChange) -> None:
         change(directory, entry)
+        patched.setattr(Directory, "log_in", fail)
+        fail()
+
+    def fail(*_: object) -> None:
         raise Unavailable("the connection is lost")
 
     with monkeypatch.context() as patched:
@@ -361,3 +370,38 @@ def test_the_path_of_an_address_is_kept_but_not_used(vault: Client, slapd: Slapd
 
     assert vault.data("auth/ldap/config")["url"] == url
     assert auth_of(login(vault))
+
+
+def test_a_silent_address_is_passed_over_and_a_slow_one_is_tried_again(vault, slapd, monkeypatch):
+    monkeypatch.setattr(failover, "FAILOVER_SECONDS", 0.3)
+
+    async def log_in_after_one_silence(second):
+        delays = [asyncio.Event().wait]
+        async with relay(slapd.port, lambda: delays.pop()() if delays else asyncio.sleep(0)) as url:
+            await vault.fake.write("auth/ldap/config", {"url": f"{url},{second}"})
+            return await vault.fake.write("auth/ldap/login/alice", {"password": "alice-0"})
+
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        for second in (slapd.url, f"ldap://127.0.0.1:{closed.getsockname()[1]}"):
+            assert auth_of(vault.run(log_in_after_one_silence(second)))
+
+
+@pytest.mark.parametrize("event", ["cut", "rotation"])
+def test_a_login_outlasts_a_broken_connection_and_a_rotation(vault, slapd, event):
+    with_reader(vault, slapd, f"reader-{event}")
+    events = [event]
+
+    async def disturb():
+        match events and events.pop():
+            case "cut":
+                raise ConnectionResetError
+            case "rotation":
+                assert is_done(await vault.fake.write("auth/ldap/config/rotate-root"))
+
+    async def log_in():
+        async with relay(slapd.port, disturb) as url:
+            await vault.fake.write("auth/ldap/config", {"url": url})
+            return await vault.fake.write("auth/ldap/login/alice", {"password": "alice-0"})
+
+    assert auth_of(vault.run(log_in()))

@@ -1,22 +1,23 @@
 """A directory in memory, in the place of `conclave.sdk.connectors.ldap_client.connected`.
 
 directory = MemoryDirectory({"cn=keeper,dc=example": "keeper-0"})
-monkeypatch.setattr("conclave.engines.ldap.calls.connected", directory.connected)
+monkeypatch.setattr("conclave.providers.ldap.sessions.connected", directory.connected)
 """
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
+from conclave.sdk.connectors.http_client import ConnectionLost, NotSent
 from conclave.sdk.connectors.ldap_client import (
     Directory,
+    DirectoryBusy,
     DirectoryRejection,
     DirectorySettings,
     Entry,
     EntryChange,
     Scope,
 )
-from conclave.sdk.errors import Unavailable
 
 NO_SUCH_OBJECT, ALREADY_EXISTS, NO_SUCH_ATTRIBUTE, CONSTRAINT, WRONG_LOGIN = 32, 68, 16, 19, 49
 
@@ -28,6 +29,7 @@ class MemoryDirectory:
         is_away: it cannot be reached.
         loses_responses: it does what it is asked, and nobody hears of it.
         rejections: how many new passwords it rejects from now on.
+        busy_changes: how many changes it is too busy for from now on.
         logins: the user of each connection.
     """
 
@@ -38,7 +40,7 @@ class MemoryDirectory:
             self.entries[dn.lower()] = {name: [value.encode()], "userPassword": [password.encode()]}
         self.is_away = False
         self.loses_responses = False
-        self.rejections = 0
+        self.rejections = self.busy_changes = 0
         self.logins: list[str] = []
 
     def opens(self, dn: str, password: str) -> bool:
@@ -47,7 +49,7 @@ class MemoryDirectory:
     @contextmanager
     def connected(self, settings: DirectorySettings) -> Iterator[Directory]:
         if self.is_away:
-            raise Unavailable(f"{settings.urls[0]}: connection refused")
+            raise NotSent(f"{settings.urls[0]}: connection refused")
         self.logins.append(settings.user)
         valid = [password for password in settings.passwords if password and self.opens(settings.user, password)]
         if not valid:
@@ -64,7 +66,7 @@ class _Connection(Directory):
         self, base: str, filter_text: str, *, scope: Scope = "subtree", attributes: Sequence[str] = ()
     ) -> list[Entry]:
         del scope, attributes
-        found = re.fullmatch(r"\((\w+)=(.*)\)", filter_text)
+        found = re.search(r"\((\w+)=([^)]*)\)", filter_text)
         assert found is not None, filter_text
         value = re.sub(r"\\([0-9a-f]{2})", lambda code: chr(int(code[1], 16)), found[2]).encode()
         return [
@@ -75,6 +77,9 @@ class _Connection(Directory):
 
     def change(self, change: EntryChange) -> None:
         entries, dn = self._directory.entries, change.dn.lower()
+        if self._directory.busy_changes:
+            self._directory.busy_changes -= 1
+            raise DirectoryBusy('LDAP Result Code 51 "Busy"')
         if change.kind == "add":
             if dn in entries:
                 raise DirectoryRejection('LDAP Result Code 68 "Entry Already Exists"', ALREADY_EXISTS)
@@ -89,7 +94,7 @@ class _Connection(Directory):
             self._modify(entries[dn], change)
         if self._directory.loses_responses:
             self._directory.is_away = True
-            raise Unavailable("the connection broke")
+            raise ConnectionLost("the connection broke")
 
     def _modify(self, entry: dict[str, list[bytes]], change: EntryChange) -> None:
         for each in change.changes:

@@ -1,26 +1,25 @@
 """Existing accounts of the directory whose passwords the engine changes: those of static roles and of libraries.
 
-    settled    `password` is the valid one
-    changing   `next_password` is stored, and the directory may have it; a scheduled task sets it again
-    settled    the directory has it
-
-So a password is never lost, whichever node dies. A password that the directory rejects (its own rules) is replaced by another
-before the next attempt. Each account belongs to one static role or one library.
+`sdk/rotation.py` has the steps of a change. Each account belongs to one static role or one library.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable
+from contextlib import AbstractAsyncContextManager
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
+from typing_extensions import override
 
-from conclave.engines.ldap.calls import TARGET, call_directory
-from conclave.engines.ldap.config import RESUME_SECONDS, Config, configured, new_password
-from conclave.sdk import Context, InvalidRequest, MountContext, RequestError, Response, Step, Storage
-from conclave.sdk.connectors.ldap_client import Directory
+from conclave.engines.ldap.config import configured, engine_session, new_password
+from conclave.providers.ldap.rotation import EntryRotation
+from conclave.providers.ldap.sessions import TARGET, Session
+from conclave.sdk import Context, InvalidRequest, MountContext, Storage
+from conclave.sdk.connectors.ldap_client import DirectorySettings, EntryChange
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.formats import NANOSECONDS
+from conclave.sdk.rotation import Passwords
 
 TASK: Final = "password/"
 
@@ -43,8 +42,8 @@ class Account(Struct, frozen=True, array_like=True):
         dn: of the entry; empty: it is searched by the user's name.
         password: the one that is shown; empty: the engine does not know it.
         last_password: the one before.
-        next_password: see above.
-        is_returned: its loan ends with the pending change.
+        next_password: stored before the directory gets it; empty between changes.
+        is_requested: whether a request has asked for a change that is not finished. Its loan ends with that change.
         period_seconds: of a static role: how long a password is valid.
         counted_ns: when that time began.
         rotated_ns: when the password was last changed; 0: never.
@@ -57,7 +56,7 @@ class Account(Struct, frozen=True, array_like=True):
     password: str = ""
     last_password: str = ""
     next_password: str = ""
-    is_returned: bool = False
+    is_requested: bool = False
     loan: Loan | None = None
     period_seconds: int = 0
     counted_ns: int = 0
@@ -83,14 +82,10 @@ class Account(Struct, frozen=True, array_like=True):
         """When its password is to be changed; 0: when it is returned."""
         return self.counted_ns + self.period_seconds * NANOSECONDS if self.period_seconds else 0
 
-    def needs_change(self, now_ns: int) -> bool:
-        """Tell whether a change of its password is due, or not finished."""
-        return bool(self.next_password) or 0 < self.due_ns <= now_ns
-
     @property
     def is_incomplete(self) -> bool:
         """Whether its first password has not been set."""
-        return bool(self.next_password) and not self.counted_ns
+        return not self.counted_ns
 
     @property
     def is_available(self) -> bool:
@@ -111,11 +106,7 @@ def find(storage: Storage, username: str) -> Account | None:
 def save(ctx: MountContext, account: Account) -> None:
     """Store an account, and schedule the next rotation of its password."""
     ctx.storage.put(f"account/{account.key}", account)
-    due_ns = ctx.now_ns + RESUME_SECONDS * NANOSECONDS if account.next_password else account.due_ns
-    if due_ns:
-        ctx.schedule(TASK + account.key, due_ns, target=TARGET)
-    else:
-        ctx.unschedule(TASK + account.key)
+    AccountRotation(account).schedule(ctx)
 
 
 def forget(ctx: MountContext, username: str) -> None:
@@ -135,116 +126,110 @@ def check_free(ctx: Context, username: str, owner: str) -> None:
         raise InvalidRequest(f'"{username}" is already managed by the secrets engine')
 
 
-async def change_passwords(
-    ctx: MountContext,
-    usernames: Sequence[str],
-    *,
-    prepare: Callable[[MountContext], object] | None = None,
-    give_up: Callable[[MountContext], Response] | None = None,
-    only_if_due: bool = False,
-) -> Callable[[MountContext], None]:
-    """Give accounts new passwords, and return the function that records this in the last step.
-
-    Args:
-        ctx: of the request or the task.
-        usernames: of accounts that are managed when `prepare` has run.
-        prepare: changes more in the step that stores the new passwords.
-        give_up: rolls that back after a failure if the valid passwords are known; without it, a task continues.
-        only_if_due: for the task, which may have waited for a request that has changed the password.
-
-    Raises:
-        RequestError: the directory rejects, or cannot be reached.
-    """
-
-    def write_down(step: MountContext) -> tuple[Config, list[Account]]:
-        if prepare is not None:
-            prepare(step)
-        config = configured(step)
-        found = [account for name in usernames if (account := find(step.storage, name)) is not None]
-        begun = [
-            replace(account, next_password=account.next_password or new_password(step, config, account.password_policy))
-            for account in found
-            if not only_if_due or account.needs_change(step.now_ns)
-        ]
-        for account in begun:
-            save(step, account)
-        return config, begun
-
-    async with locked(ctx, map(account_key, usernames)):
-        config, accounts = await ctx.atomically(write_down)
-        for name in filter(None, (account.static_role for account in accounts)):
-            ctx.emit_on_failure("ldap/rotate-fail", f"static-cred/{name}", name=name)
-        begun: list[Account] = []
-        changed: list[Account] = []
-
-        def change(directory: Directory) -> None:
-            for account in accounts:
-                dn = account.dn or config.find_user(directory, account.username)
-                begun.append(account)
-                config.set_password(directory, dn, account.next_password)
-                changed.append(account)
-
-        try:
-            if accounts:
-                secrets = [account.next_password for account in accounts]
-                await call_directory(ctx, config.settings(ctx.now_ns), change, secrets=secrets)
-        except RequestError as error:
-            done = list(changed)
-            is_rejected = isinstance(error, InvalidRequest)
-            if give_up is not None and (is_rejected or len(begun) == len(done)):
-                await ctx.atomically(give_up)
-            else:
-                rejected = accounts[len(done) : len(done) + 1] if is_rejected else []
-                await ctx.atomically(lambda step: _after_failure(step, done, rejected))
-            raise
-    return lambda step: _commit_passwords(step, accounts)
+def adopt(ctx: MountContext, account: Account) -> None:
+    """Store a new account. If an earlier request has left its first password unconfirmed, that change continues."""
+    found = find(ctx.storage, account.username)
+    save(ctx, replace(account, next_password=found.next_password) if found and found.dn == account.dn else account)
 
 
-def _after_failure(ctx: MountContext, done: Sequence[Account], rejected: Sequence[Account]) -> None:
-    """Keep what was done, and let the next attempt use another password: it may be this one that the directory rejects."""
-    _commit_passwords(ctx, done)
-    for account in rejected:
-        current = find(ctx.storage, account.username)
-        if current is not None and current.next_password == account.next_password:
-            save(ctx, replace(current, next_password=new_password(ctx, configured(ctx), current.password_policy)))
+def is_unchanged(storage: Storage, username: str) -> bool:
+    """Tell whether a new account certainly has the password that it had before, so that the engine may forget it."""
+    account = find(storage, username)
+    return account is None or (account.is_incomplete and not account.next_password)
 
 
-def _commit_passwords(ctx: MountContext, accounts: Iterable[Account]) -> None:
-    """Record that the directory has the new passwords."""
-    for account in accounts:
-        current = find(ctx.storage, account.username)
-        if current is None:  # it is no longer managed
-            continue
-        if current.next_password == account.next_password:
-            current = replace(
-                current,
-                password=account.next_password,
-                last_password=current.password,
-                next_password="",
-                is_returned=False,
-                loan=None if current.is_returned else current.loan,
-                counted_ns=ctx.now_ns,
-                rotated_ns=ctx.wall_ns,
-            )
-            if name := current.static_role:
-                ctx.emit("ldap/rotate", f"static-cred/{name}", name=name)
-        save(ctx, current)
+def locked_accounts(ctx: MountContext, usernames: Iterable[str]) -> AbstractAsyncContextManager[None]:
+    """Take the locks of these accounts' rotations."""
+    return locked(ctx, [TASK + account_key(each) for each in usernames])
 
 
-async def run_password_task(ctx: MountContext, task: str) -> Step:
-    """Change a password that is due, or resume a rotation that a failed leader began."""
-    path = f"account/{task.removeprefix(TASK)}"
-    account = ctx.storage.get(path, Account)
-    settle = None
-    if account is not None and account.needs_change(ctx.now_ns):
-        settle = await change_passwords(ctx, [account.username], only_if_due=True)
+async def find_dn(ctx: Context, session: Session, account: Account) -> str:
+    """Return the DN of an account's entry."""
+    config = configured(ctx)
+    return account.dn or await session.read(lambda it: it.find_one(config.userdn, config.userattr, account.username))
 
-    def finish(step: MountContext) -> Response:
-        if settle is not None:
-            settle(step)
-        current = step.storage.get(path, Account)
-        if current is not None:
-            save(step, current)  # schedules the next rotation
-        return Response()
 
-    return finish
+async def run_password_task(ctx: MountContext, task: str) -> None:
+    """Change a password that is due, or finish an interrupted change."""
+    if account := ctx.storage.get(f"account/{task.removeprefix(TASK)}", Account):
+        await AccountRotation(account).run_task(ctx)
+
+
+class AccountRotation(EntryRotation):
+    """One rotation of an account's password. `dn` is the result of `find_dn`, if the caller has it."""
+
+    def __init__(self, account: Account, dn: str = "") -> None:
+        name = account.static_role
+        event = "ldap/rotate" if name else ""
+        super().__init__(TASK + account.key, event, f"static-cred/{name}", metadata={"name": name}, target=TARGET)
+        self._record, self._dn = f"account/{account.key}", dn
+
+    @override
+    def load(self, ctx: Context) -> Passwords:
+        account = ctx.storage.get(self._record, Account)
+        return Passwords() if account is None else Passwords(account.password, account.next_password)
+
+    @override
+    def generate(self, step: MountContext) -> str:
+        return new_password(step, configured(step), self._stored(step).password_policy)
+
+    @override
+    def store_next(self, step: MountContext, password: str) -> None:
+        account = self._stored(step)
+        is_requested = account.is_requested or account.is_incomplete  # Records of releases lack it for a new account.
+        step.storage.put(self._record, replace(account, next_password=password, is_requested=is_requested))
+
+    @override
+    def commit(self, step: MountContext) -> None:
+        account = self._stored(step)
+        rotated = replace(
+            account,
+            password=account.next_password,
+            last_password=account.password,
+            next_password="",
+            is_requested=False,
+            loan=None if account.is_requested else account.loan,
+            counted_ns=step.now_ns,
+            rotated_ns=step.wall_ns,
+        )
+        step.storage.put(self._record, rotated)
+
+    @override
+    def due_ns(self, ctx: Context) -> int | None:
+        account = ctx.storage.get(self._record, Account)
+        if account is None:
+            return None
+        return ctx.now_ns if account.is_requested else account.due_ns or None
+
+    @override
+    def schedule(self, step: MountContext) -> None:
+        account = step.storage.get(self._record, Account)
+        if account is not None and account.is_requested:  # The request itself makes the first attempt.
+            self.resume_later(step)
+        else:
+            super().schedule(step)
+
+    @override
+    async def prepare(self, ctx: MountContext) -> None:
+        await self.user(ctx)
+
+    @override
+    def settings(self, ctx: Context) -> DirectorySettings:
+        return configured(ctx).settings(ctx.now_ns)
+
+    @override
+    async def user(self, ctx: MountContext) -> str:
+        if not self._dn:
+            async with engine_session(ctx) as session:
+                self._dn = await find_dn(ctx, session, self._stored(ctx))
+        return self._dn
+
+    @override
+    async def password_change(self, ctx: Context, session: Session, password: str) -> EntryChange:
+        return configured(ctx).password_change(self._dn or await find_dn(ctx, session, self._stored(ctx)), password)
+
+    def _stored(self, ctx: Context) -> Account:
+        account = ctx.storage.get(self._record, Account)
+        if account is None:
+            raise InvalidRequest("the account was removed by another request meanwhile")
+        return account

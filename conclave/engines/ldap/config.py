@@ -1,36 +1,33 @@
-"""How the directory is reached, and the password of the engine's own entry.
-
-`rotate-root` stores the new password before it sends it to the directory. If the leader dies in between, either may be the
-valid one: connections try both, and a scheduled task sets the new one again.
-"""
+"""How the directory is reached, and the password of the engine's own entry."""
 
 import re
+from contextlib import AbstractAsyncContextManager
 from typing import Annotated, Any, Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta, field
 from msgspec.structs import asdict, replace
+from typing_extensions import override
 
-from conclave.engines.ldap.calls import TARGET, call_directory, failure
+from conclave.providers.ldap import settings as shared
+from conclave.providers.ldap.rotation import BindRotation
+from conclave.providers.ldap.sessions import Session, open_session
+from conclave.providers.ldap.settings import PASSWORD_CHARACTERS, SECRET_FIELDS, DirectoryConfig
 from conclave.sdk import (
     HIDDEN,
-    MULTILINE,
     Context,
     Engine,
     Feature,
+    InternalError,
     InvalidRequest,
     MountContext,
     Response,
-    Step,
     common,
-    confidential,
     hints,
     keeps_omitted,
     operation,
     or_not_found,
 )
 from conclave.sdk.connectors.ldap_client import (
-    CALL_SECONDS_MAX,
-    Directory,
     DirectorySettings,
     EntryChange,
     ValueChange,
@@ -39,22 +36,15 @@ from conclave.sdk.connectors.ldap_client import (
     has_paths,
     password_changes,
 )
-from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import new_base62
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
-from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
+from conclave.sdk.formats import Seconds, rfc3339
 
-PASSWORD_CHARACTERS: Final = 64
 PASSWORD_CHARACTERS_MAX: Final = 1_024
-OLD_PASSWORD_SECONDS: Final = 600
-"""How long the former password of the engine's entry is tried as well: replicas learn of the new one later."""
-RESUME_SECONDS: Final = 3
-"""The delay before an interrupted rotation is resumed."""
-ROOT_TASK: Final = "root"
 USER_ATTRIBUTES: Final = {"openldap": "cn", "racf": "racfid", "ad": "userPrincipalName"}
 """By schema, the attribute that holds a user's name."""
 _ATTRIBUTE: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,63}|\d+(\.\d+){1,31}")
-_SECRET: Final = ("bindpass", "client_tls_key", "last_password", "next_password", "rotated_ns", "only_shown")
+_SECRET: Final = (*SECRET_FIELDS, "only_shown")
 ONLY_SHOWN: Final[dict[str, Any]] = {
     "anonymous_group_search": False,
     "case_sensitive_names": False,
@@ -77,13 +67,10 @@ _OF_ROLES: Final = Meta(description="Must be empty: roles and library sets limit
 _OF_LOGINS: Final = Meta(description="A setting of the ldap auth method; the engine only stores it.")
 
 
-class Config(Struct, frozen=True, array_like=True):
+class Config(DirectoryConfig, frozen=True, array_like=True):
     """The configuration, as it is stored: Vault's fields by their names. New fields come last, with defaults.
 
     Attributes:
-        next_password: of the engine's entry, stored before it is sent to the directory; empty when it is in use.
-        last_password: the former one.
-        rotated_ns: when the engine last changed the password; 0: never.
         only_shown: the fields of `ONLY_SHOWN` that were written.
     """
 
@@ -110,43 +97,23 @@ class Config(Struct, frozen=True, array_like=True):
     next_password: str = ""
     last_password: str = ""
     rotated_ns: int = 0
-    only_shown: dict[str, Any] = {}
-
-    def __repr__(self) -> str:
-        return f"Config({self.url!r})"
+    only_shown: dict[str, Any] = field(default_factory=dict)
 
     def settings(self, now_ns: int) -> DirectorySettings:
-        """Return how to connect."""
-        is_fresh = now_ns - self.rotated_ns < OLD_PASSWORD_SECONDS * NANOSECONDS
-        return DirectorySettings(
-            urls=check_urls(self.url),
-            user=f"{self.binddn}@{self.upndomain}" if self.binddn and self.upndomain else self.binddn,
-            passwords=(self.bindpass, self.next_password, self.last_password if is_fresh else ""),
-            starts_tls=self.starttls,
-            is_insecure=self.insecure_tls,
-            authorities_pem=self.certificate,
-            certificate_pem="\n".join(filter(None, (self.client_tls_cert, self.client_tls_key))),
-            tls_min_version=self.tls_min_version,
-            tls_max_version=self.tls_max_version,
-            connect_seconds=min(self.connection_timeout or CALL_SECONDS_MAX, CALL_SECONDS_MAX),
-            request_seconds=min(self.request_timeout or CALL_SECONDS_MAX, CALL_SECONDS_MAX),
-        )
+        """Return how to connect and log in."""
+        user = f"{self.binddn}@{self.upndomain}" if self.binddn and self.upndomain else self.binddn
+        return replace(self.connection(), user=user, passwords=self.bind_passwords(now_ns))
 
-    def find_user(self, directory: Directory, name: str) -> str:
-        """Return the DN of a user."""
-        return directory.find_one(self.userdn, self.userattr, name)
-
-    def remove_password(self, directory: Directory, dn: str, unknown: str) -> None:
-        """Forbid logins as an entry. Where it must have a password, it gets one that nobody knows."""
+    def password_removal(self, dn: str, unknown: str) -> EntryChange:
+        """Return the change that forbids logins as an entry. If it must have a password, it gets one that nobody knows."""
         if self.schema == "openldap":
-            directory.change(EntryChange("modify", dn, [ValueChange("replace", "userPassword")]))
-        else:
-            self.set_password(directory, dn, unknown)
+            return EntryChange("modify", dn, [ValueChange("replace", "userPassword")])
+        return self.password_change(dn, unknown)
 
-    def set_password(self, directory: Directory, dn: str, password: str) -> None:
-        """Give an entry a new password."""
+    def password_change(self, dn: str, password: str) -> EntryChange:
+        """Return the change that gives an entry a new password."""
         changes = password_changes(self.schema, password, is_phrase=self.credential_type == "phrase")
-        directory.change(EntryChange("modify", dn, changes))
+        return EntryChange("modify", dn, changes)
 
 
 @common("url", "binddn", "bindpass", "userdn", "schema")
@@ -155,10 +122,8 @@ class WriteConfig(RootRotation):
     """The fields of `config`; those that are not sent stay as they are."""
 
     binddn: Annotated[str | None, Meta(description="The entry that manages the others.")] = None
-    bindpass: Annotated[str | None, Meta(description="Its password."), confidential()] = None
-    url: Annotated[
-        str | None, Meta(description="Addresses of the directory, separated by commas; ldap://127.0.0.1 by default.")
-    ] = None
+    bindpass: shared.BindPassword = None
+    url: shared.Urls = None
     userdn: Annotated[str | None, Meta(description="The entry below which users are searched by their names.")] = None
     userattr: Annotated[
         str | None, Meta(description="The attribute that holds a user's name; by default as the schema has it.")
@@ -182,23 +147,15 @@ class WriteConfig(RootRotation):
     upndomain: Annotated[
         str | None, Meta(description="The domain that is put behind binddn to log in to Active Directory.")
     ] = None
-    starttls: Annotated[bool | None, Meta(description="Whether ldap:// connections are secured by StartTLS.")] = None
-    insecure_tls: Annotated[bool | None, Meta(description="Whether any certificate is accepted.")] = None
-    certificate: Annotated[
-        str | None, Meta(description="Authorities of the directory's certificate, as PEM."), MULTILINE
-    ] = None
-    client_tls_cert: Annotated[str | None, Meta(description="The engine's own certificate, as PEM."), MULTILINE] = None
-    client_tls_key: Annotated[
-        str | None, Meta(description="The private key of that certificate, as PEM."), confidential(), MULTILINE
-    ] = None
-    tls_min_version: Annotated[str | None, Meta(description="tls10, tls11, tls12 (the default) or tls13.")] = None
-    tls_max_version: Annotated[str | None, Meta(description="tls10, tls11, tls12 (the default) or tls13.")] = None
-    request_timeout: Annotated[
-        Seconds | None, Meta(description="How long the directory may take to respond; never more than 8 seconds.")
-    ] = None
-    connection_timeout: Annotated[
-        Seconds | None, Meta(description="How long connecting may take; never more than 8 seconds.")
-    ] = None
+    starttls: shared.StartTls = None
+    insecure_tls: shared.InsecureTls = None
+    certificate: shared.Authorities = None
+    client_tls_cert: shared.ClientCertificate = None
+    client_tls_key: shared.ClientKey = None
+    tls_min_version: shared.TlsVersion = None
+    tls_max_version: shared.TlsVersion = None
+    request_timeout: shared.RequestTimeout = None
+    connection_timeout: shared.ConnectionTimeout = None
     anonymous_group_search: Annotated[bool | None, _OF_LOGINS] = None
     case_sensitive_names: Annotated[bool | None, _OF_LOGINS] = None
     deny_null_bind: Annotated[bool | None, _OF_LOGINS] = None
@@ -228,15 +185,13 @@ class ConfigOperations(Engine):
         if has_paths(body.url or ""):
             ctx.require(Feature.VAULT_FIELDS)
         config = changed_config(ctx.storage.get("config", Config) or Config(), body)
-        if body.bindpass is not None or body.binddn is not None:
-            config = replace(config, next_password="", last_password="", rotated_ns=0)
-            ctx.unschedule(ROOT_TASK)
         check_config(ctx, config)
         new_password(ctx, config)
         is_clear = not config.starttls and any(url.lower().startswith("ldap:") for url in check_urls(config.url))
         if is_clear and (config.certificate or config.client_tls_cert):
             ctx.warn("The certificates are not used with an ldap:// address: use ldaps://, or set starttls=true.")
         ctx.storage.put("config", config)
+        ROOT_ROTATION.schedule(ctx)
         return Response()
 
     @operation("config", read=True)
@@ -255,7 +210,7 @@ class ConfigOperations(Engine):
     def delete_config(self, ctx: MountContext) -> Response:
         """Delete the configuration. Leases cannot be revoked until there is a new one."""
         ctx.storage.delete("config")
-        ctx.unschedule(ROOT_TASK)
+        ROOT_ROTATION.schedule(ctx)
         return Response()
 
     @operation("rotate-root", update=True)
@@ -263,9 +218,10 @@ class ConfigOperations(Engine):
         title="Rotate the root password",
         destroys="The current password stops working. Only this mount knows the new one, and nobody can read it.",
     )
-    async def rotate_root(self, ctx: MountContext) -> Step:
+    async def rotate_root(self, ctx: MountContext) -> Response:
         """Rotate the password of the engine's own entry; nobody else knows the new one."""
-        return await renew_root(ctx)
+        await ROOT_ROTATION.rotate(ctx)
+        return Response()
 
 
 def changed_config(before: Config, body: WriteConfig) -> Config:
@@ -279,7 +235,7 @@ def changed_config(before: Config, body: WriteConfig) -> Config:
     if config.schema not in USER_ATTRIBUTES:
         known = ", ".join(USER_ATTRIBUTES)
         raise failure(f"the configured schema {config.schema} is not valid. Supported schemas: {known}")
-    return replace(config, userattr=config.userattr or USER_ATTRIBUTES[config.schema])
+    return replace(config, userattr=config.userattr or USER_ATTRIBUTES[config.schema]).replacing(before)
 
 
 def check_config(ctx: Context, config: Config) -> None:
@@ -291,57 +247,40 @@ def check_config(ctx: Context, config: Config) -> None:
     check_tls(config.settings(ctx.now_ns))
 
 
-async def renew_root(ctx: MountContext, *, is_task: bool = False) -> Step:
-    """Rotate the password of the engine's own entry; as a task, resume a rotation that a failed leader began."""
+class _RootRotation(BindRotation):
+    config_type = Config
 
-    def write_down(step: MountContext) -> Config:
+    @override
+    def generate(self, step: MountContext) -> str:
         config = configured(step)
-        if not config.next_password and not is_task:
-            if not config.binddn:
-                raise InvalidRequest("there is no binddn whose password could be changed")
-            config = replace(config, next_password=new_password(step, config))
-            step.storage.put("config", config)
-            step.schedule(ROOT_TASK, step.now_ns + RESUME_SECONDS * NANOSECONDS, target=TARGET)
-        return config
+        if not config.binddn:
+            raise InvalidRequest("there is no binddn whose password could be changed")
+        return new_password(step, config)
 
-    def forget(step: MountContext) -> None:
-        config = configured(step)
-        if config.next_password == password:
-            step.storage.put("config", replace(config, next_password=""))
-            step.unschedule(ROOT_TASK)
+    @override
+    def settings(self, ctx: Context) -> DirectorySettings:
+        return configured(ctx).settings(ctx.now_ns)
 
-    def keep(step: MountContext) -> Response:
-        config = step.storage.get("config", Config)
-        if config is not None and password and config.next_password == password:
-            rotated = {"bindpass": password, "last_password": config.bindpass, "rotated_ns": step.now_ns}
-            step.storage.put("config", replace(config, next_password="", **rotated))
-            step.emit("ldap/root-rotate", "config")
-            step.unschedule(ROOT_TASK)
-        return Response()
+    @override
+    async def password_change(self, ctx: Context, session: Session, password: str) -> EntryChange:
+        config, user = configured(ctx), self.settings(ctx).user
+        if not config.upndomain:
+            return config.password_change(user, password)
+        dn = await session.read(lambda directory: directory.find_one(config.userdn, "userPrincipalName", user))
+        return config.password_change(dn, password)
 
-    async with locked(ctx, [ROOT_TASK]):
-        config = await ctx.atomically(write_down)
-        password = config.next_password
-        settings = config.settings(ctx.now_ns)
 
-        def change(directory: Directory) -> None:
-            if directory.password == password:  # an earlier leader has done it
-                return
-            dn = (
-                directory.find_one(config.userdn, "userPrincipalName", settings.user)
-                if config.upndomain
-                else config.binddn
-            )
-            config.set_password(directory, dn, password)
+ROOT_ROTATION: Final = _RootRotation()
 
-        if password:
-            ctx.emit_on_failure("ldap/root-rotate-fail", "config")
-            try:
-                await call_directory(ctx, settings, change)
-            except InvalidRequest:
-                await ctx.atomically(forget)
-                raise
-    return keep
+
+def engine_session(ctx: MountContext, *secrets: str) -> AbstractAsyncContextManager[Session]:
+    """Log in as `binddn`; see `open_session`."""
+    return open_session(ctx, lambda: configured(ctx).settings(ctx.now_ns), *secrets)
+
+
+def failure(text: str) -> InternalError:
+    """Return an error that Vault returns with status 500, in its form."""
+    return InternalError(f"1 error occurred:\n\t* {text}\n\n")
 
 
 def configured(ctx: Context) -> Config:

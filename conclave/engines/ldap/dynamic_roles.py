@@ -10,7 +10,7 @@ that it no longer finds the entries. `ownership.py` keeps both from removing wha
 import binascii
 import hashlib
 from base64 import b64decode
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
 from typing import Annotated, Final, NamedTuple
@@ -18,11 +18,12 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from conclave.engines.ldap.calls import TARGET, call_directory, failure
-from conclave.engines.ldap.config import PASSWORD_CHARACTERS, Config, configured, new_password
+from conclave.engines.ldap.config import Config, configured, engine_session, failure, new_password
 from conclave.engines.ldap.ldif import LdifError, parse_ldif
 from conclave.engines.ldap.names import checked
-from conclave.engines.ldap.ownership import Claim, check_absent, failure_path, limited_to, owner_path, owns_entries
+from conclave.engines.ldap.ownership import Claim, check_absent, limited_to, owner_paths, single_changes, undo_path
+from conclave.providers.ldap.sessions import TARGET, Session
+from conclave.providers.ldap.settings import PASSWORD_CHARACTERS
 from conclave.sdk import (
     MULTILINE,
     Collection,
@@ -46,7 +47,8 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
-from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, EntryChange, dn_value
+from conclave.sdk.connectors.http_client import NotSent
+from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, dn_value
 from conclave.sdk.connectors.locks import locked
 from conclave.sdk.connectors.usernames import account_text
 from conclave.sdk.crypto import hash_text, new_base62
@@ -211,106 +213,118 @@ class DynamicRoleOperations(Engine):
         subject = _subject(ctx, role, name, _writable_password(ctx, config, role))
         creation, deletion = subject.changes(role.creation_ldif), subject.changes(role.deletion_ldif)
         leased = DynamicLease(name, deletion, deletion_hash(role.deletion_ldif), replace(subject, password=""))
-        is_owner = owns_entries(creation, deletion)
-        async with locked(ctx, [owner_path(deletion)] if is_owner else [], "the entry"):
-            await _call_to_create(ctx, subject, lambda directory: check_absent(directory, creation))
-            lease = await ctx.begin_lease(
-                leased, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=TARGET
-            )
-            claim = Claim(lease.lease_id, ctx.now_ns)
-            names = await _create_entries(ctx, role, replace(subject, expires_ns=ctx.to_wall(lease.expires_ns)), claim)
+        owned = owner_paths(creation, "add")
+        async with (
+            locked(ctx, [undo_path(subject.seed), *owned], "the entry"),
+            engine_session(ctx, subject.password) as session,
+        ):
+            try:
+                await check_absent(session, creation, subject.password)
+                await _store_undoing(ctx, role, subject, creation[:1])
+                lease = await ctx.begin_lease(
+                    leased, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=TARGET
+                )
+                subject = replace(subject, expires_ns=ctx.to_wall(lease.expires_ns))
+                names = await _create_entries(ctx, session, role, subject)
+            except DirectoryRejection as rejection:
+                raise DirectoryRejection(f"failed to create user: {rejection}", rejection.code) from None
 
         def respond(step: MountContext) -> Response:
             """This runs before the next holder of the lock, because nothing is awaited in between."""
-            if is_owner:
-                step.storage.put(owner_path(deletion), claim)
+            step.storage.delete(undo_path(subject.seed))
+            for path in sorted(owned & owner_paths(deletion, "delete")):
+                step.storage.put(path, Claim(lease.lease_id, step.now_ns))
             data = {"distinguished_names": names, "password": subject.password, "username": subject.username}
             return Response(data, lease=lease)
 
         return respond
 
 
-async def _create_entries(ctx: MountContext, role: Role, subject: TemplateData, claim: Claim) -> list[str]:
-    """Apply a role's creation, and return its DNs. After a failure, store what the lease's revocation has to undo."""
-    creation, deletion = subject.changes(role.creation_ldif), subject.changes(role.deletion_ldif)
-    rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
-    done: list[EntryChange] = []
-
-    def create(directory: Directory) -> None:
+async def _create_entries(ctx: MountContext, session: Session, role: Role, subject: TemplateData) -> list[str]:
+    """Apply a role's creation, and return its DNs. The undoing of its first change is stored already."""
+    creation = subject.changes(role.creation_ldif)
+    for done, change in enumerate(creation):
+        if done:
+            await _store_undoing(ctx, role, subject, creation[: done + 1])
         try:
-            for change in creation:
-                done.append(change)  # Without a response, it may have taken effect.
-                directory.change(change)
-        except DirectoryRejection as rejection:
-            done.pop()
-            failures = _apply_all(directory, limited_to(done, rollback)).failures
-            if not _apply_all(directory, limited_to(done, deletion)).failures:
-                done.clear()
-            if failures:
-                raise DirectoryRejection(
-                    f"{rejection}; failed to roll back: {failures[0][1]}", rejection.code
-                ) from None
+            await session.change(change)
+        except NotSent:
+            await _store_undoing(ctx, role, subject, creation[:done])
             raise
-
-    def record_failure(step: MountContext) -> None:
-        step.storage.put(failure_path(claim.lease_id), replace(claim, deletion=limited_to(done, deletion)))
-
-    try:
-        await _call_to_create(ctx, subject, create)
-    except RequestError:
-        await ctx.atomically(record_failure)
-        raise
+        except DirectoryRejection as rejection:
+            undoing = await _store_undoing(ctx, role, subject, creation[:done])
+            failures = (await _apply_all(session, undoing.rollback)).failures
+            if not (await _apply_all(session, undoing.deletion)).failures:
+                await _store_undoing(ctx, role, subject, [])
+            if failures:
+                text = f"{rejection}; failed to roll back: {failures[0][1]}"
+                raise DirectoryRejection(text, rejection.code) from None
+            raise
     return [change.dn for change in creation]
 
 
-async def _call_to_create(ctx: MountContext, subject: TemplateData, work: Callable[[Directory], None]) -> None:
-    try:
-        await call_directory(ctx, configured(ctx).settings(ctx.now_ns), work, secrets=[subject.password])
-    except InvalidRequest as error:
-        raise InvalidRequest(f"failed to create user: {error}") from None
+async def _store_undoing(ctx: MountContext, role: Role, subject: TemplateData, sent: list[EntryChange]) -> Claim:
+    """Store what the lease's revocation has to undo if the request ends after these changes."""
+    rollback = subject.changes(role.rollback_ldif) if role.rollback_ldif else []
+    undoing = Claim("", ctx.now_ns, limited_to(sent, subject.changes(role.deletion_ldif)), limited_to(sent, rollback))
+    await ctx.atomically(lambda step: step.storage.put(undo_path(subject.seed), undoing))
+    return undoing
 
 
 async def revoke_entries(ctx: MountContext, lease: HeldLease, leased: DynamicLease) -> Step:
-    """Delete the entries that belong to a lease."""
-    path = owner_path(leased.deletion)
-    async with locked(ctx, [path], "the entry"):
-        if failed := ctx.storage.get(failure_path(lease.id), Claim):
-            leased = DynamicLease(leased.role, failed.deletion)
-        owner = ctx.storage.get(path, Claim)
-        is_replaced = owner is not None and owner.lease_id != lease.id and owner.issued_ns >= lease.issued_ns
-        if leased.deletion and not is_replaced:
-            await _delete_entries(ctx, leased)
+    """Delete the entries and values that belong to a lease."""
+    paths = owner_paths(leased.deletion, "delete")
+    undo = undo_path((leased.subject and leased.subject.seed) or lease.id.encode())
+    async with locked(ctx, [undo, *paths], "the entry"):
+        owners = {path: claim for path in sorted(paths) if (claim := ctx.storage.get(path, Claim))}
+        spared = {path for path, it in owners.items() if it.lease_id != lease.id and it.issued_ns >= lease.issued_ns}
+        if undoing := ctx.storage.get(undo, Claim):
+            await _delete_entries(ctx, undoing.deletion, spared, rollback=undoing.rollback)
+        else:
+            await _delete_entries(ctx, leased.deletion, spared, current=_changed_deletion(ctx, leased))
 
     def release(step: MountContext) -> Response:
-        if (found := step.storage.get(path, Claim)) and found.lease_id == lease.id:
-            step.storage.delete(path)
+        for path in owners:
+            if (found := step.storage.get(path, Claim)) and found.lease_id == lease.id:
+                step.storage.delete(path)
         return Response()
 
     return release
 
 
-async def _delete_entries(ctx: MountContext, leased: DynamicLease) -> None:
-    config, role = configured(ctx), ctx.storage.get(f"role/{leased.role}", Role)
-    current = []
+def _changed_deletion(ctx: Context, leased: DynamicLease) -> list[EntryChange]:
+    """Return the role's current deletion, if it differs from that of the lease."""
+    role = ctx.storage.get(f"role/{leased.role}", Role)
     if role is not None and leased.subject is not None and deletion_hash(role.deletion_ldif) != leased.deletion_hash:
         with suppress(InvalidRequest):  # it cannot be filled for this user
-            current = leased.subject.changes(role.deletion_ldif)
-    unknown = new_base62(ctx.random, PASSWORD_CHARACTERS)
+            return leased.subject.changes(role.deletion_ldif)
+    return []
 
-    def delete(directory: Directory) -> None:
-        applied = _apply_all(directory, current)
+
+async def _delete_entries(
+    ctx: MountContext,
+    deletion: Sequence[EntryChange],
+    spared: Container[str],
+    *,
+    current: Sequence[EntryChange] = (),
+    rollback: Sequence[EntryChange] = (),
+) -> None:
+    if not (deletion or rollback):
+        return
+    unknown = new_base62(ctx.random, PASSWORD_CHARACTERS)
+    async with engine_session(ctx, unknown) as session:
+        await _apply_all(session, rollback, spared)
+        applied = await _apply_all(session, current, spared)
         failures = applied.failures
         if not current or applied.done < applied.tried:
-            first = _apply_all(directory, leased.deletion)
+            first = await _apply_all(session, deletion, spared)
             failures = failures or ([] if applied.done else first.failures)
-            for change, _ in (*applied.failures, *first.failures):
-                if change.kind == "delete":
-                    with suppress(DirectoryRejection):
-                        config.remove_password(directory, change.dn, unknown)
+            kept = [change.dn for change, _ in (*applied.failures, *first.failures) if change.kind == "delete"]
+            for dn in kept:
+                with suppress(DirectoryRejection):
+                    await session.change(configured(ctx).password_removal(dn, unknown), is_idempotent=True)
         if failures:
             raise failures[0][1]
-
-    await call_directory(ctx, config.settings(ctx.now_ns), delete, secrets=[unknown])
 
 
 def deletion_hash(ldif: str) -> str:
@@ -333,20 +347,17 @@ class _Applied(NamedTuple):
     failures: list[tuple[EntryChange, DirectoryRejection]]
 
 
-def _apply_all(directory: Directory, changes: Iterable[EntryChange]) -> _Applied:
+async def _apply_all(session: Session, changes: Iterable[EntryChange], spared: Container[str] = ()) -> _Applied:
     """Do as many of the changes as possible; a change that is already done is no failure."""
     tried, done, failures = 0, 0, []
-    for change in changes:
-        # A change of several attributes is rejected as a whole if one of them is done already.
-        parts = [replace(change, changes=[each]) for each in change.changes] if change.kind == "modify" else [change]
-        for part in parts:
-            tried += 1
-            try:
-                directory.change(part)
-                done += 1
-            except DirectoryRejection as rejection:
-                if rejection.code not in GONE[part.kind]:
-                    failures.append((part, rejection))
+    for change in single_changes(changes, spared):
+        tried += 1
+        try:
+            await session.change(change, is_idempotent=True)
+            done += 1
+        except DirectoryRejection as rejection:
+            if rejection.code not in GONE[change.kind]:
+                failures.append((change, rejection))
     return _Applied(tried, done, failures)
 
 

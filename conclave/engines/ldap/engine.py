@@ -4,7 +4,7 @@ import msgspec
 from typing_extensions import override
 
 from conclave.engines.ldap.accounts import run_password_task
-from conclave.engines.ldap.config import ROOT_TASK, ConfigOperations, renew_root
+from conclave.engines.ldap.config import ROOT_ROTATION, ConfigOperations
 from conclave.engines.ldap.dynamic_roles import (
     REPORTED_ROLES,
     DynamicLease,
@@ -40,7 +40,8 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
     async def end_lease(self, ctx: MountContext, lease: HeldLease) -> Step | None:
         held = _held(lease)
         if isinstance(held, LibraryLease):
-            return await revoke_loan(ctx, held)
+            await revoke_loan(ctx, held)
+            return None
         return await revoke_entries(ctx, lease, held)
 
     @override
@@ -56,9 +57,9 @@ class Ldap(ConfigOperations, StaticRoleOperations, DynamicRoleOperations, Librar
         return renewed_loan(ctx, lease, held) if isinstance(held, LibraryLease) else renewed(ctx, lease, held)
 
     @override
-    async def run_task(self, ctx: MountContext, task: str) -> Step:
+    async def run_task(self, ctx: MountContext, task: str) -> None:
         """Rotate a password that is due, or resume an interrupted rotation."""
-        return await (renew_root(ctx, is_task=True) if task == ROOT_TASK else run_password_task(ctx, task))
+        await (ROOT_ROTATION.run_task(ctx) if task == ROOT_ROTATION.task else run_password_task(ctx, task))
 
 
 def _held(lease: HeldLease) -> DynamicLease | LibraryLease:

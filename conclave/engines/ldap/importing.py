@@ -7,12 +7,12 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from conclave.engines.ldap.accounts import Account, Loan, check_free, find, save
-from conclave.engines.ldap.calls import TARGET
 from conclave.engines.ldap.config import ONLY_SHOWN, Config, WriteConfig, changed_config, check_config
 from conclave.engines.ldap.dynamic_roles import DynamicLease, Role, TemplateData, check_role, deletion_hash
 from conclave.engines.ldap.library import Library, LibraryLease
 from conclave.engines.ldap.names import checked
 from conclave.engines.ldap.static_roles import STATIC_ROLES, StaticRole
+from conclave.providers.ldap.sessions import TARGET
 from conclave.sdk import InvalidRequest
 from conclave.sdk.fields.bodies import convert_fields
 from conclave.sdk.formats import NANOSECONDS

@@ -10,10 +10,22 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from conclave.engines.ldap.accounts import Account, Loan, change_passwords, check_free, find, forget, save
-from conclave.engines.ldap.calls import TARGET
-from conclave.engines.ldap.config import configured
+from conclave.engines.ldap.accounts import (
+    Account,
+    AccountRotation,
+    Loan,
+    adopt,
+    check_free,
+    find,
+    find_dn,
+    forget,
+    is_unchanged,
+    locked_accounts,
+    save,
+)
+from conclave.engines.ldap.config import configured, engine_session
 from conclave.engines.ldap.names import UserName, checked
+from conclave.providers.ldap.sessions import TARGET
 from conclave.sdk import (
     Collection,
     Context,
@@ -24,14 +36,15 @@ from conclave.sdk import (
     Lease,
     MountContext,
     Page,
+    RequestError,
     Response,
-    Step,
     hints,
     keeps_omitted,
     list_names,
     operation,
     or_not_found,
 )
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.crypto import hash_text
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import Seconds
@@ -91,12 +104,12 @@ class LibraryOperations(Engine):
 
     @operation("library/manage/{name...}/check-in", update=CheckIn)
     @hints(title="Force a check-in", belongs_to="library", destroys="The borrowers' passwords stop working.")
-    async def force_check_in(self, ctx: MountContext, name: str, body: CheckIn) -> Step:
+    async def force_check_in(self, ctx: MountContext, name: str, body: CheckIn) -> Response:
         """Check in accounts that anybody has borrowed."""
         return await _check_in(ctx, checked(name), body.service_account_names, is_forced=True)
 
     @operation("library/{name...}/check-in", update=CheckIn)
-    async def check_in(self, ctx: MountContext, name: str, body: CheckIn) -> Step:
+    async def check_in(self, ctx: MountContext, name: str, body: CheckIn) -> Response:
         """Check in accounts that the caller has borrowed."""
         return await _check_in(ctx, checked(name), body.service_account_names, is_forced=False)
 
@@ -127,38 +140,18 @@ class LibraryOperations(Engine):
         return Response({name: _status(find(ctx.storage, name)) for name in sorted(names)})
 
     @operation("library/{name...}", update=WriteLibrary)
-    async def write_library(self, ctx: MountContext, name: str, body: WriteLibrary) -> Step:
+    async def write_library(self, ctx: MountContext, name: str, body: WriteLibrary) -> Response:
         """Create or change a library. New accounts get new passwords."""
         name = checked(name)
         configured(ctx)
-        before = ctx.storage.get(f"library/{name}", Library)
-        added = _added(ctx, name, body)
-        let_go: list[Account] = []
-
-        def write(step: MountContext) -> Response:
-            let_go.extend(_write(step, name, body, added))
-            return Response()
-
-        def restore(step: MountContext) -> Response:
-            for username in added:
-                forget(step, username)
-            for account in let_go:
-                save(step, account)
-            if before is None:
-                step.storage.delete(f"library/{name}")
+        async with locked(ctx, [LIBRARIES.path(name)], "the library"):
+            if _added(ctx, name, body):
+                before = LIBRARIES.get(ctx, name) or Library([])
+                async with locked_accounts(ctx, [*before.service_account_names, *(body.service_account_names or ())]):
+                    await _take_over(ctx, name, body)
             else:
-                step.storage.put(f"library/{name}", before)
-            return Response()
-
-        if not added:
-            return write
-        settle = await change_passwords(ctx, added, prepare=write, give_up=restore)
-
-        def finish(step: MountContext) -> Response:
-            settle(step)
-            return Response()
-
-        return finish
+                await ctx.atomically(lambda step: _write(step, name, body, []))
+        return Response()
 
     @operation("library/{name...}", read=True)
     def read_library(self, ctx: Context, name: str) -> Response:
@@ -191,12 +184,11 @@ class LibraryOperations(Engine):
         return list_names(ctx.storage, f"library/{path.lower()}", body)
 
 
-async def revoke_loan(ctx: MountContext, leased: LibraryLease) -> Step | None:
+async def revoke_loan(ctx: MountContext, leased: LibraryLease) -> None:
     """Check in an account whose lease is being revoked, if it is still borrowed."""
     account = find(ctx.storage, leased.username)
-    if account is None or account.loan is None or account.loan.id != leased.loan:
-        return None
-    return await _take_back(ctx, [account], Response())
+    if account is not None and account.loan is not None and account.loan.id == leased.loan:
+        await _take_back(ctx, [account])
 
 
 def renewed_loan(ctx: MountContext, lease: HeldLease, leased: LibraryLease) -> Lease:
@@ -221,14 +213,17 @@ def _borrower(ctx: Context) -> str:
 def _status(account: Account | None) -> dict[str, str | bool]:
     if account is None or account.loan is None:
         return {"available": account is not None and account.is_available}
-    borrower = {"borrower_client_token": account.loan.token, "borrower_entity_id": account.loan.entity_id}
+    loan = account.loan
+    # Without the loan's secret id, a reader could test guesses of a chosen token. Vault's hash has a salt already.
+    token = loan.token if loan.accessor or not loan.token else hash_text(loan.id + loan.token, "ldap borrower")
+    borrower = {"borrower_client_token": token, "borrower_entity_id": loan.entity_id}
     return {"available": False} | {name: value for name, value in borrower.items() if value}
 
 
 # -- giving back --
 
 
-async def _check_in(ctx: MountContext, name: str, usernames: Sequence[str], *, is_forced: bool) -> Step:
+async def _check_in(ctx: MountContext, name: str, usernames: Sequence[str], *, is_forced: bool) -> Response:
     library = _library(ctx, name)
     is_open = is_forced or library.disable_check_in_enforcement
     if unknown := [each for each in usernames if each not in library.service_account_names]:
@@ -244,8 +239,9 @@ async def _check_in(ctx: MountContext, name: str, usernames: Sequence[str], *, i
         raise InvalidRequest(
             f"\"{others[0].username}\" can't be checked in because it wasn't checked out by the caller"
         )
-    response = Response({"check_ins": [account.username for account in own]})
-    return await _take_back(ctx, own, response) if own else lambda _: response
+    if own:
+        await _take_back(ctx, own)
+    return Response({"check_ins": [account.username for account in own]})
 
 
 def _is_borrower(ctx: Context, account: Account) -> bool:
@@ -259,24 +255,51 @@ def _is_borrower(ctx: Context, account: Account) -> bool:
     )
 
 
-async def _take_back(ctx: MountContext, accounts: Sequence[Account], response: Response) -> Step:
-    def mark(step: MountContext) -> None:
-        for account in accounts:
-            current = find(step.storage, account.username)
-            if current is None or current.loan != account.loan:
-                raise InvalidRequest(f'"{account.username}" was checked in by another request meanwhile')
-            save(step, replace(current, is_returned=True))
+async def _take_back(ctx: MountContext, accounts: Sequence[Account]) -> None:
+    """End these loans, unless another request has done so meanwhile. After a failure, tasks continue."""
 
-    settle = await change_passwords(ctx, [account.username for account in accounts], prepare=mark)
+    def mark(step: MountContext) -> list[Account]:
+        lent = [found for each in accounts if (found := find(step.storage, each.username)) and found.loan == each.loan]
+        for account in lent:
+            save(step, replace(account, is_requested=True))
+        return lent
 
-    def finish(step: MountContext) -> Response:
-        settle(step)
-        return response
-
-    return finish
+    async with locked_accounts(ctx, [account.username for account in accounts]):
+        for account in await ctx.atomically(mark):
+            await AccountRotation(account).rotate_locked(ctx)
 
 
 # -- changing a library --
+
+
+async def _take_over(ctx: MountContext, name: str, body: WriteLibrary) -> None:
+    """Write a library with new accounts. Once one of them may have a new password, a failure does not undo the write."""
+    path, added = LIBRARIES.path(name), _added(ctx, name, body)
+    accounts = [Account(each, path) for each in added]
+    async with engine_session(ctx) as session:  # A misspelled name must not cost the others their passwords.
+        rotations = [AccountRotation(each, await find_dn(ctx, session, each)) for each in accounts]
+    before, replaced = await ctx.atomically(lambda step: (LIBRARIES.get(step, name), _write(step, name, body, added)))
+
+    def restore(step: MountContext) -> None:
+        if not step.storage.exists(path):
+            return
+        for username in added:
+            forget(step, username)
+        for account in replaced:
+            save(step, account)
+        if before is None:
+            step.storage.delete(path)
+        else:
+            step.storage.put(path, before)
+
+    try:
+        for rotation in rotations:
+            await rotation.rotate_locked(ctx)
+    except RequestError as error:
+        if not all(is_unchanged(ctx.storage, each) for each in added):
+            raise type(error)(f"{error}; the library is stored, and retries continue in the background") from None
+        await ctx.atomically(restore)
+        raise
 
 
 def _changed(before: Library | None, body: WriteLibrary) -> Library:
@@ -308,28 +331,28 @@ def _changed(before: Library | None, body: WriteLibrary) -> Library:
 
 
 def _added(ctx: Context, name: str, body: WriteLibrary) -> list[str]:
-    """Return the accounts that a change adds."""
-    before = ctx.storage.get(f"library/{name}", Library)
-    has = set() if before is None else {each.casefold() for each in before.service_account_names}
-    added = [each for each in _changed(before, body).service_account_names if each.casefold() not in has]
+    """Return the accounts that a change adds, or that an interrupted change has left without a password."""
+    library = _changed(LIBRARIES.get(ctx, name), body)
+    found = {each: find(ctx.storage, each) for each in library.service_account_names}
+    added = [each for each, it in found.items() if it is None or it.is_incomplete or it.owner != f"library/{name}"]
     for each in added:
         check_free(ctx, each, f"library/{name}")
     return added
 
 
 def _write(ctx: MountContext, name: str, body: WriteLibrary, added: Sequence[str]) -> list[Account]:
-    """Change a library, and return the accounts that it releases."""
+    """Change a library, and return the accounts that it releases or replaces."""
     if _added(ctx, name, body) != added:
         raise InvalidRequest("the library was changed by another request meanwhile")
     before = ctx.storage.get(f"library/{name}", Library)
     library = _changed(before, body)
     keeps = {each.casefold() for each in library.service_account_names}
     dropped = [] if before is None else [each for each in before.service_account_names if each.casefold() not in keeps]
-    let_go = _release(ctx, dropped)
+    replaced = _release(ctx, dropped) + [found for each in added if (found := find(ctx.storage, each))]
     for each in added:
-        save(ctx, Account(each, f"library/{name}"))
+        adopt(ctx, Account(each, f"library/{name}", is_requested=True))
     ctx.storage.put(f"library/{name}", library)
-    return let_go
+    return replaced
 
 
 def _release(ctx: MountContext, usernames: Sequence[str]) -> list[Account]:

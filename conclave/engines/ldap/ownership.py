@@ -1,65 +1,112 @@
-"""Which entries belong to a lease. A rollback or revocation must not remove any others.
+"""Which entries and values belong to a lease. A rollback or revocation must not remove any others.
 
-* Before a lease begins, its entries must not exist. So the lease may delete them even if the outcome of its request is lost.
-* After a failed creation, only the changes that took effect are undone.
-* A later lease may add the same entries, if a role has fixed names. The earlier lease then leaves them alone.
+* Before a lease begins, its entries and values must not exist. So the lease may delete them even if a response is lost.
+* Before each change of a creation, its undoing is stored. After a failure or a failover, only that is applied.
+* A later lease may add the same entry or value, if roles have fixed names. The earlier lease then leaves that alone.
 """
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from contextlib import suppress
 from hashlib import sha256
-from typing import Final
+from typing import Final, Literal
 
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
-from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, EntryChange, ValueChange
+from conclave.providers.ldap.sessions import Session
+from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange, ValueChange
 
 CLAIMS: Final = "claim/"
 CLAIM_SECONDS: Final = 30 * 86_400
 """How long a `Claim` stays at most. It is needed for seconds, unless the directory or the cluster stops just then."""
-ALREADY_EXISTS: Final = 68
+_PASSWORD_ATTRIBUTE: Final = re.compile("pass|pwd", re.IGNORECASE)
 
 
 class Claim(Struct, frozen=True, array_like=True):
-    """At `owner_path`, the last lease that added some entries; at `failure_path`, a lease whose creation failed.
+    """At one of `owner_paths`, the last lease that added an entry or value; at `undo_path`, an unfinished creation.
 
     Attributes:
-        deletion: of a failed lease, the changes that replace its deletion.
+        deletion: of an unfinished creation, the changes that replace its lease's deletion.
+        rollback: the changes that are tried before those.
     """
 
     lease_id: str
     issued_ns: int
     deletion: list[EntryChange] = []
+    rollback: list[EntryChange] = []
 
 
-def owner_path(deletion: Sequence[EntryChange]) -> str:
-    """Return a path that all leases with this deletion share."""
-    return f"{CLAIMS}owner/{sha256(msgpack.encode(deletion)).hexdigest()}"
+def undo_path(seed: bytes) -> str:
+    """Return a path for the request with this random seed. It is needed before its lease has an id."""
+    return f"{CLAIMS}undo/{sha256(seed).hexdigest()}"
 
 
-def failure_path(lease_id: str) -> str:
-    return f"{CLAIMS}failed/{lease_id.rpartition('/')[2]}"
+def owner_paths(changes: Iterable[EntryChange], kind: Literal["add", "delete"]) -> set[str]:
+    """Return a path for each entry and value that the changes add, or delete."""
+    paths = set()
+    for change in changes:
+        if change.kind == "modify":
+            parts = [part for part in change.changes if part.kind == kind]
+            paths |= {_owner_path(change.dn, part.attribute, value) for part in parts for value in part.values}
+        elif kind == "add":
+            paths |= set(map(_owner_path, _created([change])))
+        elif change.kind != "add":
+            paths.add(_owner_path(change.dn))
+    return paths
 
 
-def owns_entries(creation: Iterable[EntryChange], deletion: Iterable[EntryChange]) -> bool:
-    """Tell whether a lease adds an entry that it later deletes. Other leases only modify entries, which they may share."""
-    return not _created(creation).isdisjoint(_name(each.dn) for each in deletion if each.kind == "delete")
+def _owner_path(dn: str, attribute: str = "", value: bytes = b"") -> str:
+    key = _name(dn), attribute.lower(), _name(value.decode("latin-1"))
+    return f"{CLAIMS}owner/{sha256(msgpack.encode(key)).hexdigest()}"
 
 
-def check_absent(directory: Directory, creation: Iterable[EntryChange]) -> None:
-    """Raise the directory's rejection in advance if an entry that is to be added exists."""
-    first: dict[str, EntryChange] = {}
-    for change in creation:
-        first.setdefault(_name(change.dn), change)
-    if any(change.kind == "add" and _exists(directory, change.dn) for change in first.values()):
-        raise DirectoryRejection(f'LDAP Result Code {ALREADY_EXISTS} "Entry Already Exists": ', ALREADY_EXISTS)
+def single_changes(changes: Iterable[EntryChange], spared: Container[str] = ()) -> Iterator[EntryChange]:
+    """Split changes that the directory would reject as a whole if a part is done already.
+
+    Entries and values whose owner paths are `spared` are left out.
+    """
+    for change in changes:
+        if _owner_path(change.dn) in spared:
+            continue
+        if change.kind != "modify":
+            yield change
+            continue
+        for part in change.changes:
+            if part.kind == "delete" and part.values:
+                values = [each for each in part.values if _owner_path(change.dn, part.attribute, each) not in spared]
+                yield from (replace(change, changes=[replace(part, values=[each])]) for each in values)
+            else:
+                yield replace(change, changes=[part])
 
 
-def _exists(directory: Directory, dn: str) -> bool:
+async def check_absent(session: Session, creation: Iterable[EntryChange], password: str) -> None:
+    """Raise the directory's rejection in advance if an entry or value that is to be added exists."""
+    replaced: set[str] = set()  # Earlier changes decide about these entries and attributes.
+    for change in single_changes(creation):
+        if change.kind != "modify":
+            dn = _new_dn(change)
+            is_new = dn and _name(dn) not in replaced and (change.kind == "add" or _name(dn) != _name(change.dn))
+            if is_new and await _exists(session, dn, "(objectClass=*)"):
+                raise DirectoryRejection('LDAP Result Code 68 "Entry Already Exists": ', 68)
+            replaced |= {_name(change.dn), _name(dn)}
+            continue
+        (part,) = change.changes
+        attribute = _owner_path(change.dn, part.attribute)
+        if part.kind != "add":
+            replaced.add(attribute)
+        elif replaced.isdisjoint({attribute, _name(change.dn)}) and not _PASSWORD_ATTRIBUTE.search(part.attribute):
+            values = [
+                each for each in part.values if each and password.encode() not in each
+            ]  # Directories log filters.
+            terms = "".join(f"({part.attribute}=\\" + each.hex("\\") + ")" for each in values)
+            if terms and await _exists(session, change.dn, f"(|{terms})"):
+                raise DirectoryRejection(f'LDAP Result Code 20 "Attribute Or Value Exists": {part.attribute}', 20)
+
+
+async def _exists(session: Session, dn: str, filter_text: str) -> bool:
     with suppress(DirectoryRejection):  # There is no such entry, or the engine may not search.
-        return bool(directory.search(dn, "(objectClass=*)", scope="base"))
+        return bool(await session.read(lambda directory: directory.search(dn, filter_text, scope="base")))
     return False
 
 
@@ -88,14 +135,14 @@ def _limited_values(done: Iterable[ValueChange], undoing: ValueChange) -> ValueC
 
 def _created(changes: Iterable[EntryChange]) -> set[str]:
     """Return the names that entries get by these changes."""
-    names = set()
-    for change in changes:
-        if change.kind == "add":
-            names.add(_name(change.dn))
-        elif change.kind == "rename":
-            parent = change.new_parent or re.sub(r"\A(?:\\.|[^\\,])*,", "", change.dn)
-            names.add(_name(f"{change.new_name},{parent}"))
-    return names
+    return {_name(dn) for dn in map(_new_dn, changes) if dn}
+
+
+def _new_dn(change: EntryChange) -> str:
+    if change.kind == "rename":
+        parent = change.new_parent or re.sub(r"\A(?:\\.|[^\\,])*,", "", change.dn)
+        return f"{change.new_name},{parent}"
+    return change.dn if change.kind == "add" else ""
 
 
 def _name(dn: str) -> str:

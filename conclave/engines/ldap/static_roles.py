@@ -5,8 +5,19 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from conclave.engines.ldap.accounts import Account, change_passwords, check_free, find, forget, save
-from conclave.engines.ldap.config import configured
+from conclave.engines.ldap.accounts import (
+    Account,
+    AccountRotation,
+    adopt,
+    check_free,
+    find,
+    find_dn,
+    forget,
+    is_unchanged,
+    locked_accounts,
+    save,
+)
+from conclave.engines.ldap.config import configured, engine_session
 from conclave.engines.ldap.names import UserName, checked
 from conclave.sdk import (
     Collection,
@@ -29,6 +40,7 @@ from conclave.sdk import (
     operation,
     or_not_found,
 )
+from conclave.sdk.connectors.locks import locked
 from conclave.sdk.engine.reports import roles_in
 from conclave.sdk.formats import NANOSECONDS, Seconds, rfc3339
 
@@ -78,24 +90,12 @@ class StaticRoleOperations(Engine):
         name = checked(name)
         if body.password_policy:
             ctx.password(body.password_policy)
-        if _account(ctx, name) is not None:
+        async with locked(ctx, [STATIC_ROLES.path(name)], "the role"):
+            if _account(ctx, name) is None:
+                async with locked_accounts(ctx, [body.username or ""]):
+                    if _account(ctx, name) is None:  # A task may have finished an interrupted creation meanwhile.
+                        return await _take_over(ctx, name, body)
             return lambda step: _update(step, name, body)
-        account = _new_account(ctx, name, body)
-        skips = configured(ctx).skip_static_role_import_rotation
-        if skips if body.skip_import_rotation is None else body.skip_import_rotation:
-            return lambda step: _create(step, name, replace(account, counted_ns=step.now_ns))
-        settle = await change_passwords(
-            ctx,
-            [account.username],
-            prepare=lambda step: _create(step, name, account),
-            give_up=lambda step: _remove(step, name),
-        )
-
-        def finish(step: MountContext) -> Response:
-            settle(step)
-            return Response()
-
-        return finish
 
     @operation("static-role/{name...}", read=True)
     def read_static_role(self, ctx: Context, name: str) -> Response:
@@ -120,46 +120,79 @@ class StaticRoleOperations(Engine):
 
     @operation("static-cred/{name...}", read=True)
     @hints(title="Show the credentials", belongs_to="static-role")
-    def read_static_credentials(self, ctx: Context, name: str) -> Response:
+    def read_static_credentials(self, ctx: Context, name: str) -> Response | Later:
         """Return the current password of a static role, and how long it is valid."""
-        account = _account(ctx, checked(name))
-        if account is None:
-            raise InvalidRequest(f"unknown role: {name.lower()}")
+        name = checked(name)
+        account = _required(ctx, name, "unknown role")
         ctx.note_use(REPORTED_STATIC_ROLES, name)
-        return Response(
-            {
-                "dn": account.dn,
-                "last_password": account.last_password,
-                "last_vault_rotation": rfc3339(account.rotated_ns) if account.rotated_ns else NEVER,
-                "password": account.password,
-                "rotation_period": account.period_seconds,
-                "ttl": max(0, round((account.due_ns - ctx.now_ns) / NANOSECONDS)),
-                "username": account.username,
-            }
-        )
+        return AccountRotation(account).read(ctx, lambda: _credentials(ctx, _required(ctx, name, "unknown role")))
 
     @operation("rotate-role/{name...}", update=True)
     @hints(
         title="Rotate the password", belongs_to="static-role", destroys="The account's current password stops working."
     )
-    async def rotate_static_role(self, ctx: MountContext, name: str) -> Step:
+    async def rotate_static_role(self, ctx: MountContext, name: str) -> Response:
         """Rotate the password of a static role now."""
-        account = _account(ctx, checked(name))
-        if account is None:
-            raise InvalidRequest(f"role doesn't exist: {name.lower()}")
-        try:
-            settle = await change_passwords(ctx, [account.username])
-        except RequestError as error:
-            raise InternalError(
-                "unable to finish rotating credentials; retries will continue in the background but it is also safe to "
-                f"retry manually: {', '.join(error.messages)}"
-            ) from None
+        name = checked(name)
+        account = _required(ctx, name, "role doesn't exist")
+        rotation = AccountRotation(account)
 
-        def finish(step: MountContext) -> Response:
-            settle(step)
-            return Response()
+        def request(step: MountContext) -> None:
+            current = _required(step, name, "role doesn't exist")
+            if current.key != account.key:
+                raise InvalidRequest("the role was replaced by another request meanwhile")
+            save(step, replace(current, is_requested=True))
 
-        return finish
+        async with rotation.lock(ctx):
+            await ctx.atomically(request)
+            try:
+                await rotation.rotate_locked(ctx)
+            except RequestError as error:
+                raise InternalError(
+                    "unable to finish rotating credentials; retries will continue in the background but it is also "
+                    f"safe to retry manually: {', '.join(error.messages)}"
+                ) from None
+        return Response()
+
+
+async def _take_over(ctx: MountContext, name: str, body: WriteStaticRole) -> Step:
+    """Create a role. After a failure, it stays only if the account may have a new password."""
+    account = _new_account(ctx, name, body)
+    skips = configured(ctx).skip_static_role_import_rotation
+    if skips if body.skip_import_rotation is None else body.skip_import_rotation:
+        return lambda step: _create(step, name, replace(account, counted_ns=step.now_ns))
+    AccountRotation(account).emit_on_failure(ctx)
+    async with engine_session(ctx) as session:
+        dn = await find_dn(ctx, session, account)
+    await ctx.atomically(lambda step: _create(step, name, replace(account, is_requested=True)))
+    try:
+        await AccountRotation(account, dn).rotate_locked(ctx)
+    except RequestError:
+        if is_unchanged(ctx.storage, account.username):
+            await ctx.atomically(lambda step: _remove(step, name))
+        raise
+    return lambda _: Response()
+
+
+def _credentials(ctx: Context, account: Account) -> Response:
+    return Response(
+        {
+            "dn": account.dn,
+            "last_password": account.last_password,
+            "last_vault_rotation": rfc3339(account.rotated_ns) if account.rotated_ns else NEVER,
+            "password": account.password,
+            "rotation_period": account.period_seconds,
+            "ttl": max(0, round((account.due_ns - max(ctx.now_ns, account.counted_ns)) / NANOSECONDS)),
+            "username": account.username,
+        }
+    )
+
+
+def _required(ctx: Context, name: str, problem: str) -> Account:
+    account = _account(ctx, name)
+    if account is None:
+        raise InvalidRequest(f"{problem}: {name}")
+    return account
 
 
 def _account(ctx: Context, name: str) -> Account | None:
@@ -196,9 +229,13 @@ def _create(ctx: MountContext, name: str, account: Account) -> Response:
     if _account(ctx, name) is not None:
         raise InvalidRequest("the role was created by another request meanwhile")
     check_free(ctx, account.username, account.owner)
-    _remove(ctx, name)  # the remains of a creation that was interrupted
+    interrupted = STATIC_ROLES.get(ctx, name)
+    if interrupted is not None and interrupted.username.casefold() != account.username.casefold():
+        if not is_unchanged(ctx.storage, interrupted.username):
+            raise InvalidRequest(f'the role is still being created for "{interrupted.username}"; delete it first')
+        forget(ctx, interrupted.username)
     ctx.storage.put(STATIC_ROLES.path(name), StaticRole(account.username))
-    save(ctx, account)
+    adopt(ctx, account)
     return Response()
 
 

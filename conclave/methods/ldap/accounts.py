@@ -54,7 +54,7 @@ async def log_in(connection: Connection, config: Config, name: str, password: st
         Unavailable: the directory fails, or does not fit the configuration.
     """
     assert password, "a bind without a password always succeeds"
-    secrets = password, *config.reader_passwords(now_ns)
+    secrets = password, *config.bind_passwords(now_ns)
     try:
         if config.has_reader:
             config = await _bind_as_reader(connection, config, now_ns)
@@ -83,7 +83,7 @@ async def log_in(connection: Connection, config: Config, name: str, password: st
 
 async def _bind_as_reader(connection: Connection, config: Config, now_ns: int) -> Config:
     """Log in with the method's own account, and return the configuration with the password that was accepted."""
-    *earlier, last = config.reader_passwords(now_ns)
+    *earlier, last = config.bind_passwords(now_ns)
     for password in earlier:
         try:
             await connection.bind_as_reader(config.binddn, password)

@@ -1,14 +1,15 @@
 """Connections to a directory on the event loop, one for each login.
 
 Hundreds of logins may wait for a slow directory at once. With the blocking client of `sdk/connectors/ldap_client.py`,
-each would need a thread, and these would compete with the event loop. The rules are the same: a time limit for
-everything, addresses in order, checked certificates, and no referrals.
+each would need a thread, and these would compete with the event loop. The rules are the same: the request's
+deadline, addresses in order, checked certificates, and no referrals.
 
 Source: RFC 4511, sections 4.14 (StartTLS) and 5.1 (framing).
 """
 
 import asyncio
 import ssl
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, TypeVar
@@ -16,16 +17,18 @@ from urllib.parse import urlsplit
 
 from conclave.methods.ldap.messages import Codec, Kind, Message, Search
 from conclave.sdk import Unavailable
+from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call
+from conclave.sdk.connectors.failover import in_turn
 from conclave.sdk.connectors.http_client import cause_of
 from conclave.sdk.connectors.ldap_client import (
-    CALL_SECONDS_MAX,
     REASON_CHARACTERS_MAX,
     DirectoryRejection,
     DirectorySettings,
     Entry,
     tls_context,
 )
+from conclave.sdk.connectors.retries import Backoff
 
 T = TypeVar("T")
 
@@ -66,21 +69,21 @@ class Connector:
         async with self._loading:
             if self._loaded is None:
                 self._loaded = await asyncio.to_thread(self._load)
-        failures = []
-        try:
-            async with asyncio.timeout(CALL_SECONDS_MAX), self._slots:
-                for url in self.settings.urls:
-                    connection = Connection(self, url, *self._loaded)
+        backoff = Backoff()
+        async with self._slots:  # Their holders end by their own deadlines.
+            while True:
+                failures: dict[str, Exception] = {}
+                for url, seconds in in_turn(self.settings.urls):
+                    connection = Connection(self, url, seconds, *self._loaded)
                     try:
                         await connection.open()
                         return await work(connection)
                     except (OSError, EOFError, ValueError, DirectoryRejection) as error:
-                        failures.append(f"{url}: {_cause(error)}")
+                        failures[url] = error
                     finally:
                         connection.close()
-        except TimeoutError:
-            failures.append(f"{self.settings.urls[len(failures)]}: no response within {CALL_SECONDS_MAX:g} seconds")
-        raise Unavailable(*failures)
+                if not (any(map(_is_temporary, failures.values())) and await backoff.pause()):
+                    raise Unavailable(*(f"{url}: {_cause(error)}" for url, error in failures.items()))
 
     async def aclose(self) -> None:
         """Do nothing: each login closes its own connection."""
@@ -93,10 +96,12 @@ class Connector:
 class Connection:
     """One connection. Its methods raise `DirectoryRejection` for a result code; `Connector.run` handles other failures."""
 
-    def __init__(self, connector: Connector, url: str, codec: Codec, tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, connector: Connector, url: str, seconds: float, codec: Codec, tls: ssl.SSLContext | None
+    ) -> None:
         self.url = url
         self._settings, self._pacing, self._codec, self._tls = connector.settings, connector.pacing, codec, tls
-        self._share_seconds = CALL_SECONDS_MAX / len(self._settings.urls)  # A dead address leaves time for the others.
+        self._first_response_by = time.monotonic() + seconds
         self._reader = asyncio.StreamReader()
         self._transport: asyncio.Transport | None = None
         self._last_id = 0
@@ -105,7 +110,7 @@ class Connection:
         """Connect, with TLS if the address or the settings require it."""
         address, loop = urlsplit(self.url), asyncio.get_running_loop()
         host, is_secure = address.hostname or "", address.scheme == "ldaps"
-        async with asyncio.timeout(min(self._settings.connect_seconds, self._share_seconds)):
+        async with asyncio.timeout(min(self._settings.connect_seconds, self._seconds_left())):
             port = address.port or (636 if is_secure else 389)
             self._transport, _ = await loop.create_connection(partial(_Receiver, self._reader), host, port)
             if self._settings.starts_tls and not is_secure:
@@ -149,8 +154,7 @@ class Connection:
             self._transport.write(encode(self._last_id))
             await asyncio.sleep(0)
         entries = []
-        seconds_max = self._share_seconds if self._last_id == 1 else CALL_SECONDS_MAX
-        async with asyncio.timeout(min(self._settings.request_seconds, seconds_max)):
+        async with asyncio.timeout(min(self._settings.request_seconds, self._seconds_left())):
             while (message := await self._receive()).kind in (Kind.ENTRY, Kind.REFERENCE):
                 if message.entry is not None:
                     entries.append(message.entry)
@@ -162,6 +166,10 @@ class Connection:
         if message.code:
             raise DirectoryRejection(f"{expected.name.lower()} request failed: {message.text}", message.code)
         return entries, message.cookie
+
+    def _seconds_left(self) -> float:
+        """Until its first response, the address may be dead, and must leave time for the others."""
+        return self._first_response_by - time.monotonic() if self._last_id <= 1 else seconds_left()
 
     async def _receive(self) -> Message:
         head = await self._reader.readexactly(2)
@@ -198,6 +206,11 @@ class _Receiver(asyncio.Protocol):
             self._reader.feed_eof()
         else:
             self._reader.set_exception(exc)
+
+
+def _is_temporary(error: Exception) -> bool:
+    """Tell whether the directory is busy or has dropped the connection. One that is down is reported at once."""
+    return isinstance(error, EOFError | ConnectionError) and not isinstance(error, ConnectionRefusedError)
 
 
 def _cause(error: Exception) -> str:

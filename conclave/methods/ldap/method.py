@@ -6,10 +6,10 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct, structs
 
 from conclave.methods.ldap.accounts import Account, Misconfigured, Rejection, log_in
-from conclave.methods.ldap.connection import Connector
+from conclave.methods.ldap.connection import Connection, Connector
 from conclave.methods.ldap.mappings import NAME_CHARACTERS_MAX, MappingOperations, groups_and_policies
 from conclave.methods.ldap.rotation import RotationOperations
-from conclave.methods.ldap.settings import Config, WriteConfig, changed, described, warnings_about
+from conclave.methods.ldap.settings import Config, WriteConfig, advice_about, changed, described, filter_warnings
 from conclave.sdk import (
     Context,
     Feature,
@@ -108,7 +108,9 @@ class Ldap(MappingOperations, RotationOperations):
                 raise Unavailable("another request has just changed the configuration; try again")
             step.storage.put("config", config)
             health_of(step, self.type).forget(_PROVIDER)
-            return Response(warnings=warnings_about(config))
+            for text in advice_about(config):
+                step.advise(text)
+            return Response(warnings=filter_warnings(config))
 
         return write
 
@@ -145,9 +147,21 @@ def _configured(ctx: Context) -> Config:
 async def _account(ctx: MountContext, config: Config, name: str, password: str) -> Account:
     """Log in at the directory. Only rejected credentials count towards the lockout; an outage locks nobody."""
     connector = ctx.resource("directory", config.connection(), Connector)
+
+    async def attempt(connection: Connection) -> Account | Rejection:
+        used = config
+        while True:
+            try:
+                return await log_in(connection, used, name, password, ctx.now_ns)
+            except Misconfigured:  # `bindpass` may have been rotated during this login.
+                stored = _configured(ctx)
+                if stored == used or stored.without_passwords() != used.without_passwords():
+                    raise
+                used = stored
+
     try:
         with health_of(ctx, Ldap.type).watching(_PROVIDER):
-            account = await connector.run(lambda connection: log_in(connection, config, name, password, ctx.now_ns))
+            account = await connector.run(attempt)
     except Misconfigured:
         raise InvalidRequest(f"{_REJECTED}; the server's log has the reason") from None
     except Unavailable:

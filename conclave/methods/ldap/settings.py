@@ -5,42 +5,31 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Annotated, Final, Literal
 
-from msgspec import Meta, Struct, structs
+from msgspec import Meta, structs
 
 from conclave.methods.ldap.messages import Codec, Search
-from conclave.sdk import (
-    HIDDEN,
-    MULTILINE,
-    Feature,
-    InvalidRequest,
-    TokenParameters,
-    common,
-    confidential,
-    keeps_omitted,
-    needs,
-)
+from conclave.providers.ldap import settings as shared
+from conclave.providers.ldap.settings import SECRET_FIELDS, DirectoryConfig
+from conclave.sdk import HIDDEN, Feature, InvalidRequest, TokenParameters, common, keeps_omitted, needs
 from conclave.sdk.auth import token_fields
 from conclave.sdk.auth.checks import overwritten, shown_fields
 from conclave.sdk.auth.token_fields import TokenFields
-from conclave.sdk.connectors.ldap_client import CALL_SECONDS_MAX, DirectorySettings, check_tls, check_urls, filter_value
+from conclave.sdk.connectors.ldap_client import check_tls, check_urls, filter_value
 from conclave.sdk.fields.root_rotation import RootRotation, described_rotation, reject_schedule
-from conclave.sdk.formats import NANOSECONDS, Record, Seconds, Template, TemplateError, TextError, pem
+from conclave.sdk.formats import Record, Seconds, Template, TemplateError, TextError, pem
 
-OLD_PASSWORD_SECONDS: Final = 600
-"""How long the former password of `binddn` is tried as well: replicas get the new one later."""
 TEXT_CHARACTERS_MAX: Final = 4096
 """Limit of filters, names and lists of addresses."""
 USER_FILTER: Final = "({{.UserAttr}}={{.Username}})"
 GROUP_FILTER: Final = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))"
 _PEM_FIELDS: Final = ("certificate", "client_tls_cert", "client_tls_key")
 SCHEMAS: Final = ("openldap", "ad", "racf")
-_SECRET_FIELDS: Final = ("bindpass", "client_tls_key", "next_password", "last_password", "rotated_ns")
 _UNIQUE_IN_A_DOMAIN: Final = frozenset({"samaccountname", "userprincipalname", "distinguishedname"})
 _NO_SCHEDULE: Final = Meta(description="Must be empty: `bindpass` is not changed on a schedule.")
 _ATTRIBUTE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9;._-]*")
 
 
-class Config(Struct, frozen=True, array_like=True):
+class Config(DirectoryConfig, frozen=True, array_like=True):
     """The stored configuration, with the names of the API. New fields come last, with defaults."""
 
     url: str = "ldap://127.0.0.1"
@@ -77,22 +66,14 @@ class Config(Struct, frozen=True, array_like=True):
     schema: str = "openldap"
     rotation_url: str = ""
     disable_automated_rotation: bool = False
-    next_password: str = ""  # of `binddn`, stored before the directory gets it; empty unless a rotation is in progress
-    last_password: str = ""  # the one before the last rotation
+    next_password: str = ""
+    last_password: str = ""
     rotated_ns: int = 0
-
-    def __repr__(self) -> str:
-        return f"Config({self.url!r})"
 
     @property
     def has_reader(self) -> bool:
         """Whether the method has an account of its own for searches."""
         return bool(self.binddn and self.bindpass)
-
-    def reader_passwords(self, now_ns: int) -> tuple[str, ...]:
-        """Return the passwords that `binddn` may have, the most likely first."""
-        is_recent = now_ns - self.rotated_ns < OLD_PASSWORD_SECONDS * NANOSECONDS
-        return tuple(filter(None, (self.bindpass, self.next_password, self.last_password if is_recent else "")))
 
     def without_passwords(self) -> "Config":
         """Return the settings that a rotation does not change."""
@@ -101,20 +82,6 @@ class Config(Struct, frozen=True, array_like=True):
     def canonical(self, name: str) -> str:
         """Return the stored form of the name of a user or group."""
         return name.strip() if self.case_sensitive_names else name.strip().lower()
-
-    def connection(self) -> DirectorySettings:
-        """Return the settings of connections."""
-        return DirectorySettings(
-            check_urls(self.url),
-            connect_seconds=self.connection_timeout or CALL_SECONDS_MAX,
-            request_seconds=self.request_timeout or CALL_SECONDS_MAX,
-            authorities_pem=_authorities(self.certificate),
-            certificate_pem=self.client_tls_cert + self.client_tls_key,
-            starts_tls=self.starttls,
-            is_insecure=self.insecure_tls,
-            tls_min_version=self.tls_min_version,
-            tls_max_version=self.tls_max_version,
-        )
 
     def user_filter(self, name: str) -> str:
         """Return the filter that finds a user."""
@@ -136,9 +103,9 @@ class Config(Struct, frozen=True, array_like=True):
 class WriteConfig(TokenFields):
     """The fields of `config`; missing ones stay unchanged."""
 
-    url: Annotated[str | None, Meta(description="Addresses, separated by commas; they are tried in order.")] = None
+    url: shared.Urls = None
     binddn: Annotated[str | None, Meta(description="The account that searches for users and groups.")] = None
-    bindpass: Annotated[str | None, Meta(description="Its password."), confidential()] = None
+    bindpass: shared.BindPassword = None
     discoverdn: Annotated[bool | None, Meta(description="Whether to search for users anonymously.")] = None
     userdn: Annotated[str | None, Meta(description="The base of searches for users.")] = None
     userattr: Annotated[str | None, Meta(description="The attribute with a user's name; `cn` by default.")] = None
@@ -167,27 +134,21 @@ class WriteConfig(TokenFields):
         bool | None, Meta(description="Whether the alias is the name of the login, and not the value of userattr.")
     ] = None
     deny_null_bind: Annotated[
-        bool | None, Meta(description="Empty passwords are always rejected; `false` only causes a warning.")
+        bool | None, Meta(description="Empty passwords are always rejected, even with `false`.")
     ] = None
     dereference_aliases: Annotated[
         Literal["never", "finding", "searching", "always"] | None, Meta(description="When searches follow aliases.")
     ] = None
     max_page_size: Annotated[int | None, Meta(description="Page size of searches for groups; 0: no paging.")] = None
-    connection_timeout: Annotated[Seconds | None, Meta(description="Time limit for connecting to one address.")] = None
-    request_timeout: Annotated[
-        Seconds | None, Meta(description="Time limit for one response; a login never takes more than 8 seconds.")
-    ] = None
-    certificate: Annotated[str | None, Meta(description="CA certificates for the directory, as PEM."), MULTILINE] = None
-    starttls: Annotated[bool | None, Meta(description="Whether ldap:// connections use StartTLS.")] = None
-    insecure_tls: Annotated[bool | None, Meta(description="Whether to accept any certificate.")] = None
-    tls_min_version: Annotated[str | None, Meta(description="The oldest version: tls10 to tls13.")] = None
-    tls_max_version: Annotated[str | None, Meta(description="The newest version; both are tls12 by default.")] = None
-    client_tls_cert: Annotated[
-        str | None, Meta(description="A client certificate for the directory, as PEM."), MULTILINE
-    ] = None
-    client_tls_key: Annotated[str | None, Meta(description="Its private key, as PEM."), confidential(), MULTILINE] = (
-        None
-    )
+    connection_timeout: shared.ConnectionTimeout = None
+    request_timeout: shared.RequestTimeout = None
+    certificate: shared.Authorities = None
+    starttls: shared.StartTls = None
+    insecure_tls: shared.InsecureTls = None
+    tls_min_version: shared.TlsVersion = None
+    tls_max_version: shared.TlsVersion = None
+    client_tls_cert: shared.ClientCertificate = None
+    client_tls_key: shared.ClientKey = None
     use_pre111_group_cn_behavior: Annotated[
         bool | None,
         Meta(description="Whether only `CN=` in capitals shortens the DN of a group to its name."),
@@ -214,9 +175,7 @@ def changed(before: Config, sent: WriteConfig) -> Config:
         InvalidRequest: a field is invalid, or the library is not installed.
     """
     reject_schedule(overwritten(RootRotation(), sent))
-    config = overwritten(before, sent)
-    if (config.binddn, config.bindpass) != (before.binddn, before.bindpass):
-        config = structs.replace(config, next_password="", last_password="", rotated_ns=0)
+    config = overwritten(before, sent).replacing(before)
     for field, value in structs.asdict(config).items():
         if isinstance(value, str) and field not in _PEM_FIELDS and len(value) > TEXT_CHARACTERS_MAX:
             raise InvalidRequest(f"'{field}' has at most {TEXT_CHARACTERS_MAX} characters")
@@ -241,16 +200,21 @@ def changed(before: Config, sent: WriteConfig) -> Config:
 
 def described(config: Config) -> dict[str, object]:
     """Return the configuration for a read, without its secrets."""
-    return shown_fields(config, *_SECRET_FIELDS) | described_rotation(is_disabled=config.disable_automated_rotation)
+    return shown_fields(config, *SECRET_FIELDS) | described_rotation(is_disabled=config.disable_automated_rotation)
 
 
-def warnings_about(config: Config) -> list[str]:
-    """Return warnings about valid settings that may not do what the operator expects."""
+def filter_warnings(config: Config) -> list[str]:
+    """Return the only warning about a configuration that Vault has, too."""
+    if config.userfilter and ".UserAttr" not in config.userfilter and not config.username_as_alias:
+        return ["'userfilter' does not use {{.UserAttr}}: users with the same 'userattr' share one entity"]
+    return []
+
+
+def advice_about(config: Config) -> list[str]:
+    """Return advice about valid settings that may not do what the operator expects."""
     warnings = []
     if not config.deny_null_bind:
         warnings.append("'deny_null_bind' has no effect: empty passwords are always rejected")
-    if config.userfilter and ".UserAttr" not in config.userfilter and not config.username_as_alias:
-        warnings.append("'userfilter' does not use {{.UserAttr}}: users with the same 'userattr' share one entity")
     if config.upndomain and config.userattr not in _UNIQUE_IN_A_DOMAIN and not config.username_as_alias:
         warnings.append(
             f"with 'upndomain', users with the same {config.userattr} share one entity and its policies: "
@@ -278,14 +242,6 @@ def _with_client_pair(config: Config) -> Config:
     except TextError as error:
         raise InvalidRequest(f"failed to parse client X509 key pair: {error}") from None
     return structs.replace(config, client_tls_cert=certificate, client_tls_key=key)
-
-
-@lru_cache(maxsize=64)
-def _authorities(text: str) -> str:
-    try:
-        return pem.certificates(text.encode(), "certificate") if text else ""
-    except TextError as error:
-        raise InvalidRequest(f"failed to parse server tls cert: {error.problem}") from None
 
 
 _template: Final = lru_cache(maxsize=128)(Template.parse)

@@ -8,7 +8,7 @@
 
 Its calls block, so they run in threads (`MountContext.call`). Rules it enforces:
 
-* Everything within `connected` together takes `CALL_SECONDS_MAX` at most, and nothing is sent after that.
+* Everything within `connected` ends by the request's deadline, and nothing is sent after that.
 * Addresses are tried in their order until one responds. Of several passwords, the first that the directory accepts counts.
 * Certificates are checked, against the given authorities or the system's. If StartTLS fails, nothing is sent.
 * Referrals are not followed: credentials would go to an address that nobody configured.
@@ -19,12 +19,13 @@ Source: RFC 4511 (the protocol), RFC 4513 (authentication), RFC 4514 (names) and
 """
 
 import importlib
+import math
 import re
 import ssl
 import time
 import warnings
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, lru_cache
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
@@ -34,10 +35,13 @@ from msgspec.structs import replace
 from conclave.formats import client_tls
 from conclave.formats.pem import authorities
 from conclave.formats.text import clean_value
+from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.failover import in_turn
+from conclave.sdk.connectors.http_client import ConnectionLost, NotSent
 from conclave.sdk.errors import InvalidRequest, Unavailable
 
 CALL_SECONDS_MAX: Final = 8.0
-"""Below `sdk.CALL_SECONDS_MAX`, so that the client gets the cause."""
+"""The default limit for opening a connection."""
 CONTEXTS_MAX: Final = 64
 """Limit of cached TLS contexts."""
 ENTRIES_MAX: Final = 10_000
@@ -57,8 +61,11 @@ _URL: Final = re.compile(
 _STARTS_TLS: Final = re.compile(r"(?:\A|\?)!?(?:x-)?(?:starttls|1\.3\.6\.1\.4\.1\.1466\.20037)\Z", re.IGNORECASE)
 """The extension of an address with which other clients request TLS."""
 _INVALID_CREDENTIALS: Final = 49
-_BUSY: Final = {51, 52}
+_BUSY: Final = 51
+_UNAVAILABLE: Final = 52
+"""A proxy also sends this if its own connection breaks, so the request may have had its effect."""
 _WORDS: Final = re.compile(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
+_CUT: Final = re.compile("reset by peer|EOF occurred|session terminated")
 _SYSTEM_ERROR: Final = re.compile(r"\[Errno -?\d+\] ([^'\"]+)")
 _CERTIFICATE_ERROR: Final = re.compile(r"certificate verify failed: (.+?)(?: \(_ssl\.c:\d+\))?\Z", re.DOTALL)
 
@@ -93,7 +100,7 @@ class DirectorySettings(Struct, frozen=True):
     tls_min_version: str = "tls12"
     tls_max_version: str = "tls13"
     connect_seconds: float = CALL_SECONDS_MAX
-    request_seconds: float = CALL_SECONDS_MAX
+    request_seconds: float = math.inf
 
     def __repr__(self) -> str:
         return f"DirectorySettings({self.urls!r})"
@@ -111,6 +118,10 @@ class DirectoryRejection(Exception):
         super().__init__(text)
         self.code = code
         self.is_login = is_login
+
+
+class DirectoryBusy(NotSent):
+    """The directory is busy, or has dropped a connection before the login. Nothing has changed, and a retry may succeed."""
 
 
 class Entry(NamedTuple):
@@ -152,7 +163,7 @@ class Directory:
     """A connection, as long as `connected` lasts. Every method may raise `DirectoryRejection` and `Unavailable`."""
 
     def __init__(self, connection: Any, url: str, settings: DirectorySettings, deadline: float) -> None:
-        self._connection, self._url, self._settings, self._deadline = connection, url, settings, deadline
+        self._connection, self._url, self._settings, self.deadline = connection, url, settings, deadline
         self.password = ""
         """The valid one of the settings' passwords."""
 
@@ -219,23 +230,25 @@ class Directory:
 
     def _do(self, work: Callable[[Any], object]) -> None:
         """Send one request, and check the result."""
-        left = self._deadline - time.monotonic()
+        left = self.deadline - time.monotonic()
         if left <= 0:
-            raise Unavailable(f"{self._url} does not respond within {CALL_SECONDS_MAX:g} seconds")
+            raise NotSent(f"the request has no time left to call {self._url}")
         self._connection.socket.settimeout(min(left, self._settings.request_seconds))
+        errors = library().core.exceptions
         try:
             work(self._connection)
-        except library().core.exceptions.LDAPCommunicationError as error:
-            raise Unavailable(self._hidden(f"{self._url}: {_cause(error)}")) from None
-        except (library().core.exceptions.LDAPExceptionError, ValueError, TypeError) as error:
+        except (errors.LDAPCommunicationError, errors.LDAPResponseTimeoutError) as error:
+            kind = Unavailable if isinstance(error, TimeoutError) else ConnectionLost
+            raise kind(self._hidden(f"{self._url}: {_cause(error)}")) from None
+        except (errors.LDAPExceptionError, ValueError, TypeError) as error:
             raise DirectoryRejection(self._hidden(str(error)), 0) from None
         result = self._connection.result
         code = int(result["result"])
         if code:
             title = _WORDS.sub(" ", result["description"])
             text = f'LDAP Result Code {code} "{title[:1].upper()}{title[1:]}": {result["message"] or ""}'
-            if code in _BUSY:
-                raise Unavailable(self._hidden(f"{self._url}: {text}"))
+            if code in {_BUSY, _UNAVAILABLE}:
+                raise (DirectoryBusy if code == _BUSY else ConnectionLost)(self._hidden(f"{self._url}: {text}"))
             raise DirectoryRejection(self._hidden(text), code)
 
     def _hidden(self, text: str) -> str:
@@ -248,27 +261,34 @@ def connected(settings: DirectorySettings) -> Iterator[Directory]:
 
     Raises:
         DirectoryRejection: the directory rejects the bind.
-        Unavailable: no address responds.
+        NotSent: no address responds.
     """
-    deadline = time.monotonic() + CALL_SECONDS_MAX
-    failures = []
-    for url in settings.urls:
-        try:
-            connection = _opened(url, settings, deadline)
-        except Unavailable as error:
-            failures.append(str(error))
-            continue
-        try:
-            directory = Directory(connection, url, settings, deadline)
-            directory.log_in()
+    deadline = time.monotonic() + seconds_left()
+    failures: dict[str, Unavailable] = {}
+    for url, seconds in in_turn(settings.urls):
+        with ExitStack() as stack:
+            try:
+                login_deadline = min(deadline, time.monotonic() + seconds)
+                connection = _opened(url, settings, login_deadline)
+                stack.callback(_close, connection)
+                directory = Directory(connection, url, settings, login_deadline)
+                directory.log_in()
+            except Unavailable as error:
+                failures[url] = error
+                continue
+            directory.deadline = deadline
             yield directory
-        finally:
-            with suppress(Exception):  # it may be broken, and nothing depends on it
-                connection.unbind()
-            if connection.socket is not None:
-                connection.socket.close()
-        return
-    raise Unavailable("; ".join(failures)[:REASON_CHARACTERS_MAX])
+            return
+    is_temporary = any(isinstance(each, ConnectionLost | DirectoryBusy) for each in failures.values())
+    raise (DirectoryBusy if is_temporary else NotSent)("; ".join(map(str, failures.values()))[:REASON_CHARACTERS_MAX])
+
+
+def _close(connection: Any) -> None:
+    with suppress(Exception):  # It may be broken, and nothing depends on it.
+        connection.socket.settimeout(0)
+        connection.unbind()
+    if connection.socket is not None:
+        connection.socket.close()
 
 
 def _opened(url: str, settings: DirectorySettings, deadline: float) -> Any:
@@ -279,6 +299,7 @@ def _opened(url: str, settings: DirectorySettings, deadline: float) -> Any:
     tls = ldap3.Tls()
 
     def wrap(connection: Any, do_handshake: bool = False) -> None:
+        connection.socket.settimeout(seconds)
         connection.socket = tls_context(settings).wrap_socket(
             connection.socket, do_handshake_on_connect=do_handshake, server_hostname=connection.server.host
         )
@@ -288,12 +309,14 @@ def _opened(url: str, settings: DirectorySettings, deadline: float) -> Any:
     connection = ldap3.Connection(server, auto_referrals=False, check_names=False, return_empty_attributes=False)
     try:
         connection.open(read_server_info=False)
+        connection.socket.settimeout(seconds)
         if settings.starts_tls and not server.ssl and not connection.start_tls(read_server_info=False):
             raise ldap3.core.exceptions.LDAPStartTLSError("StartTLS failed")
     except (ldap3.core.exceptions.LDAPExceptionError, OSError) as error:
         if connection.socket is not None:  # the library leaves it open
             connection.socket.close()
-        raise Unavailable(f"{url}: {_cause(error)}") from None
+        is_cut = _CUT.search(str(error))
+        raise (ConnectionLost if is_cut else NotSent)(f"{url}: {_cause(error)}") from None
     return connection
 
 

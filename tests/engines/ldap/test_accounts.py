@@ -1,15 +1,15 @@
 """engines/ldap: passwords that the engine changes: its own, those of static roles, and those of accounts that it lends."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
 from conclave.core.request.outcomes import Outcome
-from conclave.engines.ldap.calls import call_directory
-from conclave.sdk.connectors.locks import locked
+from conclave.providers.ldap.sessions import Session
+from conclave.sdk import rotation
+from conclave.sdk.connectors import retries
 from conclave.sdk.engine import Operation, Response
 from tests.clients import is_done, rejection
 from tests.core.node.test_forwarding import Pair
@@ -72,11 +72,12 @@ def test_rotations_and_their_failures_have_events(world: World) -> None:
 
 def test_a_rotation_whose_response_was_lost_is_finished_by_itself(world: World) -> None:
     world.directory.loses_responses = True
-    assert "the connection broke" in rejection(world.vault.write("ldap/rotate-root"))
+    assert "not confirmed" in rejection(world.vault.write("ldap/rotate-root"))
     assert not world.directory.opens(KEEPER, "keeper-0")
 
     world.directory.loses_responses = world.directory.is_away = False
 
+    assert is_done(world.configure())  # as Terraform does, with the same credentials
     assert is_done(take_over(world))
     world.pass_time(10)
     world.wait(lambda: "last_bind_password_rotation" in world.vault.data("ldap/config"))
@@ -117,25 +118,16 @@ def test_a_static_role_takes_an_account_over_and_shows_its_password(world: World
 def test_a_task_that_has_waited_for_a_slow_request_changes_nothing(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    is_released = asyncio.Event()
+    change = Session.change
 
-    @asynccontextmanager
-    async def late_lock(*_: object) -> AsyncIterator[None]:
-        monkeypatch.setattr("conclave.engines.ldap.accounts.locked", locked)
-        await is_released.wait()
-        yield
-
-    async def slow_ask(*arguments: Any, **named: Any) -> None:
-        monkeypatch.setattr("conclave.engines.ldap.accounts.call_directory", call_directory)
-        monkeypatch.setattr("conclave.engines.ldap.accounts.locked", late_lock)
+    async def slow_change(*arguments: Any) -> None:
         world.pass_time(4)
         await come_about(lambda: bool(world.vault.fake.vault.jobs._running))
-        await call_directory(*arguments, **named)
+        await change(*arguments)
 
-    monkeypatch.setattr("conclave.engines.ldap.accounts.call_directory", slow_ask)
+    monkeypatch.setattr(Session, "change", slow_change)
     assert is_done(take_over(world))
 
-    is_released.set()
     world.wait(lambda: not world.vault.fake.vault.jobs._running)
 
     assert world.vault.data("ldap/static-cred/web")["last_password"] == ""
@@ -262,13 +254,18 @@ def test_an_account_belongs_to_one_role_or_library(world: World) -> None:
     assert is_done(take_over(world, "other"))
 
 
-def test_a_password_whose_response_was_lost_is_set_again_and_shown(world: World) -> None:
+def test_a_password_whose_response_was_lost_is_shown_only_once_it_is_confirmed(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     take_over(world)
     before = shown(world)
     world.directory.loses_responses = True
     said = rejection(world.vault.write("ldap/rotate-role/web"))
     assert said.startswith("InternalError: unable to finish rotating credentials; retries will continue")
     assert not world.opens("alice", before)
+    with monkeypatch.context() as patched:
+        patched.setattr(rotation, "READ_SECONDS_MAX", 0)
+        assert "valid password is unknown" in rejection(world.vault.read("ldap/static-cred/web"))
     world.directory.loses_responses = world.directory.is_away = False
 
     world.pass_time(10)
@@ -321,6 +318,45 @@ def test_wherever_the_leader_dies_the_shown_password_is_valid(commits: int, monk
                 await rotating
 
     asyncio.run(story())
+
+
+def test_a_repeated_creation_keeps_the_password_whose_response_was_lost(world):
+    world.directory.loses_responses = True
+    rejection(take_over(world))
+    (password,) = world.directory.entries[f"cn=alice,{PEOPLE}"]["userPassword"]
+    world.directory.loses_responses = world.directory.is_away = False
+
+    assert "still being created" in rejection(take_over(world, username="bob"))
+    assert is_done(take_over(world))
+    assert shown(world) == password.decode()
+
+
+def test_a_password_stays_readable_while_the_directory_is_unreachable(world):
+    take_over(world)
+    world.directory.is_away = True
+
+    assert "connection refused" in rejection(world.vault.write("ldap/rotate-role/web"))
+    assert world.opens("alice", shown(world))
+
+
+def test_overlapping_rotations_are_queued(world):
+    take_over(world)
+
+    async def overlap():
+        return await asyncio.gather(
+            *map(world.vault.fake.write, ["ldap/rotate-root", "ldap/rotate-role/web"] * 4, [{}] * 8)
+        )
+
+    assert all(map(is_done, world.vault.run(overlap())))
+    assert world.opens("alice", shown(world))
+
+
+def test_a_busy_directory_is_asked_again(world, monkeypatch):
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 0)
+    world.directory.busy_changes = 6
+
+    assert is_done(take_over(world))
+    assert world.opens("alice", shown(world))
 
 
 # -- libraries --
@@ -462,7 +498,38 @@ def test_a_change_that_fails_leaves_the_library_as_it_was(library: World) -> Non
     assert "expected one matching entry" in rejection(changed)
     assert library.vault.data("ldap/library/team")["service_account_names"] == ["svc1", "svc2"]
     assert available(library) == {"svc1": True, "svc2": True}
+    assert library.opens("svc3", "svc3-0")
     assert is_done(take_over(library, username="svc3"))
+
+
+def test_a_library_is_restored_if_no_password_has_changed(library):
+    library.directory.rejections = 1
+
+    assert "too old" in rejection(library.vault.write("ldap/library/team", {"service_account_names": "svc3"}))
+
+    assert available(library) == {"svc1": True, "svc2": True}
+
+
+def test_a_library_keeps_the_passwords_that_it_has_set_before_a_failure(world, monkeypatch):
+    change, fields = Session.change, {"service_account_names": "svc1,svc2"}
+
+    async def reject_the_next(*arguments):
+        await change(*arguments)
+        world.directory.rejections = 1
+
+    monkeypatch.setattr(Session, "change", reject_the_next)
+
+    assert "the library is stored" in rejection(world.vault.write("ldap/library/team", fields))
+    assert available(world) == {"svc1": True, "svc2": False}
+    assert is_done(world.vault.write("ldap/library/team", fields))
+    assert all(world.opens(*borrow(world)[:2]) for _ in range(2))
+
+
+def test_the_status_does_not_let_a_reader_test_guesses_of_a_token(library):
+    borrow(library)
+    borrow(library)
+
+    assert len({each["borrower_client_token"] for each in library.vault.data("ldap/library/team/status").values()}) == 2
 
 
 @pytest.mark.parametrize(
@@ -492,7 +559,7 @@ def test_a_library_that_is_absent_is_named(world: World) -> None:
 def test_a_check_in_whose_response_was_lost_is_finished_by_itself(library: World) -> None:
     name, password, _ = borrow(library)
     library.directory.loses_responses = True
-    assert "the connection broke" in rejection(library.vault.write("ldap/library/team/check-in"))
+    assert "not confirmed" in rejection(library.vault.write("ldap/library/team/check-in"))
     assert not library.opens(name, password)
     assert not available(library)[name]
     library.directory.loses_responses = library.directory.is_away = False

@@ -1,6 +1,7 @@
 """The ldap engine with a real directory: what the one in memory cannot show."""
 
 from collections.abc import Iterator
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -107,7 +108,7 @@ def test_an_existing_entry_outlives_the_rollback(server, vault, monkeypatch, may
     deletion = deletion.replace(",ou=people", ", OU=People")
     write_role(vault, creation_ldif=creation, deletion_ldif=deletion, rollback_ldif=deletion * has_rollback)
     if not may_search:
-        monkeypatch.setattr("conclave.engines.ldap.ownership._exists", lambda *_: False)
+        monkeypatch.setattr("conclave.engines.ldap.ownership._exists", AsyncMock(return_value=False))
 
     assert "Entry Already Exists" in rejection(vault.read("ldap/creds/app"))
     pass_time(vault, 60)
@@ -116,7 +117,8 @@ def test_an_existing_entry_outlives_the_rollback(server, vault, monkeypatch, may
     assert found(server, PEOPLE, "(objectClass=person)") == [APP]
 
 
-def test_a_rollback_removes_only_the_memberships_that_it_has_added(server, vault):
+def test_a_rollback_removes_only_the_memberships_that_it_has_added(server, vault, monkeypatch):
+    monkeypatch.setattr("conclave.engines.ldap.ownership._exists", AsyncMock(return_value=False))
     server.add_group("new", ADMIN[0])
     old = server.add_group("old", ADMIN[0], APP)
     join = "".join(
@@ -154,9 +156,25 @@ def test_the_rollback_after_a_lost_response_spares_the_entry_of_the_next_request
     monkeypatch.setattr(Directory, "change", lose_response)
     rejection(vault.read("ldap/creds/app"))
     pass_time(vault, 1)
+    write_role(vault, deletion_ldif=DELETE.replace("ou=people", "OU=People"))
     issued = vault.read("ldap/creds/app")
     pass_time(vault, 60)
 
     assert opens(server, APP, data_of(issued)["password"])
     assert is_done(vault.write(f"sys/leases/revoke/{issued.lease.lease_id}"))
     assert not opens(server, APP, data_of(issued)["password"])
+
+
+def test_a_revocation_removes_each_value_that_is_left_unless_a_later_lease_has_added_it(server, vault):
+    group = server.add_group("team", ADMIN[0])
+    for role, names in (("app", "abc"), ("other", "b")):
+        join = f"dn: {group}\nchangetype: modify\nadd: member\n" + "".join(f"member: cn={each}\n" for each in names)
+        vault.write(f"ldap/role/{role}", {"creation_ldif": join, "deletion_ldif": join.replace("add:", "delete:")})
+    first = vault.read("ldap/creds/app").lease.lease_id
+    server.delete(group)
+    server.add_group("team", ADMIN[0], "cn=c")
+    assert vault.read("ldap/creds/other").lease
+
+    assert is_done(vault.write(f"sys/leases/revoke/{first}"))
+
+    assert [each for each in "abc" if found(server, GROUPS, f"(member=cn={each})")] == ["b"]

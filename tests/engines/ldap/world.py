@@ -69,7 +69,7 @@ async def come_about(condition: Callable[[], bool]) -> None:
 def memory_directory(monkeypatch: pytest.MonkeyPatch) -> MemoryDirectory:
     """Return the directory that all ldap engines of this test talk to."""
     directory = MemoryDirectory({KEEPER: "keeper-0"} | {f"cn={name},{PEOPLE}": f"{name}-0" for name in USERS})
-    monkeypatch.setattr("conclave.engines.ldap.calls.connected", directory.connected)
+    monkeypatch.setattr("conclave.providers.ldap.sessions.connected", directory.connected)
     return directory
 
 

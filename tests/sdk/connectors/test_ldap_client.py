@@ -235,3 +235,16 @@ def test_a_directory_that_never_answers_is_given_up() -> None:
 
         with pytest.raises(Unavailable, match="timed out"), connected(settings):
             pass
+
+
+@pytest.mark.servers
+@pytest.mark.parametrize(("scheme", "starts_tls"), [("ldap", False), ("ldap", True), ("ldaps", False)])
+def test_a_silent_address_leaves_time_for_the_next(world, monkeypatch, scheme, starts_tls):
+    monkeypatch.setattr("conclave.sdk.connectors.failover.FAILOVER_SECONDS", 0.3)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        urls = f"{scheme}://127.0.0.1:{silent.getsockname()[1]}", world.server.url
+
+        with connected(
+            replace(world.server.settings(), urls=urls, starts_tls=starts_tls, is_insecure=True)
+        ) as directory:
+            assert directory.password == ADMIN[1]

@@ -1,0 +1,152 @@
+"""The calls of one request or job to a directory, with the blocking client.
+
+* Each LDAP request is an external call of its own. So a cancelled request, or a former leader, sends no further change.
+* A request is repeated if the directory is busy, and an idempotent one also after a broken connection.
+* A login is repeated if `bindpass` was rotated meanwhile.
+"""
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager
+from typing import Final, TypeVar
+
+from msgspec import Struct
+
+from conclave.sdk import InvalidRequest, MountContext, Unavailable
+from conclave.sdk.connectors.deadlines import seconds_left
+from conclave.sdk.connectors.external_calls import external_call
+from conclave.sdk.connectors.http_client import ConnectionLost, NotSent
+from conclave.sdk.connectors.ldap_client import (
+    Directory,
+    DirectoryBusy,
+    DirectoryRejection,
+    DirectorySettings,
+    EntryChange,
+    connected,
+    hidden,
+)
+from conclave.sdk.connectors.retries import ATTEMPTS_MAX, UNTIL_DEADLINE, Backoff
+
+A = TypeVar("A")
+T = TypeVar("T")
+
+TARGET: Final = "directory"
+"""The target that leases and scheduled tasks wait for while the directory is unreachable."""
+SESSIONS_MAX: Final = 32
+"""Limit of a mount's sessions; further ones wait."""
+
+
+class LoginRejected(NotSent):
+    """The directory does not accept the user and passwords of a session."""
+
+
+@asynccontextmanager
+async def open_session(
+    ctx: MountContext, settings: Callable[[], DirectorySettings], *secrets: str
+) -> AsyncIterator["Session"]:
+    """Connect and log in. `settings` is called for each connection; `secrets` are passwords that no message may quote.
+
+    Raises:
+        InvalidRequest: the enclosed code has raised `DirectoryRejection`.
+        NotSent: the directory is unreachable, or rejects the login.
+    """
+    slots, session = ctx.resource("sessions", _Limit(SESSIONS_MAX), _Slots), Session(ctx, settings, secrets)
+    try:
+        async with asyncio.timeout(seconds_left()):
+            await slots.acquire()
+    except TimeoutError:
+        raise NotSent("too many requests are waiting for the directory; try again") from None
+    try:
+        await session.connect()
+        yield session
+    except DirectoryRejection as rejection:
+        raise InvalidRequest(hidden(str(rejection), secrets)) from None
+    finally:
+        session.close()
+        slots.release()
+
+
+class Session:
+    """A connection that is opened again if it breaks. Its methods raise `DirectoryRejection` and `Unavailable`."""
+
+    def __init__(self, ctx: MountContext, settings: Callable[[], DirectorySettings], secrets: Sequence[str]) -> None:
+        self._ctx, self._settings, self._secrets = ctx, settings, secrets
+        self._directory: Directory | None = None
+        self._opened = ExitStack()
+        self._in_use = threading.Lock()
+        self._is_closed = False
+
+    async def read(self, search: Callable[[Directory], T]) -> T:
+        """Run a search. Without a response, it raises `NotSent`: nothing has changed."""
+        try:
+            return await self._request(search, is_idempotent=True)
+        except Unavailable as error:
+            raise NotSent(*error.messages) from None
+
+    async def change(self, change: EntryChange, *, is_idempotent: bool = False) -> None:
+        """Send a change. Unless it is idempotent, a rejection or `NotSent` means that it had no effect."""
+        await self._request(lambda directory: directory.change(change), is_idempotent=is_idempotent)
+
+    async def connect(self) -> Directory:
+        """Return the connection, after opening it if necessary."""
+        backoff = Backoff()
+        while self._directory is None:
+            settings = self._settings()
+            try:
+                self._directory = await self._call(self._open, settings)
+            except DirectoryRejection as rejection:
+                if self._settings() == settings:
+                    raise LoginRejected(str(rejection)) from None
+            except DirectoryBusy:
+                if not await backoff.pause():
+                    raise
+        return self._directory
+
+    def close(self) -> None:
+        """Close the connection without blocking. If the thread of a cancelled call still uses it, that thread does it."""
+        self._is_closed = True
+        if self._in_use.acquire(blocking=False):
+            self._opened.close()
+            self._in_use.release()
+
+    async def _request(self, send: Callable[[Directory], T], *, is_idempotent: bool) -> T:
+        backoff = Backoff(UNTIL_DEADLINE)
+        while True:
+            directory = await self.connect()
+            try:
+                return await self._call(send, directory)
+            except (DirectoryBusy, ConnectionLost) as error:
+                if is_lost := isinstance(error, ConnectionLost):
+                    self._directory = None
+                may_repeat = not is_lost or (is_idempotent and backoff.failures + 1 < ATTEMPTS_MAX)
+                if not (may_repeat and await backoff.pause()):
+                    raise type(error)(hidden(str(error), self._secrets)) from None
+
+    def _open(self, settings: DirectorySettings) -> Directory:
+        self._opened.close()
+        return self._opened.enter_context(connected(settings))
+
+    async def _call(self, work: Callable[[A], T], argument: A) -> T:
+        def run() -> T:
+            try:
+                with self._in_use:
+                    return work(argument)
+            finally:
+                if self._is_closed:
+                    self.close()
+
+        async with external_call("ldap", "session"):
+            return await self._ctx.call(run)
+
+
+class _Limit(Struct, frozen=True):
+    count: int
+
+
+class _Slots(asyncio.Semaphore):
+    def __init__(self, limit: _Limit) -> None:
+        super().__init__(limit.count)
+
+    async def aclose(self) -> None:
+        """Do nothing: each session closes its own connection."""

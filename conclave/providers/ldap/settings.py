@@ -1,0 +1,82 @@
+"""The fields of `config` that say how a directory is reached, and the passwords of `binddn`."""
+
+import math
+from typing import TYPE_CHECKING, Annotated, Final, Self, TypeAlias
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from conclave.sdk import MULTILINE, confidential
+from conclave.sdk.connectors.ldap_client import DirectorySettings, check_urls
+from conclave.sdk.formats import NANOSECONDS, Seconds
+
+PASSWORD_CHARACTERS: Final = 64
+OLD_PASSWORD_SECONDS: Final = 600
+"""How long the former password of `binddn` is tried as well: replicas get the new one later."""
+SECRET_FIELDS: Final = ("bindpass", "client_tls_key", "next_password", "last_password", "rotated_ns")
+
+Urls: TypeAlias = Annotated[
+    str | None, Meta(description="Addresses, separated by commas and tried in order; ldap://127.0.0.1 by default.")
+]
+BindPassword: TypeAlias = Annotated[str | None, Meta(description="The password of binddn."), confidential()]
+StartTls: TypeAlias = Annotated[bool | None, Meta(description="Whether ldap:// connections use StartTLS.")]
+InsecureTls: TypeAlias = Annotated[bool | None, Meta(description="Whether to accept any certificate.")]
+Authorities: TypeAlias = Annotated[
+    str | None, Meta(description="CA certificates for the directory, as PEM."), MULTILINE
+]
+ClientCertificate: TypeAlias = Annotated[
+    str | None, Meta(description="A client certificate for the directory, as PEM."), MULTILINE
+]
+ClientKey: TypeAlias = Annotated[str | None, Meta(description="Its private key, as PEM."), confidential(), MULTILINE]
+TlsVersion: TypeAlias = Annotated[str | None, Meta(description="tls10, tls11, tls12 (the default) or tls13.")]
+ConnectionTimeout: TypeAlias = Annotated[Seconds | None, Meta(description="Time limit for connecting to one address.")]
+RequestTimeout: TypeAlias = Annotated[Seconds | None, Meta(description="Time limit for one response.")]
+
+
+class DirectoryConfig(Struct, frozen=True, array_like=True):
+    """A stored configuration. Each subclass declares these fields itself, because their stored positions differ."""
+
+    if TYPE_CHECKING:
+        url: str = ""
+        binddn: str = ""
+        bindpass: str = ""
+        next_password: str = ""  # of `binddn`, stored before the directory gets it; empty between rotations
+        last_password: str = ""  # the one before the last rotation
+        rotated_ns: int = 0
+        starttls: bool = False
+        insecure_tls: bool = False
+        certificate: str = ""
+        client_tls_cert: str = ""
+        client_tls_key: str = ""
+        tls_min_version: str = ""
+        tls_max_version: str = ""
+        connection_timeout: int = 0
+        request_timeout: int = 0
+
+    def __repr__(self) -> str:
+        return f"Config({self.url!r})"
+
+    def connection(self) -> DirectorySettings:
+        """Return the settings of connections, without a login."""
+        return DirectorySettings(
+            check_urls(self.url),
+            starts_tls=self.starttls,
+            is_insecure=self.insecure_tls,
+            authorities_pem=self.certificate,
+            certificate_pem="\n".join(filter(None, (self.client_tls_cert, self.client_tls_key))),
+            tls_min_version=self.tls_min_version,
+            tls_max_version=self.tls_max_version,
+            connect_seconds=self.connection_timeout or math.inf,
+            request_seconds=self.request_timeout or math.inf,
+        )
+
+    def bind_passwords(self, now_ns: int) -> tuple[str, ...]:
+        """Return the passwords that `binddn` may have, the most likely first."""
+        is_recent = now_ns - self.rotated_ns < OLD_PASSWORD_SECONDS * NANOSECONDS
+        return tuple(filter(None, (self.bindpass, self.next_password, self.last_password if is_recent else "")))
+
+    def replacing(self, before: Self) -> Self:
+        """Return what a write stores. Only other credentials end a rotation: its password may already be the valid one."""
+        if (self.binddn, self.bindpass) == (before.binddn, before.bindpass):
+            return self
+        return replace(self, next_password="", last_password="", rotated_ns=0)

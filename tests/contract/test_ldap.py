@@ -1,0 +1,159 @@
+"""The ldap engine and auth method keep the contract with the real OpenLDAP, which has a password history."""
+
+from unittest.mock import AsyncMock
+
+import pytest
+from msgspec.structs import replace
+
+from conclave.sdk.connectors.ldap_client import connected
+from conclave.sdk.testing import Action, Contract, check_contract
+from tests.engines.ldap.test_slapd import opens
+from tests.engines.ldap.world import CREATE, DELETE
+from tests.support.slapd import BASE, CONFIG, GROUPS, PEOPLE, slapd_server
+
+pytestmark = pytest.mark.suite("contract")
+COVERS = ["engine ldap", "method ldap"]
+POLICY = f"cn=policy,{BASE}"
+RULES = f'access to * by users write by * auth\nmoduleload ppolicy\noverlay ppolicy\nppolicy_default "{POLICY}"\n'
+MANAGED = ("keeper", "web", "new", "svc1", "svc2")
+JOIN = f"\ndn: cn=team,{GROUPS}\nchangetype: modify\nadd: member\nmember: cn={{{{.Username}}}},{PEOPLE}\n"
+LEAVE = JOIN.replace("add:", "delete:")
+ROLE = {"creation_ldif": CREATE + JOIN, "deletion_ldif": DELETE + LEAVE, "rollback_ldif": DELETE, "default_ttl": "1h"}
+CREDS, STATIC, LIBRARY = "ldap/creds/app", "ldap/static-cred/web", "ldap/library/team"
+CHECK_OUT, NEW = f"{LIBRARY}/check-out", "ldap/static-cred/new"
+ISSUE = Action("issue", "GET", CREDS)
+ROTATE_ROOT = Action("rotate root", "POST", "ldap/rotate-root")
+ROTATE = Action("rotate", "POST", "ldap/rotate-role/web")
+LOGIN = Action("login", "POST", "auth/ldap/login/taken", {"password": "taken-0"})
+
+
+def issue_as(name, **more):
+    def prepare(vault):
+        vault.write(f"ldap/role/{name}", ROLE | {"username_template": name})
+
+    return Action(f"issue as {name}", "GET", f"ldap/creds/{name}", prepare=prepare, **more)
+
+
+class Directory(Contract):
+    """`taken` is somebody else's entry, and `member` is in the group without having an entry."""
+
+    def __init__(self, server):
+        self.server = server
+
+    def reset(self):
+        for dn in self.inventory():
+            if dn.endswith((f",{PEOPLE}", f",{GROUPS}")):
+                self.server.delete(dn)
+        for name in (*MANAGED, "taken"):
+            self.server.add_person(name)
+        self.server.add_group("team", f"cn=member,{PEOPLE}", BASE)  # OpenLDAP would not delete a last member.
+
+    def inventory(self):
+        with connected(self.server.settings()) as directory:
+            entries = dict(directory.search(BASE, "(objectClass=*)", attributes=["*", "entryUUID"]))
+        for name in MANAGED:
+            entries.get(f"cn={name},{PEOPLE}", {}).pop("userPassword", None)
+        return entries
+
+    def config(self, vault):
+        url = vault.relay(self.server.url, ignores=lambda sent: sent.endswith(b"\x42\x00"))  # an unbind request
+        return {"url": url, "binddn": f"cn=keeper,{PEOPLE}", "bindpass": "keeper-0", "userdn": PEOPLE}
+
+    def set_up(self, vault):
+        vault.mount("ldap")
+        vault.write("ldap/config", self.config(vault))
+        vault.write("ldap/role/app", ROLE)
+
+    def logs_in(self, _path, data):
+        return self.accepts(data.get("username") or data["service_account_name"], data["password"])
+
+    def accepts(self, name, password):
+        return opens(self.server, f"cn={name},{PEOPLE}", password)
+
+
+class DynamicRoles(Directory):
+    dynamic_paths = (CREDS,)
+
+
+class StaticRoles(Directory):
+    static_paths = (STATIC,)
+
+    def set_up(self, vault):
+        super().set_up(vault)
+        vault.write("ldap/static-role/web", {"username": "web", "rotation_period": "1h"})
+
+    def tear_down(self, vault):
+        assert self.accepts("new", "new-0") or self.logs_in(NEW, vault.read(NEW).data)
+
+
+class Libraries(Directory):
+    def set_up(self, vault):
+        super().set_up(vault)
+        vault.write(LIBRARY, {"service_account_names": "svc1"})
+
+    def fetch(self, path):
+        return Action("check out", "POST", path)
+
+    def tear_down(self, vault):
+        names = vault.read(LIBRARY).data["service_account_names"]
+        assert all(self.logs_in(CHECK_OUT, vault.write(CHECK_OUT).data) for _ in names)
+        assert all(self.accepts(each, f"{each}-0") for each in MANAGED if each not in names)
+
+
+class Method(Directory):
+    def set_up(self, vault):
+        vault.write("sys/auth/ldap", {"type": "ldap"})
+        vault.write("auth/ldap/config", self.config(vault))
+
+    def tear_down(self, vault):
+        vault.advance(601)  # The former password is no longer tried.
+        assert vault.write(LOGIN.path, LOGIN.fields).auth
+
+
+CASES = [
+    (DynamicRoles, ISSUE),
+    (DynamicRoles, issue_as("fixed")),
+    (DynamicRoles, issue_as("taken", is_rejected=True)),
+    (DynamicRoles, issue_as("member", is_rejected=True)),
+    (DynamicRoles, Action.revoke(CREDS)),
+    (DynamicRoles, replace(ROTATE_ROOT, overlaps=[ISSUE, Action("configure", "POST", "ldap/config", {"length": 30})])),
+    (StaticRoles, Action("create", "POST", "ldap/static-role/new", {"username": "new", "rotation_period": "1h"})),
+    (StaticRoles, replace(ROTATE, overlaps=[ROTATE_ROOT])),
+    (StaticRoles, Action("rotate when due", after_seconds=3601, overlaps=[ROTATE])),
+    (Libraries, Action("add accounts", "POST", LIBRARY, {"service_account_names": "svc1,svc2,new"})),
+    (
+        Libraries,
+        Action(
+            "check in",
+            "POST",
+            f"{LIBRARY}/check-in",
+            lease_of=CHECK_OUT,
+            deletes=[CHECK_OUT],
+            overlaps=[Action.revoke(CHECK_OUT)],
+        ),
+    ),
+    (Method, Action("rotate the reader", "POST", "auth/ldap/config/rotate-root", overlaps=[LOGIN])),
+]
+
+
+@pytest.fixture(scope="module")
+def server():
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr("tests.support.slapd.CONFIG", CONFIG + RULES)
+        with slapd_server() as server:
+            history = {"pwdAttribute": ["userPassword"], "pwdInHistory": ["5"]}
+            server.add(POLICY, {"objectClass": ["device", "pwdPolicy"], "cn": ["policy"], **history})
+            yield server
+
+
+@pytest.mark.parametrize(("contract", "action"), CASES, ids=[action.name for _, action in CASES])
+def test_the_contract(server, contract, action):
+    check_contract(contract(server), action)
+
+
+@pytest.mark.parametrize(("name", "damage"), [("taken", "was deleted"), ("member", "has changed")])
+def test_the_contract_notices_a_rollback_of_what_existed_before(server, monkeypatch, name, damage):
+    monkeypatch.setattr("conclave.engines.ldap.dynamic_roles.check_absent", AsyncMock())
+
+    with pytest.raises(AssertionError, match=damage):
+        check_contract(DynamicRoles(server), issue_as(name, is_rejected=True), faults=["cut after"])

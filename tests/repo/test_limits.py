@@ -231,7 +231,7 @@ FIGURES: dict[str, list[float]] = {
     "calls to Azure": [azure_session.PAGES_MAX, azure_session.THROTTLED_SECONDS_MAX, AZURE_RETRIES_MAX],
     "consul role": [consul_roles.LINKS_MAX, consul_roles.POLICY_CHARACTERS_MAX],
     "nomad role": [nomad.POLICIES_MAX],
-    "github and okta logins": [paging.PAGES_MAX, factors.PUSH_SECONDS_MAX, factors.PUSHES_MAX],
+    "github and okta logins": [paging.PAGES_MAX, factors.PUSHES_MAX],
     "totp request": [totp.BODY_BYTES_MAX],
     "gcp bindings": [gcp_bindings.TEXT_CHARACTERS_MAX, gcp_bindings.RESOURCES_MAX, gcp_bindings.ROLES_MAX],
     "gcp account": [gcp_accounts.NAME_CHARACTERS_MAX, gcp_accounts.SCOPES_MAX, KEY_FILE_CHARACTERS_MAX],

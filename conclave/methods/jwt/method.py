@@ -95,7 +95,7 @@ class Jwt(RoleMethod):
     async def write_config(self, ctx: MountContext, body: WriteConfig) -> Step:
         """Configure the identity provider or its keys."""
         if body.oidc_response_mode == FORM_POST:
-            ctx.require(Feature.VAULT_FIELDS)
+            ctx.require(Feature.VAULT_FIELDS, "oidc_response_mode=form_post")
         before = ctx.storage.get("config", Config) or Config(state_key=ctx.random(32))
         is_confined = bool(ctx.request.namespace)
         config = await ctx.call(lambda: checked(body, before, is_confined=is_confined))

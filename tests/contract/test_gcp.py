@@ -81,6 +81,8 @@ class Secrets(Cloud):
 
     def tear_down(self, vault):
         vault.advance(3600)  # The mount must get a new access token.
+        of_rolesets = [each for email, each in self.google.accounts.items() if email not in (ROOT, BACKUP)]
+        assert all(len(each["keys"]) == 1 for each in of_rolesets), "a roleset has a key without an owner"
         for path in (SET, ACCOUNT, NEW_SET, NEW_ACCOUNT):
             assert not vault.delete(path).warnings
 

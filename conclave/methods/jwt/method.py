@@ -106,9 +106,9 @@ class Jwt(RoleMethod):
         def write(step: MountContext) -> Response:
             step.storage.put("config", config)
             health(step).forget(LOGIN_ENDPOINTS, USERINFO, DIRECTORY, *(each.key_set for each in before.providers))
-            return Response(
-                warnings=[*filter(None, [problem]), *provider_config.warnings_about(config.provider_config)]
-            )
+            for advice in provider_config.warnings_about(config.provider_config):
+                step.advise(advice)
+            return Response(warnings=[problem] if problem else [])
 
         return write
 

@@ -93,6 +93,7 @@ def test_a_setting_of_another_provider_is_kept_with_a_warning(vault: Client) -> 
     outcome: Any = configure(vault, "ibmisam", fetch_groups=True)
 
     assert "does not use these settings: fetch_groups" in outcome.warnings[0]
+    assert outcome.has_only_advice
     assert vault.data("auth/jwt/config")["provider_config"] == {"provider": "ibmisam", "fetch_groups": True}
     assert groups_of(login(vault, groups="devs")) == {"devs"}
 

@@ -10,7 +10,7 @@ listeners, audit devices and seals are combined.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeAlias, get_args, get_origin
+from typing import Any, Final, NamedTuple, TypeAlias, get_args, get_origin
 
 from msgspec import NODEFAULT, Struct, structs
 
@@ -20,6 +20,7 @@ from conclave.config.schema import (
     AuditDevice,
     ConsulRegistration,
     EtcdStorage,
+    ExternalStorage,
     FileStorage,
     HeaderTable,
     Initialize,
@@ -76,7 +77,11 @@ _BLOCKS: Final[Mapping[str, _Kinds]] = {
 """Blocks with a label, and the type for each label."""
 _VARIABLE_BLOCKS: Final = {"RAFT": RaftStorage, "PG": PostgreSqlStorage}
 """The block of a variable, by the first word of its name. All others belong to the top level."""
-_ALIASES: Final = {"backend": "storage"}
+_ALIASES: Final = {"backend": "storage", "ha_backend": "ha_storage"}
+_BLOCK_ADDRESSES: Final = {"redirect_addr": "api_addr", "advertise_addr": "api_addr", "cluster_addr": "cluster_addr"}
+"""Keys of `storage` and `ha_storage`, in order of precedence, and the missing key of the top level that each supplies."""
+_READ_LAST: Final = frozenset({"ha_storage", *(f"storage.{key}" for key in _BLOCK_ADDRESSES)})
+"""Keys that are no fields. They complete others, once all files are read."""
 _COMBINED: Final = ("listener", "audit", "seal", "initialize")
 """Blocks that are combined from all files."""
 _MIGRATED: Final = ("storage_source", "storage_destination")
@@ -177,6 +182,11 @@ def _text(file: Path) -> str:
     return without_last_commas(text) if text.lstrip().startswith("{") else text
 
 
+class _StorageBlock(NamedTuple):
+    source: str
+    block: Item
+
+
 class _Reader:
     """Collects values of `ServerConfig` by field name, and warnings."""
 
@@ -186,6 +196,7 @@ class _Reader:
         self._warnings: list[str] = []
         self._warnings_count = 0
         self._source = ""
+        self._storage_blocks: dict[str, _StorageBlock] = {}  # the last `storage` and `ha_storage`
         self._unknown_seal: HclError | None = None  # raised unless there are plugins, which a later file may name
 
     def take_environment(self, environment: Mapping[str, str]) -> None:
@@ -201,7 +212,7 @@ class _Reader:
             if kind is not _VARIABLE_BLOCKS.get(name.partition("_")[0], ServerConfig):
                 continue
             found, value = variable(self._environment, *(prefix + name for prefix in ENVIRONMENT_PREFIXES))
-            if not found:
+            if not found or fields[key].name in values:
                 continue
             try:
                 values[fields[key].name] = convert(fields[key], value, partial(self._warn_at, found))
@@ -225,6 +236,10 @@ class _Reader:
             if name in values:
                 values[name] = self._values.get(name, ()) + values[name]
         self._values |= values
+        given = Object(tuple(item for item in body.items if not is_empty(item.value)), body.line)
+        for key in ("backend", "storage", "ha_backend", "ha_storage"):
+            for block in self._blocks(given, key, 1):
+                self._storage_blocks[_ALIASES.get(key, key)] = _StorageBlock(self._source, block)
 
     def seal_blocks(self, file: Path) -> tuple[Seal, ...]:
         """Read only the `seal` blocks of one file."""
@@ -254,6 +269,8 @@ class _Reader:
                 ) from error
             values[key] = self._block(kind, blocks[0], "storage.")
             values[key] = self._complete_storage(_with_url(values[key], environment), environment)
+        (destination,) = self._blocks(body, "storage_destination", 1)
+        self._supply_addresses(values, MigrationConfig, _StorageBlock(self._source, destination))
         return MigrationConfig(**values)
 
     def finish(self, environment: Mapping[str, str]) -> ServerConfig:
@@ -274,7 +291,9 @@ class _Reader:
             values["seal"] = complete_seals(values.get("seal", ()), environment)
         except WrongValue as error:
             raise ConfigError(str(error)) from error
-        values["storage"] = self._complete_storage(values["storage"], environment)
+        values["storage"] = self._with_ha_storage(self._complete_storage(values["storage"], environment))
+        for found in filter(None, map(self._storage_blocks.get, ("ha_storage", "storage"))):
+            self._supply_addresses(values, ServerConfig, found)
         if values.get("traces") is not None:
             try:
                 values["traces"] = complete_traces(values["traces"], environment, self._warn)
@@ -283,6 +302,33 @@ class _Reader:
         config = ServerConfig(**values)
         _check(config)
         return config
+
+    def _supply_addresses(self, values: dict[str, Any], kind: type[Struct], found: _StorageBlock) -> None:
+        """Take the addresses that are still missing from a storage block."""
+        fields = {field.name: field for field in structs.fields(kind)}
+        for key, name in _BLOCK_ADDRESSES.items():
+            if name in fields and not values.get(name):
+                values[name] = self._value_in(found, key, fields[name]) or ""
+
+    def _with_ha_storage(self, storage: Storage) -> Storage:
+        """Enable HA if there is an `ha_storage` block. Its type does not matter, because that system is never called."""
+        found = self._storage_blocks.get("ha_storage")
+        if found is None:
+            return storage
+        place = f"{found.source}:{found.block.line}: {found.block.key}"
+        if not isinstance(storage, ExternalStorage):
+            self._warn(f'{place}: only its addresses are used; nodes cannot share a storage "{storage.name}"')
+            return storage
+        self._warn(f'{place}: only its addresses and ha_enabled are used; storage "{storage.name}" records the leader')
+        field = next(field for field in structs.fields(ExternalStorage) if field.name == "ha_enabled")
+        is_disabled = self._value_in(found, field.name, field) is False
+        return storage if is_disabled else structs.replace(storage, ha_enabled=True)
+
+    def _value_in(self, found: _StorageBlock, key: str, field: structs.FieldInfo) -> Any:
+        """Return the value of a block's key, converted for a field; None if it is not set."""
+        self._source = found.source
+        items = [item for item in found.block.value.items if item.key == key and not is_empty(item.value)]
+        return self._scalar(field, items[-1]) if items else None
 
     def _complete_storage(self, storage: Storage, environment: Mapping[str, str]) -> Storage:
         if not isinstance(storage, EtcdStorage):
@@ -306,6 +352,8 @@ class _Reader:
             by_key.setdefault(_ALIASES.get(item.key, item.key), []).append(item)
         values: dict[str, Any] = {}
         for key, items in by_key.items():
+            if prefix + key in _READ_LAST:
+                continue
             if key not in fields:
                 self._warn_of(items[0], prefix, fields)
             elif not all(is_empty(item.value) for item in items):
@@ -411,7 +459,7 @@ class _Reader:
             return convert(field, _plain(value), partial(self._warn_at, self._place(item)))
         except WrongValue as error:
             problem = str(error).removeprefix(f"{field.encode_name}: ")
-            raise HclError(f"{field.encode_name}: {problem}", item.line, self._source) from error
+            raise HclError(f"{item.key}: {problem}", item.line, self._source) from error
 
     def _headers(self, table: HeaderTable, item: Item) -> HeaderTable:
         """Remove headers that are reserved for the server, with a warning."""

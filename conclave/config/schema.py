@@ -649,6 +649,8 @@ def listener_name(listener: Listener | UnixListener) -> str:
 
 ENVIRONMENT: Final[Mapping[str, str]] = {
     "API_ADDR": "api_addr",
+    "REDIRECT_ADDR": "api_addr",
+    "ADVERTISE_ADDR": "api_addr",
     "CLUSTER_ADDR": "cluster_addr",
     "DISABLE_USER_LOCKOUT": "disable_user_lockout",
     "LOG_FORMAT": "log_format",
@@ -661,7 +663,7 @@ ENVIRONMENT: Final[Mapping[str, str]] = {
     "RAFT_RETRY_JOIN_AS_NON_VOTER": "storage.retry_join_as_non_voter",
     "WORKERS": "workers",
 }
-"""Variables behind `BAO_` or `VAULT_`, and the key that each overrides."""
+"""Variables behind `BAO_` or `VAULT_`, and the key that each overrides. Of several for one key, the first counts."""
 ETCD_ENVIRONMENT: Final[Mapping[str, str]] = {
     "ETCD_ADDR": "address",
     "ETCD_API": "etcd_api",

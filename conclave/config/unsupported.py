@@ -45,18 +45,18 @@ _AWS_ROLES: Final = "set AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE, or use a 
 _CLOUD_LOGINS: Final = (
     "cloud identities cannot log in to PostgreSQL; use a password, a client certificate or a local proxy"
 )
+_CLUSTERING: Final = "a node with peers is always part of their cluster"
 _GAUGES: Final = "there is no metric that it would change"
 
 UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     # The top level
-    "ha_storage": UnsupportedKey("consensus and data share one storage"),
     "service_registration.*": UnsupportedKey("nodes register only in Kubernetes, by namespace and pod_name"),
     "plugin": UnsupportedKey(_PLUGINS),
     "plugin_*": UnsupportedKey(_PLUGINS, (*NOTHING, *NO)),
     "disable_mlock": UnsupportedKey("memory is never locked; turn swap off or encrypt it", YES),
     "disable_cache": UnsupportedKey(_CACHES, NO),
     "cache_size": UnsupportedKey(_CACHES),
-    "disable_clustering": UnsupportedKey("a node with peers is always part of their cluster", NO),
+    "disable_clustering": UnsupportedKey(_CLUSTERING, NO),
     "disable_performance_standby": UnsupportedKey(_STANDBYS, NO),
     "disable_standby_reads": UnsupportedKey(_STANDBYS, NO),
     "disable_sealwrap": UnsupportedKey("there is one seal, and no second wrapping", YES),
@@ -85,6 +85,8 @@ UNSUPPORTED: Final[Mapping[str, UnsupportedKey]] = {
     "post_unseal_trace_directory": UnsupportedKey("no traces are written"),
     "request_limiter": UnsupportedKey("limit requests with sys/quotas/rate-limit"),
     "max_request_json_memory": UnsupportedKey("requests have fixed limits"),
+    # any storage
+    "storage.disable_clustering": UnsupportedKey(_CLUSTERING, NO),
     # storage "raft"
     "storage.max_entry_size": UnsupportedKey("one entry holds 1 MiB", (*NOTHING, 1 << 20, str(1 << 20))),
     "storage.max_transaction_size": UnsupportedKey("one entry holds 1 MiB"),

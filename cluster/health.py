@@ -112,11 +112,11 @@ class LeaderWatch:
         self._seconds_max = seconds_max
         self._missing_since: float | None = None
 
-    def observe(self, now: float, *, is_connected: bool) -> None:
-        """Note the state of the connection, at a time of the monotone clock."""
+    def observe(self, now: float, *, is_connected: bool, finding: str = "") -> None:
+        """Note the state of the connection, at a time of the monotone clock. A `finding` is reported at once."""
         since = now if is_connected or self._missing_since is None else self._missing_since
         self._missing_since = None if is_connected else since
-        self._health.report(Check.LEADER_CONNECTION, NO_LEADER if now - since > self._seconds_max else "")
+        self._health.report(Check.LEADER_CONNECTION, finding or (NO_LEADER if now - since > self._seconds_max else ""))
 
 
 def fault_of(conditions: Iterable[Condition]) -> str:

@@ -27,7 +27,7 @@ class Election:
         self._timing = timing
         self._head: Head | None = None
         self._seen_at = 0.0
-        self._alive_at = 0.0  # the leader's last sign of life
+        self.alive_at = 0.0  # the leader's last sign of life
         self._lost = (0, -math.inf)  # a peer whose connection broke, and when
         self._not_before = 0.0
 
@@ -35,12 +35,12 @@ class Election:
         """Note a head that has arrived."""
         if head != self._head:
             if self._head is None or not self._head.is_renewable or head != self._head.challenged():
-                self._alive_at = now
+                self.alive_at = now
             self._head, self._seen_at = head, now
 
     def leader_heard(self, now: float) -> None:
         """Note a sign of life of the leader, such as its report of a renewal."""
-        self._alive_at = now
+        self.alive_at = now
 
     def forget(self) -> None:
         """Start to wait again: the store has failed, which is no fault of the leader."""
@@ -67,7 +67,7 @@ class Election:
         """Tell whether another node's renewals of this head are overdue."""
         if not head.is_renewable or head.leader == self._raft_id:
             return False
-        return self.suspects(head, now) or now - self._alive_at >= self._timing.idle_heartbeat_seconds
+        return self.suspects(head, now) or now - self.alive_at >= self._timing.idle_heartbeat_seconds
 
     def may_claim(self, head: Head, now: float, *, defers: bool = False) -> bool:
         """Tell whether this node may replace this head by that of its own term. If it `defers`, others go first."""
@@ -81,4 +81,4 @@ class Election:
             return True
         # An idle leader needs time to notice a challenge.
         is_unchanged = now - self._seen_at >= max(self._timing.lease_seconds, self._timing.idle_heartbeat_seconds)
-        return is_unchanged and now - self._alive_at >= self._timing.silence_seconds
+        return is_unchanged and now - self.alive_at >= self._timing.silence_seconds

@@ -16,10 +16,11 @@ from typing_extensions import override
 
 from conclave.cluster.announcing import Announcer
 from conclave.cluster.clocks import Clocks
-from conclave.cluster.errors import CannotListen, ClusterError, JoinRejected, NotLeader, RemovalRejected
+from conclave.cluster.errors import CannotListen, ClusterError, JoinRejected, NoQuorum, NotLeader, RemovalRejected
 from conclave.cluster.external.compaction import RecordCheck
 from conclave.cluster.external.links import INCARNATION, Links
 from conclave.cluster.external.log import StoredLog
+from conclave.cluster.external.redirects import REDIRECTS, Redirects
 from conclave.cluster.external.replica import StoreReplica
 from conclave.cluster.external.roster import Roster
 from conclave.cluster.external.stores.store import Store
@@ -109,7 +110,6 @@ class ExternalNode(ClusterNode):
         first = Announce(node_id, cluster_address, "", "", "", True, 0, 0, 0, protocol=PROTOCOL)
         self._announcer = Announcer(first, self.health, runtime.random_bytes, self._announcement_changed)
         self._handlers: dict[Service, Handler] = {}
-        self._authority_key: Callable[[], bytes | None] = lambda: None
         self._identity: Identity | None = None  # while it listens
         self._hand_over = HandOver()
         self._leader_watch = LeaderWatch(self.health, CUT_OFF_SILENCES * self._timing.silence_seconds)
@@ -119,6 +119,7 @@ class ExternalNode(ClusterNode):
         self._task: asyncio.Task[None] | None = None
         stored = StoredLog(store, self._timing.call_seconds)
         self._roster = Roster(self._raft_id, stored, self._timing, runtime.clock, self.clocks)
+        self._redirects = Redirects(self._timing, self._roster.api_address)
         self._links = Links(self._raft_id, self._roster, self._handlers, self._announcement, self.clocks)
         self._replica = self._links.replica = StoreReplica(
             self._raft_id,
@@ -170,6 +171,7 @@ class ExternalNode(ClusterNode):
         while True:
             self._is_due.clear()
             self._watch_link()
+            self._report_connection()
             self._consider_handing_over()
             self._replica.consider_repair()
             try:
@@ -195,8 +197,17 @@ class ExternalNode(ClusterNode):
             log.error("this node serves no requests", extra={"reason": NO_HA})
         self._is_cut_off = is_cut_off
         self._report_store()
+
+    def _report_connection(self) -> None:
+        now, leader = self._runtime.clock(), self._replica.leader
         needs_none = self._replica.is_sealed or leader == self._raft_id or bool(self.store_fault)
-        self._leader_watch.observe(now, is_connected=needs_none or self._links.reaches(leader))
+        is_connected = needs_none or self._links.reaches(leader)
+        self._redirects.observe(now, self.term, is_connected=is_connected)
+        before, address = self.health.message(Check.LEADER_CONNECTION), self.redirect_address
+        self._leader_watch.observe(now, is_connected=is_connected, finding=REDIRECTS if address else "")
+        if (message := self.health.message(Check.LEADER_CONNECTION)) not in ("", before):
+            dialled = self._roster.addresses().get(leader, "")
+            log.warning(message, extra={"leader_api_address": address, "leader_cluster_address": dialled})
 
     def _report_store(self) -> None:
         is_cut_off = self._is_cut_off and self._replica.leader not in (0, self._raft_id)
@@ -237,7 +248,7 @@ class ExternalNode(ClusterNode):
 
     async def _keep_certificate(self) -> None:
         """Listen with a certificate of the cluster's current authority, once this node has its key."""
-        key_pem, head, now = self._authority_key(), self._replica.head, self._runtime.utc_now()
+        key_pem, head, now = self._roster.authority_key(), self._replica.head, self._runtime.utc_now()
         if self._connect is None or key_pem is None or head is None:
             return
         if (
@@ -308,9 +319,21 @@ class ExternalNode(ClusterNode):
 
     @override
     async def read_barrier(self) -> int:
+        if self.redirect_address:
+            raise NoQuorum(REDIRECTS)
         return await self._replica.read_barrier()
 
     # -- Peers --
+
+    @property
+    @override
+    def redirect_address(self) -> str:
+        replica, leader = self._replica, self._replica.leader
+        if leader == self._raft_id or self._connect is None or replica.is_sealed:
+            return ""
+        own = self._announcer.current.api_address
+        address = self._redirects.address(self._runtime.clock(), leader, replica.leader_alive_at, own)
+        return address if address and not self._links.reaches(leader) else ""
 
     @override
     async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
@@ -390,7 +413,7 @@ class ExternalNode(ClusterNode):
 
     @override
     def set_authority_key(self, key_pem: Callable[[], bytes | None]) -> None:
-        self._authority_key = key_pem
+        self._roster.authority_key = key_pem
 
     @override
     async def own_authority(self, key_pem: bytes) -> bytes:

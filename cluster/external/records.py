@@ -9,6 +9,7 @@ A record is a version byte, its CRC-32C and a msgpack array. New fields go last,
 out until the cluster version allows them, because older nodes must encode it to the same bytes.
 """
 
+import hmac
 from typing import Final, TypeVar
 
 import msgspec
@@ -130,6 +131,13 @@ class Registration(Struct, array_like=True, frozen=True):
     announce: Announce
     is_listening: bool
     serial: int = 0  # counts the writes; a node whose record stays the same has ended
+    proof: bytes = b""  # see `address_proof`; empty while it is sealed
+
+
+def address_proof(authority_key: bytes, raft_id: int, announce: Announce) -> bytes:
+    """Return the MAC with which an unsealed node vouches for its API address, in the term of its last entry."""
+    message = msgspec.msgpack.encode(("api-address", raft_id, announce.last_term, announce.api_address))
+    return hmac.digest(authority_key, message, "sha256")
 
 
 def batch_key(last_index: int) -> str:

@@ -170,6 +170,11 @@ class StoreReplica:
         is_former = self.head.leader == self._raft_id and self.node_state is not NodeState.LEADER
         return 0 if is_former else self.head.leader
 
+    @property
+    def leader_alive_at(self) -> float:
+        """The time of the leader's last sign of life."""
+        return self._election.alive_at
+
     # -- writing --
 
     def propose(self, data: bytes | OpenEntry) -> LogPosition:

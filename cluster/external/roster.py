@@ -1,8 +1,11 @@
 """The running nodes of a cluster on an external store. Nodes do not join: each registers itself in the store.
 
 A registration only tells where to dial. What a node has announced over an authenticated connection takes precedence.
+Clients take their tokens to an API address, so a registered one counts only with its proof.
 """
 
+import contextlib
+import hmac
 from collections.abc import Callable
 from typing import Final
 
@@ -18,7 +21,7 @@ from conclave.cluster.external.timing import StoreTiming
 from conclave.cluster.replica import Peer
 from conclave.cluster.succession import Rank, rank_of
 from conclave.cluster.transport.frames import Announce
-from conclave.storage.errors import Corrupt, UnsupportedFormat
+from conclave.storage.errors import Corrupt, StorageError, UnsupportedFormat
 
 EXPIRY_INTERVALS: Final = 3
 """A registration expires after this many missed writes."""
@@ -38,11 +41,16 @@ class _Known:
 
 
 class Roster:
-    """The nodes as seen by one of them."""
+    """The nodes as seen by one of them.
+
+    Attributes:
+        authority_key: returns the key from behind the barrier; None while this node is sealed.
+    """
 
     def __init__(
         self, raft_id: int, stored: StoredLog, timing: StoreTiming, clock: Callable[[], float], clocks: Clocks
     ) -> None:
+        self.authority_key: Callable[[], bytes | None] = lambda: None
         self._raft_id = raft_id
         self._stored = stored
         self._timing = timing
@@ -76,7 +84,7 @@ class Roster:
             node_id=said.node_id,
             raft_id=raft_id,
             cluster_address=said.cluster_address,
-            api_address=said.api_address,
+            api_address=self.api_address(raft_id),
             is_voter=True,
             is_leader=raft_id == leader,
             is_sealed=said.is_sealed if known.is_authentic else said.is_sealed or None,
@@ -92,6 +100,22 @@ class Roster:
             conditions=conditions_of(said),
             clock_offset_seconds=self._clocks.offset_seconds(said.cluster_address),
         )
+
+    def api_address(self, raft_id: int, term: int = 0) -> str:
+        """Return a node's API address; empty unless it has announced it, or registered it with a proof since `term`."""
+        known = self._known.get(raft_id)
+        if known is not None and known.is_authentic:
+            return known.announce.api_address
+        if known is None or known.registration is None or known.announce.last_term < term:
+            return ""
+        proof = self._proof(raft_id, known.announce)
+        return known.announce.api_address if proof and hmac.compare_digest(proof, known.registration.proof) else ""
+
+    def _proof(self, raft_id: int, announce: Announce) -> bytes:
+        with contextlib.suppress(StorageError):  # `health` reports a corrupt state.
+            if key := self.authority_key():
+                return records.address_proof(key, raft_id, announce)
+        return b""
 
     def peers(self, leader: int) -> list[Peer]:
         """Return all nodes, in order of their node ids."""
@@ -136,17 +160,17 @@ class Roster:
         """
         stored = await self._stored.registrations()
         expired = self._take(stored)
-        public = structs.replace(announce, unsealing=0)
+        public, proof = structs.replace(announce, unsealing=0), self._proof(self._raft_id, announce)
         key, own = records.node_key(announce.cluster_address), self._own
         is_current = (
             own is not None
             and stored.get(key) == records.encode(own)
-            and (own.announce.is_sealed, own.is_listening) == (public.is_sealed, is_listening)
+            and (own.announce.is_sealed, own.is_listening, own.proof) == (public.is_sealed, is_listening, proof)
         )
         is_due = self._clock() - self._registered_at >= self._timing.registration_seconds
         if not is_current or is_due or self._stored.fault:  # A successful write ends the fault of an earlier one.
             if self._own is None or not (is_current and is_heard and self._stored.has_history):
-                self._own = Registration(self._raft_id, public, is_listening, own.serial + 1 if own else 0)
+                self._own = Registration(self._raft_id, public, is_listening, own.serial + 1 if own else 0, proof)
             self._registered_at = self._clock()
             await self._stored.change(Change(key, stored.get(key), records.encode(self._own)))
         for each in expired if removes_expired else ():

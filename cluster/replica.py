@@ -202,6 +202,10 @@ class StateMachine(Protocol):
 class Peers(Protocol):
     """Requests to other nodes over the cluster's authenticated connections."""
 
+    @property
+    def redirect_address(self) -> str:
+        """The API address of a live leader to which this node has no connection; otherwise, and with Raft, empty."""
+
     async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
         """Send `body` to the leader's request handler and return its response.
 

@@ -18,7 +18,15 @@ from conclave.api.handler import new_request_id, outcome_of, too_late
 from conclave.api.listener_context import Caller, ListenerContext
 from conclave.api.protocol import envelope, translate
 from conclave.sdk.engine import Download, Request, Response
-from conclave.sdk.errors import InvalidRequest, NotFound, PermissionDenied, Redirected, RequestError, permission_denied
+from conclave.sdk.errors import (
+    InvalidRequest,
+    NotFound,
+    PermissionDenied,
+    Redirected,
+    RequestError,
+    Unavailable,
+    permission_denied,
+)
 from conclave.sdk.messages import Stream
 
 PAGE_NAMES: Final = 100
@@ -208,6 +216,9 @@ class ApiClient:
         self._listener.metrics.handle_request.observe((time.perf_counter() - began_seconds) * 1e3)
         if isinstance(outcome, PermissionDenied) and outcome.messages == permission_denied().messages:
             raise Denied(request.operation.value, path, self.namespace)
+        if isinstance(outcome, Redirected):  # The session's cookie would not follow.
+            leader = outcome.location.partition("/v1/")[0]
+            raise Unavailable(f"this node has no connection to the leader; open {leader}/ui/")
         if isinstance(outcome, RequestError):
             raise outcome
         if request.path == translate.METRICS_PATH:  # the core only permits it, and the listener has the figures

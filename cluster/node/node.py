@@ -327,6 +327,11 @@ class Node(ClusterNode):
 
     # -- Peers --
 
+    @property
+    @override
+    def redirect_address(self) -> str:
+        return ""
+
     @override
     async def call_leader(self, body: bytes, *, timeout_seconds: float) -> bytes:
         return await self._joined().links.call_leader(Service.APPLICATION, body, timeout_seconds=timeout_seconds)

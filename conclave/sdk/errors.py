@@ -107,7 +107,7 @@ class Unavailable(RequestError):
 
 
 class Redirected(RequestError):
-    """Only the leader can serve the request, and the client does not want the request to be forwarded.
+    """Only the leader can serve the request, and this node cannot or must not forward it.
 
     Args:
         location: the leader's API address and the path, for the Location header.

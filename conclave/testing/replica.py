@@ -64,6 +64,7 @@ class FakeReplica:
         self.health = Health()
         self.clocks = Clocks(node_id, REAL.clock, REAL.utc_now)
         self.store_fault = ""
+        self.redirect_address = ""
         self.rules = AutopilotRules()
         self.authority_key: Callable[[], bytes | None] = lambda: None
         self.authority = b"authority key"

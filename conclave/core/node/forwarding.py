@@ -189,7 +189,7 @@ class Forwarder:
             extra_seconds: how much longer the leader may take to respond. The wait for a leader stays the same.
 
         Returns:
-            the outcome, or None if this node is the leader and nothing has happened yet: execute it here.
+            the outcome, or None if nothing has happened yet, and this node leads or redirects its clients: start again.
 
         Raises:
             TooLarge: it does not fit into a frame; the leader would accept it directly.
@@ -223,7 +223,7 @@ class Forwarder:
         is_uncertain = False
         while self._now() < (store_deadline if self._store_fault() else deadline):
             leads = retry_here()
-            if leads and not is_uncertain:
+            if (leads or self._peers.redirect_address) and not is_uncertain:
                 return None
             if is_uncertain:
                 rpc = RpcRequest(VERSION, RpcKind.OUTCOME, request_id, None, after_index)

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Final
 
 from conclave.cluster.errors import NoQuorum, NotLeader
+from conclave.cluster.health import NO_LEADER
 from conclave.core.context.plans import Plan
 from conclave.core.local_node import LocalNode
 from conclave.core.node.runner import Runner
@@ -21,6 +22,8 @@ CUT_OFF: Final = "this node cannot reach a majority of the cluster, which this o
 NOT_WITH_A_USE_LIMIT: Final = (
     "an operation on one node needs a token without a use limit, because only the leader counts uses"
 )
+_OF_THE_CLUSTER: Final = ("events/", "import", "step-down", "storage/raft/")
+"""These mean the same on every node, so they may be redirected."""
 
 
 class LocalOperations:
@@ -54,8 +57,12 @@ class LocalOperations:
         try:
             await node.replica.read_barrier()
         except (NoQuorum, NotLeader):
+            is_redirectable = plan.declaration is not None and plan.declaration.pattern.startswith(_OF_THE_CLUSTER)
+            if is_redirectable and node.peers.redirect_address:
+                raise self._writes.redirect(request) from None
             if plan.declaration is None or plan.declaration.needs_quorum:
-                raise Unavailable(node.membership.store_fault or CUT_OFF) from None
+                reason = NO_LEADER if node.peers.redirect_address else CUT_OFF
+                raise Unavailable(node.membership.store_fault or reason) from None
         plan, routed, view = self._route(request)
         if not node.store.gate.admits(routed):
             node.store.gate.require_intact()

@@ -113,10 +113,9 @@ class Reads:
                 try:
                     await self._node.replica.read_barrier()
                 except (NoQuorum, NotLeader):
-                    no_leader = partial(self._node.unavailable, NO_LEADER)
                     if self._node.membership.store_fault:  # Another round would only double their wait.
-                        _reject(*self._take_waiting(), no_leader)
-                    _reject(reads, workers, no_leader)
+                        self._without_leader(*self._take_waiting())
+                    self._without_leader(reads, workers)
                     continue
                 except BaseException:
                     stopping = partial(Unavailable, STOPPING)
@@ -128,6 +127,13 @@ class Reads:
                 asyncio.get_running_loop().call_soon(self._serve_all, reads)
         finally:
             self._barrier_task = None
+
+    def _without_leader(self, reads: list[_Read], workers: list[Passed]) -> None:
+        if self._node.peers.redirect_address:
+            for read in reads:
+                read.done(self._writes.redirect(read.request))
+            reads = []
+        _reject(reads, workers, partial(self._node.unavailable, NO_LEADER))
 
     def _serve_all(self, reads: list[_Read]) -> None:
         if len(reads) > SLICE_READS:

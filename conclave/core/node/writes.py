@@ -112,7 +112,7 @@ class Writes:
             self._hand_over(prepared.plan, request, done)
 
     def _hand_over(self, plan: Plan, request: Request, done: Done) -> None:
-        if request.is_forwarding_rejected and not self._node.is_active:
+        if self._node.peers.redirect_address or (request.is_forwarding_rejected and not self._node.is_active):
             done(self.redirect(request))
         else:
             self._node.spawn(self._forward(plan, request, done))
@@ -136,19 +136,21 @@ class Writes:
         except asyncio.CancelledError:
             done(Unavailable(STOPPING))
             raise
-        if outcome is None:  # This node has become the leader.
+        if outcome is None:  # This node has become the leader, or redirects.
             self.start(plan, request, done)
         else:
             done(outcome)
 
     def redirect(self, request: Request) -> RequestError:
-        """Return the redirect to the leader, for a client that does not want its request forwarded."""
+        """Return the redirect to the leader, for a request that cannot or must not be forwarded, and has had no effect."""
         leader = self._node.replica.leader
-        if leader is None or not leader.api_address:
+        address = self._node.peers.redirect_address or (leader and leader.api_address)
+        if not address:
             return self._node.unavailable(NO_LEADER)
         fields = request.query | ({request.operation.value: "true"} if request.operation.is_listing else {})
-        query = f"?{urlencode(fields)}" if fields else ""
-        return Redirected(f"{leader.api_address}/v1/{quote(request.path)}{query}")
+        paths = {"path": request.stream.paths} if request.stream and request.stream.paths else {}
+        query = f"?{urlencode(fields | paths, doseq=True)}" if fields else ""
+        return Redirected(f"{address}/v1/{quote(request.path)}{query}")
 
     def _check_leader_has(self, feature: Feature) -> None:
         """Reject a request that an older leader does not support, instead of repeating it."""

@@ -158,6 +158,8 @@ class RaftOperations(Engine):
         named = msgspec.json.encode({"leader": body.leader or leader.node_id})
         request = msgspec.structs.replace(ctx.request, body=named)
         outcome = await vault.forwarder.forward(request, retry_here=lambda: vault.is_active)
+        if outcome is None and not vault.is_active:
+            raise vault.writes.redirect(ctx.request)
         if isinstance(outcome, RequestError):
             raise outcome
         return Response()

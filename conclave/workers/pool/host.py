@@ -86,7 +86,9 @@ class Host:
     def _passed_barrier(self, reply: Replied, error: RequestError | None) -> None:
         if error is None:
             self._feed.publish()  # a follower's page lacks the newest entries, and its clock may be old
-        reply(DONE if error is None else rejection(error))
+            reply(DONE)
+        else:
+            reply(REDO if self._vault.peers.redirect_address else rejection(error))
 
     def _record(self, record: messages.Record, reply: Replied) -> None:
         if record.generation != self._feed.generation:

@@ -183,7 +183,10 @@ class Serving:
     def _passed_barrier(self, waiting: list[_Unconfirmed], reply: Reply) -> None:
         if reply.verdict is not Verdict.DONE:
             for read in waiting:
-                read.done(outcomes.decode(reply.data))
+                if reply.verdict is Verdict.REDO:  # The main process redirects it.
+                    self._relay(read.request, read.done)
+                else:
+                    read.done(outcomes.decode(reply.data))
             return
         is_current = self._local.follow()
         for request, done, route, position in waiting:

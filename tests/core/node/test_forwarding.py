@@ -364,3 +364,29 @@ async def test_each_write_of_a_burst_happens_once() -> None:
         await asyncio.gather(*(ask(leader, RpcKind.EXECUTE, name, token=leader.root) for name in names * 2))
 
         assert data_of(await leader.read("secret/metadata/a"))["current_version"] == len(names)
+
+
+@on_loop
+async def test_a_write_that_waits_for_the_leader_is_redirected() -> None:
+    async with pair() as nodes:
+        nodes.leader.replica.handler = None
+        response = nodes.start()
+        await asyncio.sleep(0)
+
+        nodes.standby.replica.redirect_address = "https://leader"
+
+        assert (await response).location == "https://leader/v1/secret/data/a"
+
+
+@on_loop
+async def test_a_write_with_an_unknown_outcome_is_never_redirected() -> None:
+    async with pair() as nodes:
+        nodes.leader.replica.loses_responses = True
+        response = nodes.start()
+        await until(lambda: nodes.leader.replica.asked)
+
+        nodes.standby.replica.redirect_address = "https://leader"
+        await until(lambda: len(nodes.leader.replica.asked) > 2)
+        nodes.standby.clock.advance(60)
+
+        assert "outcome of this request is unknown" in str(await response)

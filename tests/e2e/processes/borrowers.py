@@ -115,6 +115,8 @@ class Borrower:
             self._ledger.responses[f"{kind}: unanswered"] += 1
             return 0, None
         self._ledger.responses[f"{kind}: {status}"] += 1
+        if status == 307:  # from a standby without a connection to the leader
+            return 0, None
         if status not in (200, 202, 204, 400, 503) or (kind == "borrow" and status == 400):
             self._ledger.complaints.append(f"a request to {kind} was answered {status}: {response}")
         return status, response

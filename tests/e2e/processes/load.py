@@ -434,6 +434,8 @@ class Client:
             self.history.responses[UNREACHED] += 1
             raise
         self.history.responses[str(status)] += 1
+        if status == 307:  # The history must show no effect of it.
+            raise NotSent("redirected")
         if status == 503:
             errors = (response or {}).get("errors") or [""]
             if "sealed" in errors[0]:

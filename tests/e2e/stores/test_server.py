@@ -156,6 +156,37 @@ def test_a_second_node_without_ha_enabled_says_what_to_set(tmp_path, block):
         assert node.request("GET", "sys/leader")[1]["ha_enabled"] is False
 
 
+def test_a_standby_without_a_connection_redirects_to_the_leader(tmp_path, block):
+    storage = block.replace('ha_enabled = "true"', "") + f"ha_{block}"
+    with Cluster(tmp_path, "ab", storage=storage, workers=2, more_config="ui = true") as site:
+        for node in site.nodes:
+            node.configure(known_address=f"{node.host}:{node.api_port}")
+        site.start_nodes()
+        site.initialize()
+        site.insist(site.leader(), "POST", "sys/mounts/secret", {"type": "kv"})
+        site.enter_key(site.nodes[1])
+        wait_until(
+            lambda: any("redirects" in each.conditions().get("leader_connection", "") for each in site.nodes),
+            "one redirects",
+        )
+        leader, (standby,) = site.leader(), site.standbys()
+
+        # Each request has a new connection, so every worker gets some.
+        requests = [("GET", "secret/a%20b?version=1"), ("PUT", "secret/a"), ("GET", "secret/?list=true")] * 5
+        for method, path in [*requests, ("PUT", "sys/step-down"), ("GET", "sys/storage/raft/snapshot")]:
+            response = standby.exchange(method, path, {"v": 1} if method == "PUT" else None, site.token)
+            assert (response.status, response.headers.get("location")) == (307, f"{leader.address}/v1/{path}")
+
+        status, health = standby.request("GET", "sys/health?standbyok=true")
+        assert (status, health["ha_connection_healthy"]) == (474, False)
+        assert "redirects clients" in standby.log.read_text()
+        assert leader.request("GET", "secret/a", token=site.token)[0] == 404
+        with Person(standby.address) as person:
+            assert f"open {leader.address}/ui/" in text_of(person.sign_in(site.token))
+        assert standby.request("GET", "sys/host-info", token=site.token)[0] == 503
+        assert standby.request("PUT", "sys/seal", token=site.token)[0] == 204
+
+
 def test_the_cache_is_private_and_outlasts_no_node(tmp_path, block):
     with Cluster(tmp_path, "a", storage=block, is_forked=True) as site:
         (node,) = site.nodes

@@ -201,7 +201,7 @@ class TokenMethod(Engine):
         """Look up a token by its accessor."""
         return _describe(ctx, _by_accessor(ctx, body.accessor), "")
 
-    @operation("renew", update=Renew, returns_auth="renewed")
+    @operation("renew", update=Renew, returns_auth="renewed", calls_outside=True)
     def renew(self, ctx: RequestContext, body: Renew) -> renewal.Confirmation:
         """Renew a token."""
         if not body.token:
@@ -211,12 +211,12 @@ class TokenMethod(Engine):
             raise InvalidRequest("token not found")
         return renewal.renew(ctx, record, clean_value(body.token), body.increment)
 
-    @operation("renew-self", update=RenewSelf, returns_auth="renewed")
+    @operation("renew-self", update=RenewSelf, returns_auth="renewed", calls_outside=True)
     def renew_self(self, ctx: RequestContext, body: RenewSelf) -> renewal.Confirmation:
         """Renew the client's own token."""
         return renewal.renew(ctx, _used(ctx), ctx.request.token, body.increment)
 
-    @operation("renew-accessor", update=RenewAccessor, returns_auth="renewed")
+    @operation("renew-accessor", update=RenewAccessor, returns_auth="renewed", calls_outside=True)
     def renew_accessor(self, ctx: RequestContext, body: RenewAccessor) -> renewal.Confirmation:
         """Renew a token by its accessor."""
         return renewal.renew(ctx, _by_accessor(ctx, body.accessor), "", body.increment)

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from conclave.sdk.engine import Context, Engine, IssuedToken, Login, Response, TokenParameters, operation
+from conclave.sdk.engine import Context, Engine, IssuedToken, Login, Operation, Response, TokenParameters, operation
 from conclave.sdk.errors import InvalidRequest
 from tests.clients import Client, auth_of, client, is_done, rejection
 from tests.support.fakes import on_loop, started_vault
@@ -236,3 +236,18 @@ async def test_a_token_revoked_while_its_method_was_asked_stays_dead() -> None:
 
         assert rejection(await renewal) == "InvalidRequest: token not found"
         assert isinstance(await fake.write("auth/token/renew", {"token": token}), InvalidRequest)
+
+
+@pytest.mark.parametrize("path", ["renew", "renew-self", "renew-accessor"])
+@on_loop
+async def test_a_method_has_the_deadline_of_the_request(path: str) -> None:
+    async with started_vault() as fake:
+        fake.pipeline.methods["userpass"] = Distant()
+        await fake.write("sys/auth/far", {"type": "userpass"})
+        auth = auth_of(await fake.write("auth/far/login/bob", token=""))
+        fields = {"token": auth.client_token, "accessor": auth.accessor}
+        token = auth.client_token if path == "renew-self" else fake.root
+
+        outcome = await fake.ask(Operation.UPDATE, f"auth/token/{path}", fields, token=token, seconds_max=0.05)
+
+        assert str(outcome) == "the external system did not respond in time"

@@ -28,7 +28,7 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 OPEN_MAX: Final = 1024
-"""Limit of open resources; when it is exceeded, the least recently used one is closed."""
+"""Limit of open resources, without lasting ones; when it is exceeded, the least recently used one is closed."""
 CALLS_MAX: Final = 16
 """Limit of simultaneous blocking calls per mount; further ones wait."""
 
@@ -83,7 +83,7 @@ class ResourcePool:
         opened = old = self._opened.get(key)
         if opened is None or opened.settings != settings:
             opened = self._opened[key] = _Opened(settings, make(settings), set())
-            if old := old or self._evicted(key):
+            if old := old or self._evicted():
                 self._spawn(_closed_when_unused(old))
         self._opened.move_to_end(key)
         if has_deadline() and (task := asyncio.current_task()) and task not in opened.users:
@@ -91,12 +91,9 @@ class ResourcePool:
             task.add_done_callback(opened.users.discard)
         return opened.resource  # type: ignore[return-value]  # `make` created it from the same settings
 
-    def _evicted(self, newest: tuple[str, str]) -> _Opened | None:
-        if len(self._opened) > OPEN_MAX:
-            for key, opened in self._opened.items():
-                if key != newest and not (isinstance(opened.resource, Lasting) and opened.users):
-                    return self._opened.pop(key)
-        return None
+    def _evicted(self) -> _Opened | None:
+        closable = [key for key, opened in self._opened.items() if not isinstance(opened.resource, Lasting)]
+        return self._opened.pop(closable[0]) if len(closable) > OPEN_MAX else None
 
     def copy_of(self, mount_uuid: str, name: str) -> Copy | None:
         """Return the substitute for an open resource, if it has one."""

@@ -93,3 +93,17 @@ async def test_calls_that_hang_hold_up_their_own_mount_alone(monkeypatch: pytest
 
     release.set()
     assert await waiting == 2
+
+
+@on_loop
+async def test_lasting_resources_neither_make_room_nor_take_any(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Notes(Thing, resources.Lasting):
+        pass
+
+    monkeypatch.setattr(resources, "OPEN_MAX", 2)
+    things = ResourcePool(asyncio.ensure_future)
+
+    opened = [things.get("mount", str(n), Settings("a"), make) for n, make in enumerate([Notes, Thing, Thing, Thing])]
+    await turns()
+
+    assert [thing.is_open for thing in opened] == [True, False, True, True]

@@ -212,11 +212,11 @@ class JobRunner:
         self._expected[lease_id] = asyncio.current_task(), self._node.store.monotonic_seconds() + seconds_max
 
     async def confirm(self, term: int) -> None:
-        """Raise `Unavailable` unless this node still leads that term."""
+        """Raise `Unavailable` unless this node still leads that term, and is unsealed."""
         with contextlib.suppress(ClusterError):
             if self._node.leading_term == term and not self._node.replica.has_read_lease():
                 await self._node.replica.read_barrier()
-            if self._node.leading_term == term:
+            if self._node.leading_term == term and self._node.is_active:
                 return
         raise Unavailable(LOST_IN_THE_MIDST)
 

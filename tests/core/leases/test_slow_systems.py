@@ -106,3 +106,21 @@ async def test_hanging_revocations_leave_room_for_those_of_another_system(monkey
 
         await until(lambda: list(pair.outside.accounts) == [data_of(slow)["username"]])
         gate.set()
+
+
+@on_loop
+async def test_a_sealed_leader_sends_no_further_call(monkeypatch):
+    async with nodes() as pair:
+
+        async def call_after_sealing(_operation, work):
+            await pair.leader.write("sys/seal")
+            async with external_call("test", "create"):
+                work()
+
+        monkeypatch.setattr(pair.leader.vault.jobs, "expect", lambda *_: None)  # as for a rotation
+        monkeypatch.setattr(pair.leader.replica, "step_down", lambda: asyncio.sleep(0))  # It has no successor.
+        monkeypatch.setattr(pair.outside, "do", call_after_sealing)
+
+        await pair.leader.read("outside/creds/app")
+
+        assert (pair.leader.vault.is_sealed, pair.outside.accounts) == (True, {})

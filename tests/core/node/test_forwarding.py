@@ -21,7 +21,7 @@ from conclave.core.request.outcomes import Outcome
 from conclave.core.request.pacing import SLICE_WRITES_MAX
 from conclave.core.state.state_machine import SETTLE_SECONDS_MAX
 from conclave.sdk.engine import Operation, Response
-from conclave.sdk.errors import NotFound, PermissionDenied, TooLarge, Unavailable
+from conclave.sdk.errors import NotFound, PermissionDenied, Redirected, TooLarge, Unavailable
 from conclave.sdk.fields.bodies import FIELDS_BYTES_MAX
 from conclave.sdk.fields.values import SENT_BYTES_MAX
 from tests.clients import DEAD_TOKEN, rejection
@@ -375,7 +375,8 @@ async def test_a_write_that_waits_for_the_leader_is_redirected() -> None:
 
         nodes.standby.replica.redirect_address = "https://leader"
 
-        assert (await response).location == "https://leader/v1/secret/data/a"
+        assert isinstance(outcome := await response, Redirected)
+        assert outcome.location == "https://leader/v1/secret/data/a"
 
 
 @on_loop
@@ -383,7 +384,7 @@ async def test_a_write_with_an_unknown_outcome_is_never_redirected() -> None:
     async with pair() as nodes:
         nodes.leader.replica.loses_responses = True
         response = nodes.start()
-        await until(lambda: nodes.leader.replica.asked)
+        await until(lambda: bool(nodes.leader.replica.asked))
 
         nodes.standby.replica.redirect_address = "https://leader"
         await until(lambda: len(nodes.leader.replica.asked) > 2)

@@ -125,7 +125,7 @@ def address_of(settings: Settings) -> Address:
     options["maxpoolsize"] = limits(details).max_open
     if pem_options:  # as in Vault, the fields override the address
         options = {name: value for name, value in options.items() if name not in _INSECURE} | {"tls": "true"}
-    foreign = _foreign_options(given, has_tls=options.get("tls", str("+" in url["scheme"])).lower() == "true")
+    foreign = _foreign_options(given, has_tls=str(options.get("tls", "+" in url["scheme"])).lower() == "true")
     database = unquote(url["database"] or "") or DEFAULT_DATABASE
     logins = _logins("{{username}}:{{password}}" if settings.is_static else url["login"] or "", settings)
     has_certificate = "tlscertificatekeyfile" in pem_options

@@ -339,10 +339,13 @@ def _emitted_types(source):
 
 def test_the_reference_lists_exactly_the_types_in_the_source():
     package = Path(conclave.__file__).parent
-    sources = (path.read_text() for path in package.rglob("*.py"))
+    sources = [path.read_text() for path in package.rglob("*.py")]
     page = (package.parent / "docs/reference/events.md").read_text()
 
     emitted = {each for source in sources if re.search(r"emit\w*\(", source) for each in _emitted_types(source)}
+    rotating = "".join(source for source in sources if "conclave.sdk.rotation" in source)
+    rotations = re.findall(r'"([a-z]+/(?:root-rotate|rotate|static-creds-create))"', rotating)
+    emitted |= {each + ending for each in rotations for ending in ("", "-fail")}
     listed = {
         each for cell in re.findall(r"^\| (.+?) \|", page, re.MULTILINE) for each in re.findall(r"`(\S+/\S+)`", cell)
     }

@@ -246,9 +246,13 @@ class Database(Engine):
         """Create a static role, which takes over an account's password, or change it."""
         password = StaticPassword(name)
 
-        def save(step: MountContext, role: StaticRole, event: str) -> Response:
+        def save(step: MountContext, role: StaticRole, *, is_new: bool) -> Response:
             password.save(step, role)
-            step.emit(event, f"static-roles/{name}", name=name)
+            step.emit(
+                "database/static-role-create" if is_new else "database/static-role-update",
+                f"static-roles/{name}",
+                name=name,
+            )
             return Response()
 
         async with password.lock(ctx):
@@ -259,11 +263,11 @@ class Database(Engine):
             if is_new_form(body.rotation_schedule or ""):
                 ctx.require(Feature.VAULT_FIELDS, "this rotation_schedule")
             if before is not None and before.rotated_ns:
-                return await ctx.atomically(lambda step: save(step, role, "database/static-role-update"))
+                return await ctx.atomically(lambda step: save(step, role, is_new=False))
             skips = connection_of(ctx, role.db_name, name).skips_import_rotation
             if before is None and (skips if body.skip_import_rotation is None else body.skip_import_rotation):
                 role = structs.replace(role, rotated_ns=ctx.now_ns, skips_import_rotation=True)
-                return await ctx.atomically(lambda step: save(step, role, "database/static-role-create"))
+                return await ctx.atomically(lambda step: save(step, role, is_new=True))
             await password.create(ctx, role)
             return Response()
 

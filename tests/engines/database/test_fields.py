@@ -30,3 +30,12 @@ def test_a_role_for_keys_has_vaults_defaults(config, bits):
 def test_an_unusable_credential_config_is_rejected(kind, config, words):
     with pytest.raises(InvalidRequest, match=f"credential_config validation failed: {words}"):
         written(kind, config)
+
+
+def test_roles_are_listed_in_pages():
+    with Server() as vault:
+        vault.mount("database")
+        for name in "abc":
+            vault.write(f"database/roles/{name}", {"db_name": "db"})
+
+        assert vault.list("database/roles", {"after": "a", "limit": 1}).data["keys"] == ["b"]

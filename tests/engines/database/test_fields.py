@@ -38,4 +38,4 @@ def test_roles_are_listed_in_pages():
         for name in "abc":
             vault.write(f"database/roles/{name}", {"db_name": "db"})
 
-        assert vault.list("database/roles", {"after": "a", "limit": 1}).data["keys"] == ["b"]
+        assert vault.list("database/roles", {"after": "a", "limit": 1}) == ["b"]

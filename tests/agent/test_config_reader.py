@@ -115,7 +115,7 @@ def test_unusual_values_that_vault_takes_are_taken(tmp_path: Path, text: str, wa
         ("<<EOT\n  a\nEOT", "  a\n", False),
     ],
 )
-def test_a_heredoc_that_a_release_read_differently_is_named(tmp_path, heredoc, contents, is_warned) -> None:
+def test_a_heredoc_that_a_release_read_differently_is_named(tmp_path, heredoc, contents, is_warned):
     config, warnings = loaded(tmp_path, AUTH + f'template {{ destination = "d"\ncontents = {heredoc}\n}}')
 
     assert config.template[0].contents == contents

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from conclave.sdk.collection import Collection, exists_in
 from conclave.sdk.engine import Context, Engine, IssuedToken, Response, operation
-from conclave.sdk.engine.reports import roles_in
+from conclave.sdk.engine.reports import Reported, roles_in
 from conclave.sdk.errors import InvalidRequest, or_not_found
 
 R = TypeVar("R", bound=Struct)
@@ -19,7 +19,7 @@ class RoleMethod(Engine):
 
     role_type: ClassVar[type[Struct]]
     has_roles = True
-    reported = (roles_in("role/", is_lower_case=True),)
+    reported: ClassVar[tuple[Reported, ...]] = (roles_in("role/", is_lower_case=True),)
 
     @staticmethod
     def role_fields(role: Any) -> dict[str, Any]:

@@ -542,7 +542,7 @@ def test_the_default_policy_allows_the_older_path_of_renewals() -> None:
 
 
 @pytest.fixture
-def parsed_on_loop(monkeypatch) -> list[int]:
+def parsed_on_loop(monkeypatch):
     """The lengths of the documents that were parsed outside a thread."""
     lengths, parse = [0], hcl.parse
 
@@ -564,7 +564,7 @@ def parsed_on_loop(monkeypatch) -> list[int]:
         'capabilities=["read"]',
     ],
 )
-def test_the_longest_policy_is_written_and_used_without_parsing_it_on_the_loop(rule, parsed_on_loop) -> None:
+def test_the_longest_policy_is_written_and_used_without_parsing_it_on_the_loop(rule, parsed_on_loop):
     form = 'path "kv/%04d" {' + rule + "}\n"
     text = "".join(form % number for number in range(POLICY_CHARACTERS_MAX // len(form)))
     with client() as vault:
@@ -586,7 +586,7 @@ def test_the_stored_rules_of_a_long_policy_are_those_of_its_text() -> None:
     )
 
 
-def test_the_longest_password_policy_is_written_and_used_without_parsing_it_on_the_loop(parsed_on_loop) -> None:
+def test_the_longest_password_policy_is_written_and_used_without_parsing_it_on_the_loop(parsed_on_loop):
     with client() as vault:
         assert is_done(
             vault.write(

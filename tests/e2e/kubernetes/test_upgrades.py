@@ -158,7 +158,7 @@ def apply_template(release: Release, chart: Path, *flags: str) -> None:
 
 def config_key(release: Release) -> str:
     """Return the key of the Secret that the pods of the StatefulSet read."""
-    return re.findall(r"cat /vault/config/(\S+)", str(release.get("statefulset/vault")["spec"]))[0]
+    return str(re.findall(r"cat /vault/config/(\S+)", str(release.get("statefulset/vault")["spec"]))[0])
 
 
 def config_at(release: Release, key: str) -> str:

@@ -98,7 +98,7 @@ def signature(name: str) -> dict[str, Any] | None:
     """
     owner, _, member = name.rpartition(".")
     if ":" in owner and member in _members(kind := pkgutil.resolve_name(owner)):
-        found = getattr(kind, member, None)
+        found: Any = getattr(kind, member, None)
     else:
         found = pkgutil.resolve_name(name)
     try:

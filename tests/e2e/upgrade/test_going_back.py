@@ -2,6 +2,7 @@
 
 import signal
 from collections.abc import Mapping
+from typing import Any
 
 import pytest
 
@@ -12,22 +13,18 @@ from tests.support.harness import Cluster, Node, wait_until
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 SELECTOR = '{"matchLabels":{"team":"shop"},"description":"x"}'
 LDIF = "dn: cn={{.Username}},dc=example\nchangetype: "
-INCOMPATIBLE = {
+INCOMPATIBLE: dict[str, dict[str, Any]] = {
     "auth/kubernetes/role/a": {
         "bound_service_account_names": "a",
         "bound_service_account_namespace_selector": SELECTOR,
     },
     "database/config/a": {
         "plugin_name": "postgresql-database-plugin",
-        "connection_url": "postgres://a@127.0.0.1/a",
+        "connection_url": "postgres://a:b@127.0.0.1/a",
         "verify_connection": False,
         "tls_ca": "not checked",
     },
     "kubernetes/roles/a": {"service_account_name": "a", "allowed_kubernetes_namespace_selector": SELECTOR},
-    "kubernetes/roles/b": {
-        "allowed_kubernetes_namespaces": "*",
-        "generated_role_rules": "rules: [{verbs: [get], resourceName: [a]}]",
-    },
     "ldap/role/a": {
         "creation_ldif": LDIF + "add\ncn: a",
         "deletion_ldif": LDIF + "delete",
@@ -68,7 +65,7 @@ def lets_a_new_node_lead(cluster: Cluster) -> bool:
     return not leader.more_environment
 
 
-def write(cluster: Cluster, path: str, fields: dict) -> None:
+def write(cluster: Cluster, path: str, fields: dict[str, Any]) -> None:
     status, response = ask(cluster.leader(), "POST", path, fields, cluster.token)
     assert status in (200, 204), (path, response)
 

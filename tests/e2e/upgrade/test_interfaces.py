@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tarfile
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -40,15 +41,17 @@ def documented_modules(program: Path) -> list[str]:
     return [name for name, path in paths.items() if path.is_dir() or path.with_suffix(".py").exists()]
 
 
-def recorded(packed: Path, directory: Path) -> dict:
+def recorded(packed: Path, directory: Path) -> dict[str, Any]:
     unpacked(packed, directory)
     command = [sys.executable, interface.__file__, *documented_modules(directory / PROGRAM)]
-    recording = json.loads(subprocess.check_output(command, env={**os.environ, **program_of(directory)}))
+    recording: dict[str, Any] = json.loads(
+        subprocess.check_output(command, env={**os.environ, **program_of(directory)})
+    )
     assert Path(recording["program"]).is_relative_to(directory)
     return recording
 
 
-def broken_call(before: dict, now: dict | None) -> str:
+def broken_call(before: dict[str, Any], now: dict[str, Any] | None) -> str:
     """Return why a call that the old signature accepted may fail now; empty if none does."""
     if now is None or now["is_async"] != before["is_async"]:
         return "is another kind of object"
@@ -64,7 +67,7 @@ def broken_call(before: dict, now: dict | None) -> str:
     return f"requires {sorted(new_needs - old_needs)}" if new_needs - old_needs else ""
 
 
-def broken_name(name: str, before: dict | None) -> str:
+def broken_name(name: str, before: dict[str, Any] | None) -> str:
     try:
         now = interface.signature(name)
     except (AttributeError, ImportError):
@@ -84,7 +87,7 @@ def test_the_routes_flags_keys_metrics_and_python_names_of_a_release_are_kept(pa
     assert not lost, "\n".join(lost)
 
 
-def value_names(values: dict, prefix: str = "") -> set[str]:
+def value_names(values: dict[str, Any], prefix: str = "") -> set[str]:
     below = (value_names(value, f"{prefix}{key}.") for key, value in values.items() if isinstance(value, dict))
     return {prefix + key for key in values}.union(*below)
 

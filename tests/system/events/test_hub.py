@@ -27,7 +27,7 @@ async def test_a_subscriber_gets_its_cursor_and_then_the_later_events():
 
         await put(fake, "b", "a")
 
-    assert listener.frames[0] == (response.headers["X-Conclave-Cursor"], "", "")
+    assert listener.frames[0] == (response.headers["X-Conclave-Cursor"], "checkpoint", "")
     assert listener.paths == ["secret/data/b", "secret/data/a"]
     event = listener.events[0]
     assert event["id"] == event["cursor"] == event["data"]["event"]["id"] == listener.frames[1].id

@@ -49,7 +49,7 @@ def cheap_password_hashes() -> Iterator[None]:
 
 
 @pytest.fixture
-def call_seconds(monkeypatch: pytest.MonkeyPatch):
+def call_seconds(monkeypatch):
     """Return a function that shortens the time for the calls of each later request or job in this process."""
     entered = deadlines._entered
 

@@ -103,7 +103,7 @@ async def test_a_broken_connection_differs_from_a_refused_one(scheme, sent):
 
 
 @on_loop
-async def test_a_server_that_does_not_answer_is_given_up(call_seconds) -> None:
+async def test_a_server_that_does_not_answer_is_given_up(call_seconds):
     call_seconds(0.05)
     gate = threading.Event()
 

@@ -65,7 +65,7 @@ class Constraints:
 
     def __init__(self, extension: x509.NameConstraints) -> None:
         self._permitted = _Subtrees.of(extension.permitted_subtrees)
-        self._excluded = _Subtrees.of(extension.excluded_subtrees)
+        self._excluded = _Subtrees.of(map(_without_final_dot, extension.excluded_subtrees or ()))
         self._prefix_lengths = self._permitted.prefix_lengths | self._excluded.prefix_lengths
 
     def violation(self, names: Sequence[x509.GeneralName], budget: Budget) -> str:
@@ -97,12 +97,18 @@ def constrained_names(subject: x509.Name, extensions: Iterable[Extension]) -> li
     """Return all names of a certificate to which constraints apply."""
     names = [name for each in extensions if isinstance(each.value, x509.SubjectAlternativeName) for name in each.value]
     if not any(isinstance(name, x509.DNSName) for name in names):
-        hosts = (host_name(str(each.value)) for each in subject.get_attributes_for_oid(NameOID.COMMON_NAME))
+        hosts = (_common_host(str(each.value)) for each in subject.get_attributes_for_oid(NameOID.COMMON_NAME))
         names += [x509.DNSName(host) for host in hosts if "." in host[:-1] and not _is_address(host)]
     emails = subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)
     # The public constructor rejects malformed addresses; here they must count as names that match nothing.
     names += [x509.RFC822Name._init_without_validation(str(each.value)) for each in emails]  # noqa: SLF001
     return [*names, x509.DirectoryName(subject)] if subject.rdns else names
+
+
+def _common_host(name: str) -> str:
+    """Return the host in a common name, or "". OpenSSL also matches a partial wildcard, which counts as a whole one."""
+    label, _, parent = name.partition(".")
+    return host_name(f"*.{parent}" if "*" in label and " " not in label else name)
 
 
 def _kind(name: x509.GeneralName) -> str:
@@ -118,6 +124,13 @@ _KINDS: Final[dict[type, str]] = {
     x509.IPAddress: ADDRESS,
     x509.DirectoryName: DIRECTORY,
 }
+
+
+def _without_final_dot(base: x509.GeneralName) -> x509.GeneralName:
+    """Return an excluded subtree in a form that names can match."""
+    if isinstance(base, x509.DNSName | x509.RFC822Name | x509.UniformResourceIdentifier):
+        return base._init_without_validation(base.value.removesuffix("."))  # noqa: SLF001  # it may be malformed
+    return base
 
 
 def _value(name: x509.GeneralName) -> object:

@@ -40,6 +40,7 @@ def limited() -> Iterator[Mount]:
     [
         {"common_name": "a.example", "alt_names": "X.Y.A.Example,x.sub.example,*.x.a.example,notbad.a.example"},
         {"common_name": "Some Body"},
+        {"common_name": "w*.x.a.example"},
         {"common_name": "b.example", "exclude_cn_from_sans": True, "alt_names": "a.example"},
         {"common_name": "10.0.0.1", "exclude_cn_from_sans": True, "ip_sans": "10.0.0.1,fd00::1"},
         {"alt_names": "x@a.example,x@s.a.example,boss@B.example"},
@@ -62,6 +63,9 @@ def test_names_within_the_constraints_are_issued(limited: Mount, fields: dict[st
         ({"alt_names": "bad.a.example."}, "cannot be matched"),
         ({"alt_names": "root@a.example."}, "cannot be matched"),
         ({"common_name": "bad.a.example.", "exclude_cn_from_sans": True}, "cannot be matched"),
+        ({"common_name": "b*.a.example.", "exclude_cn_from_sans": True}, "cannot be matched"),
+        ({"common_name": "b*.a.example"}, "excluded"),
+        ({"common_name": "w*.other.example"}, "not permitted"),
         ({"ip_sans": "11.0.0.1"}, "not permitted"),
         ({"ip_sans": "::a00:1"}, "not permitted"),
         ({"ip_sans": "10.9.0.1"}, "excluded"),
@@ -92,6 +96,16 @@ def test_a_name_outside_the_constraints_is_rejected(limited: Mount, fields: dict
 )
 def test_every_way_of_signing_checks_them(limited: Mount, path: str, fields: dict[str, Any]) -> None:
     assert REJECTED in limited.rejection(path, ttl="1h", **fields)
+
+
+def test_an_exclusion_with_a_final_dot_applies() -> None:
+    with authority() as pki:
+        pki.root("dot", excluded_dns_domains="bad.example.", excluded_email_addresses="root@a.example.")
+        pki.write("config/issuers", default="dot")
+
+        for each in ("bad.example", "x.bad.example", "*.example", "root@a.example"):
+            assert "excluded" in pki.rejection("issue/any", common_name=each)
+        assert pki.write("issue/any", common_name="good.example")["certificate"]
 
 
 def test_the_work_of_a_check_is_limited(limited: Mount, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -36,6 +36,7 @@ from conclave.formats import hcl
 from conclave.formats.durations import NANOSECONDS, parse_seconds
 from conclave.sdk.engine import Storage
 from conclave.sdk.errors import InvalidRequest
+from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
 from conclave.sdk.names import DEFAULT, ROOT
 
 CEILING: Final = "default-ceiling"
@@ -47,6 +48,8 @@ POLICY_CHARACTERS_MAX: Final = 128 * 1024
 """The longest document: some thousand rules."""
 PARSED_AT_ONCE_MAX: Final = 4096
 """The longest document, in characters, that is parsed on the event loop."""
+EXPIRES_NS_MAX: Final = (1 << 64) - 1
+"""The latest expiry that a record can hold, in the year 2554."""
 
 QUOTED_CHARACTERS_MAX: Final = 2000
 """Limit of the quoted text in an error message."""
@@ -247,9 +250,13 @@ def read_document(text: str) -> Document:
     """Parse a client's document, which may be in base64. Call this in a thread beyond `PARSED_AT_ONCE_MAX`."""
     text = plain_document(text)
     rules = parse_policy("", text).rules
-    return Document(
-        text, rules, zlib.compress(msgspec.json.encode(rules)) if len(text) > hcl.CLIENT_TOKENS_MAX else b""
-    )
+    return Document(text, rules, pack_rules(text, rules))
+
+
+def pack_rules(text: str, rules: tuple[Rule, ...]) -> bytes:
+    """Return the rules to store with a text; empty if it is short, or if a record cannot hold both."""
+    packed = zlib.compress(msgspec.json.encode(rules)) if len(text) > hcl.CLIENT_TOKENS_MAX else b""
+    return packed if len(text.encode()) + len(packed) <= VALUE_BYTES_MAX else b""
 
 
 def decode_text(text: str) -> str:
@@ -566,6 +573,7 @@ class PolicyStore:
             raise InvalidRequest(f"a policy's name has 1 to {NAME_CHARACTERS_MAX} characters")
         if 0 < expires_ns <= now_ns:
             raise InvalidRequest("refusing to update policy as expiration time has already elapsed")
+        expires_ns = min(expires_ns, EXPIRES_NS_MAX)
         document = read_document(text) if isinstance(text, str) else text
         before = self.read(name) or StoredPolicy(name, "", 0, 0)
         is_required = before.cas_required if cas_required is None else cas_required

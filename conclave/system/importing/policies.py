@@ -15,11 +15,14 @@ from conclave.core.importing.context import NamespaceImport
 from conclave.core.policy import passwords
 from conclave.core.policy.policies import (
     CEILING,
+    EXPIRES_NS_MAX,
+    PARSED_AT_ONCE_MAX,
     POLICY_CHARACTERS_MAX,
     RESERVED,
     InvalidPolicy,
     PolicyStore,
     StoredPolicy,
+    pack_rules,
     parse_policy,
     parse_rule,
 )
@@ -35,8 +38,6 @@ POLICIES: Final = "sys/policy/"
 PASSWORD_POLICIES: Final = "sys/password_policy/"  # noqa: S105  (no password: a path)
 
 _VAULTS_OWN: Final = RESERVED | {"control-group"}
-_LATEST_NS: Final = (1 << 63) - 1
-"""The year 2262; a record cannot hold the year 9999."""
 _REWRITE: Final = "write the policy again in a form that Conclave accepts"
 _HEADING: Final = "# Changed by the import: rules that Conclave cannot enforce deny their paths.\n"
 _LABEL: Final = re.compile(r'(?:"([^"\n]*)"|\bpath[ \t]+([\w.-]+))(?:[\s:=\[]|(?:#|//).{0,500}\n|/\*[^*]{0,500}\*/)*\{')
@@ -88,8 +89,9 @@ def _policy_of(namespace: NamespaceImport, name: str, record: Record) -> StoredP
         report.note(path, denied, "give such entities policies without templates")
     version = 1 if record.get("DataVersion") is None else record.integer("DataVersion")
     modified_ns = record.time_ns("Modified") or namespace.view.wall_ns
-    expires_ns = min(namespace.view.from_wall(record.time_ns("Expiration")), _LATEST_NS)
-    return StoredPolicy(name, text, version, modified_ns, record.flag("CASRequired"), expires_ns)
+    expires_ns = min(namespace.view.from_wall(record.time_ns("Expiration")), EXPIRES_NS_MAX)
+    packed_rules = pack_rules(text, parse_policy(name, text).rules)
+    return StoredPolicy(name, text, version, modified_ns, record.flag("CASRequired"), expires_ns, packed_rules)
 
 
 def enforceable(text: str) -> tuple[str, list[str]]:
@@ -180,10 +182,11 @@ def import_password_policies(namespace: NamespaceImport, obstacles: Obstacles) -
             text, own = record.text("policy"), passwords.stored_policy(storage, name)
             if own is not None and own.text != text:
                 obstacles.add(f"the password policy {name}")
-            passwords.parse_password_policy(text)
+            parsed = passwords.parse_password_policy(text)
             source = record.text("entropy_source")
             if source not in ("", "platform"):
                 path = f"{namespace.path}sys/policies/password/{name}"
                 namespace.run.report.note(path, "its randomness comes from the operating system, not from the seal")
                 source = ""
-            storage.put(f"{passwords.DIRECTORY}/{name}", passwords.StoredPasswordPolicy(text, source))
+            stored = passwords.StoredPasswordPolicy(text, source, parsed if len(text) > PARSED_AT_ONCE_MAX else None)
+            storage.put(f"{passwords.DIRECTORY}/{name}", stored)

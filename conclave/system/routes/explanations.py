@@ -64,7 +64,7 @@ class ExplainOperations(Engine):
         """Tell whether a request is allowed, which rule decides, and which rule would grant access."""
         if len(body.document) > PARSED_AT_ONCE_MAX:
             return self._explain_later(ctx, body)
-        return self._explain(ctx, body, parse_policy("document", body.document))
+        return self._explain(ctx, body, parse_policy("document", plain_document(body.document)))
 
     async def _explain_later(self, ctx: RequestContext, body: Explain) -> Response:
         document = await ctx.in_thread(lambda: parse_policy("document", plain_document(body.document)))

@@ -597,3 +597,21 @@ def test_the_longest_password_policy_is_written_and_used_without_parsing_it_on_t
 
         assert vault.data("sys/policies/password/p/generate") == {"password": "aaaa"}
     assert max(parsed_on_loop) <= PARSED_AT_ONCE_MAX
+
+
+def test_a_policy_may_expire_later_than_a_record_can_hold() -> None:
+    far = "9999-12-31T23:59:59Z"
+    text = f'path "a" {{ capabilities = ["read"] expiration = "{far}" }}\n' * 200
+    with client() as vault:
+        assert is_done(vault.write("sys/policies/acl/p", {"policy": text, "expiration": far}))
+        token = vault.new_token(policies=["p"]).client_token
+
+        assert vault.data("sys/policies/acl/p")["expiration"].startswith("2554-")
+        assert data_of(vault.write("sys/capabilities-self", {"path": "a"}, token=token))["a"] == ["read"]
+
+
+@pytest.mark.parametrize("count", [1, 200])
+def test_a_document_in_base64_is_explained_whatever_its_length(count) -> None:
+    document = base64.b64encode(b'path "a" { capabilities = ["read"] }' * count).decode()
+    with client() as vault:
+        assert data_of(vault.write("sys/policies/explain", {"document": document, "path": "a"}))["allowed"]

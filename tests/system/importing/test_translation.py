@@ -10,8 +10,9 @@ from contextlib import asynccontextmanager
 import msgspec
 import pytest
 
+from conclave.core.policy.passwords import parse_password_policy
 from conclave.core.policy.policies import parse_policy
-from conclave.formats import import_stream
+from conclave.formats import hcl, import_stream
 from conclave.sdk.engine import Operation
 from conclave.sdk.errors import InvalidRequest, NotFound
 from conclave.sdk.fields.bodies import VALUE_BYTES_MAX
@@ -99,6 +100,30 @@ async def test_a_policy_beyond_the_limit_of_a_write_applies():
 
         assert list(await findings_of(fake, {"sys/policy/long": {"Raw": text}})) == ["sys/policies/acl/long"]
         assert (await read(fake, "sys/policies/acl/long"))["policy"] == text
+
+
+@on_loop
+async def test_long_policies_are_not_parsed_at_their_first_use(monkeypatch):
+    passwords = "length = 4\n" + 'rule "charset" { charset = "a" }' * 400
+    async with started_vault() as fake:
+        await findings_of(fake, {"sys/policy/p": {"Raw": READ * 400}, "sys/password_policy/p": {"policy": passwords}})
+        token = (await fake.write("auth/token/create", {"policies": ["p"], "no_default_policy": True})).auth
+        parse_password_policy.cache_clear()
+        monkeypatch.delattr(hcl, "parse")
+
+        assert data_of(await fake.write("sys/capabilities", {"token": token.client_token, "path": "a"}))["a"] == [
+            "read"
+        ]
+        assert await read(fake, "sys/policies/password/p/generate") == {"password": "aaaa"}
+
+
+@on_loop
+async def test_a_policy_that_leaves_no_room_for_its_rules_is_imported():
+    text = f'path "{hashlib.shake_128().hexdigest(VALUE_BYTES_MAX // 2 - 20)}" {{}}'
+    async with started_vault() as fake:
+        await findings_of(fake, {"sys/policy/p": {"Raw": text}})
+
+        assert len((await read(fake, "sys/policies/acl/p"))["policy"]) == len(text)
 
 
 @on_loop

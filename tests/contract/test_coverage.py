@@ -13,6 +13,7 @@ ONLY_READS = {
     "method github": "looks up a user and its teams",
     "method jwt": "fetches keys, tokens and groups",
     "method kubernetes": "has tokens reviewed, which stores nothing",
+    "method oidc": "as jwt",
     "method okta": "checks a login, and looks up groups",
     "method radius": "checks a password",
 }

@@ -49,6 +49,7 @@ NAMED = [
 class Database(Contract):
     """The accounts `keeper`, `web` and `other` exist. Only messages that match `commands` get faults."""
 
+    kind: str
     dynamic_paths = (CREDS,)
     commands = rb"(?i)(CREATE|ALTER|DROP) (ROLE|USER)|SELECT Host|pg_roles"
     revocation = ""

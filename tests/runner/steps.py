@@ -86,7 +86,6 @@ SUITES = {
         "faults at each call to an external system",
         _pytest("suite", "--suite=contract --timeout=300 --dist loadfile tests/contract", CORES),
         "default consul nomad mongod rabbitmq-server kube-apiserver",
-        is_isolated=True,
     ),
     "acme": Step(
         "real ACME clients",

@@ -380,7 +380,8 @@ async def test_a_write_that_waits_for_the_leader_is_redirected() -> None:
 
 
 @on_loop
-async def test_a_write_with_an_unknown_outcome_is_never_redirected() -> None:
+async def test_a_write_with_an_unknown_outcome_is_never_redirected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("conclave.core.node.forwarding.RETRY_SECONDS", 0)
     async with pair() as nodes:
         nodes.leader.replica.loses_responses = True
         response = nodes.start()
@@ -388,6 +389,6 @@ async def test_a_write_with_an_unknown_outcome_is_never_redirected() -> None:
 
         nodes.standby.replica.redirect_address = "https://leader"
         await until(lambda: len(nodes.leader.replica.asked) > 2)
-        nodes.standby.clock.advance(60)
+        monkeypatch.setattr(nodes.standby.vault.forwarder, "_now", lambda: 1e18)
 
         assert "outcome of this request is unknown" in str(await response)

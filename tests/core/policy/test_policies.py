@@ -611,7 +611,7 @@ def test_a_policy_may_expire_later_than_a_record_can_hold() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 200])
-def test_a_document_in_base64_is_explained_whatever_its_length(count) -> None:
+def test_a_document_in_base64_is_explained_whatever_its_length(count):
     document = base64.b64encode(b'path "a" { capabilities = ["read"] }' * count).decode()
     with client() as vault:
         assert data_of(vault.write("sys/policies/explain", {"document": document, "path": "a"}))["allowed"]

@@ -54,6 +54,7 @@ MODULES = {
     "conclave.sdk.connectors.aws": "conclave.providers.aws",
     "conclave.sdk.connectors.azure": "conclave.providers.azure",
     "conclave.sdk.connectors.google": "conclave.providers.google",
+    "conclave.sdk.feature_gates": "conclave.sdk.engine.feature_gates",
     "conclave.sdk.importing.azure": "conclave.providers.azure.importing",
     "conclave.sdk.importing.google": "conclave.providers.google.importing",
     "conclave.text": "conclave.formats.text",

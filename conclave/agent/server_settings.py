@@ -11,7 +11,7 @@ from conclave.agent.failover import Failover, Nodes
 from conclave.agent.options import Options
 from conclave.agent.upstream import TlsContextCache, Upstream
 from conclave.client.settings import Settings
-from conclave.formats import proxies
+from conclave.formats.network import proxies
 from conclave.formats.text import variable
 
 log = logging.getLogger(__name__)

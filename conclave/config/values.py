@@ -15,8 +15,8 @@ from msgspec import Meta, structs
 from conclave.config.address_templates import TemplateError, resolve
 from conclave.config.limits import limited
 from conclave.config.schema import WORKERS_MAX, HeaderTable
-from conclave.formats.address_rules import AddressRules
 from conclave.formats.durations import NANOSECONDS, format_duration, parse_duration_ns
+from conclave.formats.network.address_rules import AddressRules
 from conclave.formats.redaction import redacted
 from conclave.formats.text import clean_value
 

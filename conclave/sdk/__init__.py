@@ -9,7 +9,7 @@ This module has what nearly every engine needs: declarations, the context, respo
 * `key_pairs`: stored keys that sign tokens
 * `fields`: the bodies of requests, and kinds of values such as address ranges and schedules
 * `auth`: the `token_…` fields, roles and checks of auth methods
-* `connectors`: clients of external systems
+* `connectors`, `rotation`: clients of external systems, and the rotation of credentials there
 * `databases`, `seals`: the interfaces of the database engine's plugins, and of automatic seals
 * `hints`: what the web interface cannot derive from an operation's declaration
 * `search`: the declaration of secrets that `sys/search` finds

@@ -33,7 +33,7 @@ from conclave.core.state.clock import ClusterClock
 from conclave.core.state.state_machine import ReplicatedState
 from conclave.core.state.view import Limits
 from conclave.engines import REGISTRY as ENGINES
-from conclave.formats.address_rules import AddressRules
+from conclave.formats.network.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.seals import SealFailed
 from conclave.server import traces

@@ -10,7 +10,7 @@ import pytest
 from msgspec import Struct, inspect
 
 from conclave.engines import REGISTRY as ENGINES
-from conclave.formats.address_rules import AddressRules
+from conclave.formats.network.address_rules import AddressRules
 from conclave.methods import REGISTRY as METHODS
 from conclave.sdk.engine import Engine, Operation
 from conclave.system.routes import tools

@@ -16,8 +16,8 @@ from conclave.cluster.replica import NodeState
 from conclave.core.policy.acl import Acl
 from conclave.core.tokens.store import TokenRecord
 from conclave.sdk.engine import Engine, MountInfo, Operation, Request, TokenView
+from conclave.sdk.engine.feature_gates import FeatureGates
 from conclave.sdk.engine.times import Times
-from conclave.sdk.feature_gates import FeatureGates
 from conclave.sdk.records import Records
 from conclave.storage.barrier.cipher import Barrier
 from conclave.storage.barrier.keyring import Keyring

@@ -8,8 +8,8 @@ from typing_extensions import override
 
 from conclave.core.context.request_context import Advice, Runtime
 from conclave.sdk.engine import Context, MountContext, MountInfo, Request, Storage
+from conclave.sdk.engine.feature_gates import FeatureGates
 from conclave.sdk.engine.reports import Stored
-from conclave.sdk.feature_gates import FeatureGates
 
 T = TypeVar("T")
 

@@ -48,9 +48,9 @@ from conclave.sdk.engine import (
     Storage,
     TokenView,
 )
+from conclave.sdk.engine.feature_gates import FeatureGates
 from conclave.sdk.engine.reports import Stored
 from conclave.sdk.errors import InvalidRequest
-from conclave.sdk.feature_gates import FeatureGates
 from conclave.sdk.jwt import PublicKey
 from conclave.storage.errors import NotWritable
 

@@ -183,7 +183,7 @@ class ConfigOperations(Engine):
                 "or set a static role's rotation_period"
             )
         if has_paths(body.url or ""):
-            ctx.require(Feature.VAULT_FIELDS)
+            ctx.require(Feature.VAULT_FIELDS, "a url with a path")
         config = changed_config(ctx.storage.get("config", Config) or Config(), body)
         check_config(ctx, config)
         new_password(ctx, config)

@@ -26,7 +26,7 @@ class RotationOperations(Engine):
     )
     async def rotate_root(self, ctx: MountContext) -> Response:
         """Change the password of `binddn`; nobody else knows the new one."""
-        ctx.require(Feature.VAULT_FIELDS)
+        ctx.require(Feature.VAULT_FIELDS, "rotate-root")
         try:
             await _ReaderRotation().rotate(ctx)
         except LoginRejected as error:

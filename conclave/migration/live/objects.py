@@ -75,9 +75,8 @@ class Copier:
         self.target = target
         self.show_progress = show_progress
         self.is_dry_run = is_dry_run
-        self.report = Report(
-            sys.maxsize
-        )  # The source's names are in memory anyway, and later steps rely on each finding.
+        # The source's names are in memory anyway, and later steps rely on each finding.
+        self.report = Report(sys.maxsize)
         self.new_ids: dict[str, str] = {}
         self.has_failed = False
         self.is_repeated = False

@@ -3,7 +3,7 @@
     client = ctx.resource("aws", settings, AwsClient)
     arn = (await client.iam("GetUser", {"UserName": "web"})).text("User/Arn")
 
-Rules it enforces, beside those of `http_client.py`:
+Rules it enforces, beside those of `sdk/connectors/http_client.py`:
 
 * Requests go only to the endpoints of the settings. All fields are sent as a form, so no value can change a URL or header.
 * Throttled, failed and cut calls are repeated. One that may have created something is repeated only if its caller allows it.

@@ -10,7 +10,7 @@ Rules it enforces:
 * Certificates are checked, against the given authorities or the system's.
 * Redirects are not followed: credentials would go to an address that nobody configured.
 * Cookies are not kept: the calls of one client are made for different users.
-* Proxies of the environment are used as Go's programs do it (`formats/proxies.py`).
+* Proxies of the environment are used as Go's programs do it (`formats/network/proxies.py`).
 * Messages name address and cause, and never what was sent, or the login and the query of the address.
 """
 
@@ -31,8 +31,8 @@ from msgspec import Struct, structs
 
 from conclave.crypto.critical_extensions import tolerate
 from conclave.formats.client_tls import KeyPairError, Tls, https_context
+from conclave.formats.network.proxies import proxy_for
 from conclave.formats.pem import authorities
-from conclave.formats.proxies import proxy_for
 from conclave.formats.redaction import redacted, shown_address
 from conclave.sdk.connectors.deadlines import seconds_left
 from conclave.sdk.connectors.external_calls import external_call

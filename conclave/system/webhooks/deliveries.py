@@ -17,7 +17,7 @@ from conclave.core.events.log import CursorExpired
 from conclave.core.local_node import LocalNode
 from conclave.core.state.state_machine import ProposalResult, result_of
 from conclave.core.state.view import StateView
-from conclave.formats.address_rules import AddressRules
+from conclave.formats.network.address_rules import AddressRules
 from conclave.sdk.cooperative import cooperatively
 from conclave.sdk.errors import Unavailable
 from conclave.storage.state.event_rows import EVENT_TABLE

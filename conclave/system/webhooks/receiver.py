@@ -22,7 +22,7 @@ from typing import Final
 from msgspec import Struct
 
 import conclave
-from conclave.formats.address_rules import Address, AddressRules
+from conclave.formats.network.address_rules import Address, AddressRules
 from conclave.sdk.connectors.deadlines import within
 from conclave.sdk.connectors.http_client import HttpClient, HttpSettings, Reply
 from conclave.sdk.connectors.retries import retry_after

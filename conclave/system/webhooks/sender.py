@@ -25,9 +25,9 @@ from conclave.core.events.log import Cursor, CursorExpired, EventLog
 from conclave.core.local_node import LocalNode
 from conclave.core.request.namespace_routing import check_open
 from conclave.core.state.view import StateView
-from conclave.formats.address_rules import AddressRules
 from conclave.formats.backoff import backoff_seconds
 from conclave.formats.durations import NANOSECONDS
+from conclave.formats.network.address_rules import AddressRules
 from conclave.sdk.errors import RequestError, Sealed
 from conclave.system.events.selection import Selection
 from conclave.system.webhooks.messages import Message, event_message, gap_message

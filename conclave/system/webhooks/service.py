@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from conclave.core.local_node import Event
 from conclave.core.node.vault import Vault
 from conclave.core.state.view import area_id
-from conclave.formats.address_rules import AddressRules
+from conclave.formats.network.address_rules import AddressRules
 from conclave.system.webhooks.records import AREA_REGISTRATIONS
 
 if TYPE_CHECKING:

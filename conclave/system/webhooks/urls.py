@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 from msgspec import Struct
 
-from conclave.formats.address_rules import Address, AddressRules, is_host_name
+from conclave.formats.network.address_rules import Address, AddressRules, is_host_name
 from conclave.formats.redaction import HIDDEN
 from conclave.sdk.errors import InvalidRequest
 

@@ -8,7 +8,7 @@ from typing import Any
 from standardwebhooks import Webhook
 
 from conclave.core.request.pipeline import SYSTEM_ENGINE
-from conclave.formats.address_rules import AddressRules
+from conclave.formats.network.address_rules import AddressRules
 from conclave.system.routes.whole import System
 from tests.clients import Client, is_done
 from tests.support.fakes import data_of

@@ -4,7 +4,7 @@ import pytest
 from msgspec import inspect
 
 from conclave.api.ui.pages.declared.outline import outline_of
-from conclave.formats.address_rules import AddressRules
+from conclave.formats.network.address_rules import AddressRules
 from conclave.sdk import Response
 from conclave.sdk.fields.descriptions import fields_of
 from tests.clients import client

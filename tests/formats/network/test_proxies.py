@@ -2,7 +2,7 @@
 
 import pytest
 
-from conclave.formats.proxies import proxy_for
+from conclave.formats.network.proxies import proxy_for
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from conclave.formats.address_rules import AddressRules
+from conclave.formats.network.address_rules import AddressRules
 
 PUBLIC = "93.184.216.34"
 

@@ -26,12 +26,12 @@ INCOMPATIBLE: dict[str, dict[str, Any]] = {
     },
     "kubernetes/roles/a": {"service_account_name": "a", "allowed_kubernetes_namespace_selector": SELECTOR},
     "ldap/role/a": {
-        "creation_ldif": LDIF + "add\ncn: a",
+        "creation_ldif": LDIF + "add\nobjectClass: person",
         "deletion_ldif": LDIF + "delete",
         "username_template": "v{{range 20000}}{{end}}",
     },
     "pki/roles/a": {
-        "allowed_domains": [f"{n}.{{{{identity.entity.name}}}}" for n in range(300)],
+        "allowed_domains": [f"{n}" + ".{{identity.entity.name}}" * 3 for n in range(100)],
         "allowed_domains_template": True,
     },
 }

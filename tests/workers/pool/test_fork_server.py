@@ -12,7 +12,8 @@ from conclave.workers.pool.fork_server import Descriptors, ForkServer
 server = ForkServer()
 ours, theirs = socket.socketpair()
 {}
-server.order(Descriptors(*[theirs.fileno()] * 3, server.memory))
+channel, config_sync = (socket.socketpair()[0] for _ in range(2))
+server.order(Descriptors(channel.fileno(), config_sync.fileno(), theirs.fileno(), server.memory))
 {}
 os.wait()
 server.close()

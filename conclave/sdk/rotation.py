@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from conclave.sdk.connectors.deadlines import clock, seconds_left, within
 from conclave.sdk.connectors.http_client import NotSent
-from conclave.sdk.connectors.locks import locked
+from conclave.sdk.connectors.locks import latest_time_ns, locked
 from conclave.sdk.connectors.resources import Lasting
 from conclave.sdk.engine import Context, Later, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest, RequestError, Unavailable
@@ -299,7 +299,7 @@ class PasswordRotation(Rotation, ABC):
     async def _await_earlier_calls(self, ctx: MountContext) -> None:
         """Wait while a delayed call of the last rotation could overwrite a newer password."""
         if notes := _notes(ctx).get(self.task):
-            seconds = (notes.settles_ns - await _now_ns(ctx)) / NANOSECONDS
+            seconds = (notes.settles_ns - await latest_time_ns(ctx)) / NANOSECONDS
             if seconds > seconds_left() * _CALL_SHARE:
                 raise _StillUnknown("a call of the last rotation may still be under way; try again")
             await clock.get().sleep(max(0, seconds))
@@ -323,7 +323,7 @@ class PasswordRotation(Rotation, ABC):
         except _FAILURES as error:
             if notes is not None:
                 if not isinstance(error, (InvalidRequest, NotSent)):
-                    notes.settles_ns = await _now_ns(ctx) + SETTLE_SECONDS * NANOSECONDS
+                    notes.settles_ns = await latest_time_ns(ctx) + SETTLE_SECONDS * NANOSECONDS
                 all_notes[self.task] = notes
             raise
         if notes is not None:
@@ -354,7 +354,3 @@ class PasswordRotation(Rotation, ABC):
 
 def _notes(ctx: MountContext) -> _Notes:
     return ctx.resource("unconfirmed-rotations", _NoSettings(), lambda _: _Notes())
-
-
-async def _now_ns(ctx: MountContext) -> int:
-    return await ctx.atomically(lambda step: step.now_ns)

@@ -37,7 +37,7 @@ from conclave.providers.azure.session import (
 from conclave.sdk import Feature, InvalidRequest, MountContext, RequestError
 from conclave.sdk.connectors.deadlines import seconds_left, within
 from conclave.sdk.connectors.http_client import NotSent, Reply
-from conclave.sdk.connectors.locks import latest, locked
+from conclave.sdk.connectors.locks import latest, latest_time_ns, locked
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.formats import NANOSECONDS
 
@@ -147,7 +147,7 @@ class Work:
         missing = [each for each in application.grants if each.is_wanted and not each.is_confirmed]
         await self._take([each for each in application.grants if not each.is_wanted])
         if missing or not application.principal_id:
-            await self._save(changed_ns=await self._now_ns())
+            await self._save(changed_ns=await latest_time_ns(self._ctx))
         if not application.principal_id:
             await self._save(principal_id=await self._create_principal())
         for grant in missing:
@@ -161,7 +161,7 @@ class Work:
         withdrawn = {each.id for each in self.application.grants if not each.is_wanted}
         wanted = grants.planned(self.application.grants, role, self._ctx.random)
         if any(each.is_wanted and each.id in withdrawn for each in wanted):
-            more["restored_ns"] = await self._now_ns()
+            more["restored_ns"] = await latest_time_ns(self._ctx)
         await self._save(grants=wanted, **more)
 
     async def _create_principal(self) -> str:
@@ -248,7 +248,7 @@ class Work:
         path, is_recent = f"/applications/{application.object_id}", self._is_recent(application.changed_ns)
         if not (application.object_id and await self._deleted(path, is_recent=is_recent)) and is_recent:
             raise NotReplicated("Azure does not show the application; it may not be replicated yet")
-        await self._save(deleted_ns=await self._now_ns(), recycled=list(filter(None, recycled)))
+        await self._save(deleted_ns=await latest_time_ns(self._ctx), recycled=list(filter(None, recycled)))
 
     async def _purge(self, object_id: str) -> bool:
         """Delete an object permanently; return whether it is certainly gone."""
@@ -274,9 +274,6 @@ class Work:
 
     def _is_recent(self, time_ns: int) -> bool:
         return self._ctx.now_ns - time_ns < REPLICATION_NS
-
-    async def _now_ns(self) -> int:
-        return await self._ctx.atomically(lambda step: step.now_ns)
 
     # -- the record --
 

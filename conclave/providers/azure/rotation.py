@@ -28,7 +28,7 @@ from conclave.providers.azure.resource_ids import is_same
 from conclave.providers.azure.session import REPLICATION_NS, NotReplicated, Session
 from conclave.providers.azure.tokens import LoginRejected
 from conclave.sdk.connectors.http_client import NotSent
-from conclave.sdk.connectors.locks import is_postponed, latest
+from conclave.sdk.connectors.locks import is_postponed, latest, latest_time_ns
 from conclave.sdk.crypto import new_uuid
 from conclave.sdk.engine import Context, MountContext, Response
 from conclave.sdk.errors import InternalError, InvalidRequest
@@ -93,7 +93,7 @@ async def rotate_root(ctx: MountContext) -> Response:
         name, own = f"vault-{new_uuid(ctx.random)}", await _own_application(azure)
         if not _key_id_of(azure.account.client_secret, own.password_credentials):
             ctx.warn(_OLD_STAYS)
-        rotation = Rotation(name, await ctx.atomically(lambda step: step.now_ns), azure.account, expires_ns, own.id)
+        rotation = Rotation(name, await latest_time_ns(ctx), azure.account, expires_ns, own.id)
         await ctx.atomically(lambda step: plan_rotation(step, rotation))
         try:
             password = await add_password(azure, own.id, name, expires_ns)

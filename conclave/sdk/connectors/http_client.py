@@ -297,7 +297,7 @@ async def _drop_body(reply: "httpx.Response") -> bytes:
 
 
 def _kind_of(error: Exception) -> type[Unavailable]:
-    import httpx  # noqa: PLC0415
+    import httpx  # noqa: PLC0415  # slow to import
 
     if isinstance(error, httpx.ConnectError | httpx.ProxyError):
         is_cut = any(
@@ -341,9 +341,9 @@ def _new_client(settings: HttpSettings) -> "httpx.AsyncClient":
 
 
 def _proxy(address: str) -> "httpx.Proxy | None":
-    from urllib.request import getproxies_environment  # noqa: PLC0415
+    from urllib.request import getproxies_environment  # noqa: PLC0415  # slow to import
 
-    import httpx  # noqa: PLC0415
+    import httpx  # noqa: PLC0415  # likewise
 
     fallback = getproxies_environment().get("all", "")  # Go ignores ALL_PROXY, but releases use it.
     url = proxy_for(address, {"http_proxy": fallback, "https_proxy": fallback, **os.environ})

@@ -57,6 +57,11 @@ async def latest(ctx: MountContext, path: str, as_type: type[T]) -> T | None:
     return await ctx.atomically(lambda step: step.storage.get(path, as_type))
 
 
+async def latest_time_ns(ctx: MountContext) -> int:
+    """Return the cluster's time after a wait. Like `latest`, it runs a step."""
+    return await ctx.atomically(lambda step: step.now_ns)
+
+
 async def is_postponed(ctx: MountContext, task: str) -> bool:
     """Tell whether a request has moved a task while that was waiting for their lock."""
     return await ctx.atomically(lambda step: (step.planned(task) or 0) > step.now_ns)

@@ -102,6 +102,7 @@ class TrialServer(ContractServer):
         log = list(old.replica.log or ())
         await self._relays.go_down()
         await old.stop()
+        # The end of a thread sets no event of the loop.
         while any(each.name == "outside" for each in set(threading.enumerate()) - self._threads):  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
         await asyncio.sleep(POLL_SECONDS)  # The relays break the last connections.

@@ -151,7 +151,7 @@ class Azure:
                 self.conflicts += 1
                 return error(409, "Directory_ConcurrencyViolation")
             self._changing.add(application)
-        time.sleep(self.change_seconds)
+        time.sleep(self.change_seconds)  # Graph's latency, during which another change conflicts
         response = self._serve(asked)
         self._changing.remove(application)
         return response

@@ -42,7 +42,7 @@ class GitHub:
         items = [each for each in items if each.get("organization", each) not in self.needs_saml]
         withheld = ",".join(str(each["id"]) for each in self.needs_saml)
         notice = {"X-GitHub-SSO": f"partial-results; organizations={withheld}"} if withheld else {}
-        time.sleep(self.page_seconds)
+        time.sleep(self.page_seconds)  # GitHub's latency
         page, size = int(asked.query.get("page", 1)), min(100, int(asked.query.get("per_page", 30)))
         links = {"prev": page - 1} if page > 1 else {}
         links |= {"next": page + 1, "last": -(-len(items) // size)} if len(items) > page * size else {}

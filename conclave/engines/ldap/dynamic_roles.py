@@ -219,13 +219,13 @@ class DynamicRoleOperations(Engine):
             engine_session(ctx, subject.password) as session,
         ):
             try:
-                await check_absent(session, creation, subject.password)
-                await _store_undoing(ctx, role, subject, creation[:1])
+                unchecked = await check_absent(session, creation, subject.password)
+                await _store_undoing(ctx, role, subject, [] if 0 in unchecked else creation[:1])
                 lease = await ctx.begin_lease(
                     leased, ttl_seconds=role.default_ttl, max_ttl_seconds=role.max_ttl, target=TARGET
                 )
                 subject = replace(subject, expires_ns=ctx.to_wall(lease.expires_ns))
-                names = await _create_entries(ctx, session, role, subject)
+                names = await _create_entries(ctx, session, role, subject, unchecked)
             except DirectoryRejection as rejection:
                 raise DirectoryRejection(f"failed to create user: {rejection}", rejection.code) from None
 
@@ -240,11 +240,16 @@ class DynamicRoleOperations(Engine):
         return respond
 
 
-async def _create_entries(ctx: MountContext, session: Session, role: Role, subject: TemplateData) -> list[str]:
-    """Apply a role's creation, and return its DNs. The undoing of its first change is stored already."""
+async def _create_entries(
+    ctx: MountContext, session: Session, role: Role, subject: TemplateData, unchecked: Container[int]
+) -> list[str]:
+    """Apply a role's creation, and return its DNs.
+
+    An undoing is stored before its change, the first one by the caller. That of an `unchecked` change is stored after it.
+    """
     creation = subject.changes(role.creation_ldif)
     for done, change in enumerate(creation):
-        if done:
+        if done and done not in unchecked:
             await _store_undoing(ctx, role, subject, creation[: done + 1])
         try:
             await session.change(change)
@@ -260,6 +265,8 @@ async def _create_entries(ctx: MountContext, session: Session, role: Role, subje
                 text = f"{rejection}; failed to roll back: {failures[0][1]}"
                 raise DirectoryRejection(text, rejection.code) from None
             raise
+        if done in unchecked:
+            await _store_undoing(ctx, role, subject, creation[: done + 1])
     return [change.dn for change in creation]
 
 

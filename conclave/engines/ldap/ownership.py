@@ -1,13 +1,13 @@
 """Which entries and values belong to a lease. A rollback or revocation must not remove any others.
 
 * Before a lease begins, its entries and values must not exist. So the lease may delete them even if a response is lost.
+  If the engine may not search for them, only confirmed changes are undone.
 * Before each change of a creation, its undoing is stored. After a failure or a failover, only that is applied.
 * A later lease may add the same entry or value, if roles have fixed names. The earlier lease then leaves that alone.
 """
 
 import re
 from collections.abc import Container, Iterable, Iterator, Sequence
-from contextlib import suppress
 from hashlib import sha256
 from typing import Final, Literal
 
@@ -20,6 +20,7 @@ from conclave.sdk.connectors.ldap_client import DirectoryRejection, EntryChange,
 CLAIMS: Final = "claim/"
 CLAIM_SECONDS: Final = 30 * 86_400
 """How long a `Claim` stays at most. It is needed for seconds, unless the directory or the cluster stops just then."""
+_NO_SUCH_OBJECT: Final = 32
 _PASSWORD_ATTRIBUTE: Final = re.compile("pass|pwd", re.IGNORECASE)
 
 
@@ -80,15 +81,19 @@ def single_changes(changes: Iterable[EntryChange], spared: Container[str] = ()) 
                 yield replace(change, changes=[part])
 
 
-async def check_absent(session: Session, creation: Iterable[EntryChange], password: str) -> None:
-    """Raise the directory's rejection in advance if an entry or value that is to be added exists."""
+async def check_absent(session: Session, creation: Iterable[EntryChange], password: str) -> set[int]:
+    """Raise the directory's rejection in advance if an entry or value that is to be added exists.
+
+    Return the indexes of the changes for which the engine may not search. A directory reports a hidden entry as missing.
+    """
+    unchecked = set()
     replaced: set[str] = set()  # Earlier changes decide about these entries and attributes.
-    for change in single_changes(creation):
+    for index, change in ((index, part) for index, each in enumerate(creation) for part in single_changes([each])):
         if change.kind != "modify":
             dn = _new_dn(change)
             is_new = dn and _name(dn) not in replaced and (change.kind == "add" or _name(dn) != _name(change.dn))
-            if is_new and await _exists(session, dn, "(objectClass=*)"):
-                raise DirectoryRejection('LDAP Result Code 68 "Entry Already Exists": ', 68)
+            if is_new and not await _check_entry(session, dn, has_new_parent=_name(_parent(dn)) in replaced):
+                unchecked.add(index)
             replaced |= {_name(change.dn), _name(dn)}
             continue
         (part,) = change.changes
@@ -96,18 +101,31 @@ async def check_absent(session: Session, creation: Iterable[EntryChange], passwo
         if part.kind != "add":
             replaced.add(attribute)
         elif replaced.isdisjoint({attribute, _name(change.dn)}) and not _PASSWORD_ATTRIBUTE.search(part.attribute):
-            values = [
-                each for each in part.values if each and password.encode() not in each
-            ]  # Directories log filters.
+            # Directories log filters.
+            values = [each for each in part.values if each and password.encode() not in each]
             terms = "".join(f"({part.attribute}=\\" + each.hex("\\") + ")" for each in values)
-            if terms and await _exists(session, change.dn, f"(|{terms})"):
+            if not terms or await _exists(session, change.dn, f"(!(|{terms}))"):
+                continue
+            if await _exists(session, change.dn, f"(|{terms})"):
                 raise DirectoryRejection(f'LDAP Result Code 20 "Attribute Or Value Exists": {part.attribute}', 20)
+            unchecked.add(index)
+    return unchecked
 
 
-async def _exists(session: Session, dn: str, filter_text: str) -> bool:
-    with suppress(DirectoryRejection):  # There is no such entry, or the engine may not search.
-        return bool(await session.read(lambda directory: directory.search(dn, filter_text, scope="base")))
-    return False
+async def _check_entry(session: Session, dn: str, *, has_new_parent: bool) -> bool:
+    """Reject an entry that exists, and tell whether its absence is certain."""
+    exists = await _exists(session, dn, "(objectClass=*)")
+    if exists:
+        raise DirectoryRejection('LDAP Result Code 68 "Entry Already Exists": ', 68)
+    return exists is False and bool(has_new_parent or await _exists(session, _parent(dn), "(objectClass=*)"))
+
+
+async def _exists(session: Session, dn: str, filter_text: str) -> bool | None:
+    """Return True for a match, False if the directory reports no such entry, and None otherwise."""
+    try:
+        return True if await session.read(lambda directory: directory.search(dn, filter_text, scope="base")) else None
+    except DirectoryRejection as rejection:
+        return False if rejection.code == _NO_SUCH_OBJECT else None
 
 
 def limited_to(done: Sequence[EntryChange], undoing: Iterable[EntryChange]) -> list[EntryChange]:
@@ -138,10 +156,13 @@ def _created(changes: Iterable[EntryChange]) -> set[str]:
     return {_name(dn) for dn in map(_new_dn, changes) if dn}
 
 
+def _parent(dn: str) -> str:
+    return re.sub(r"\A(?:\\.|[^\\,])*,", "", dn)
+
+
 def _new_dn(change: EntryChange) -> str:
     if change.kind == "rename":
-        parent = change.new_parent or re.sub(r"\A(?:\\.|[^\\,])*,", "", change.dn)
-        return f"{change.new_name},{parent}"
+        return f"{change.new_name},{change.new_parent or _parent(change.dn)}"
     return change.dn if change.kind == "add" else ""
 
 

@@ -6,6 +6,8 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
+from conclave.providers.ldap.sessions import Session
+from conclave.sdk.connectors.http_client import ConnectionLost
 from conclave.sdk.connectors.ldap_client import Directory, DirectoryRejection, connected
 from conclave.sdk.engine import Response
 from conclave.sdk.errors import Unavailable
@@ -115,6 +117,30 @@ def test_an_existing_entry_outlives_the_rollback(server, vault, monkeypatch, may
 
     assert opens(server, APP, "app-0")
     assert found(server, PEOPLE, "(objectClass=person)") == [APP]
+
+
+@pytest.mark.parametrize(
+    "searches",
+    [[DirectoryRejection("missing", 32)] * 2, [DirectoryRejection("denied", 50), ["parent"]], [[], ["parent"]]],
+)
+def test_an_entry_that_cannot_be_searched_outlives_a_lost_rejection(server, vault, monkeypatch, searches):
+    server.add_person("app")
+    write_role(vault, creation_ldif=CREATE, deletion_ldif=DELETE)
+    change = Session.change
+
+    async def lose_rejections(*arguments, **options):
+        try:
+            await change(*arguments, **options)
+        except DirectoryRejection:
+            raise ConnectionLost("the response is lost") from None
+
+    monkeypatch.setattr(Session, "read", AsyncMock(side_effect=searches))
+    monkeypatch.setattr(Session, "change", lose_rejections)
+
+    assert "the response is lost" in rejection(vault.read("ldap/creds/app"))
+    pass_time(vault, 60)
+
+    assert opens(server, APP, "app-0")
 
 
 def test_a_rollback_removes_only_the_memberships_that_it_has_added(server, vault, monkeypatch):

@@ -119,10 +119,12 @@ def _fork_worker(orders: socket.socket, descriptors: Descriptors) -> None:
             os.dup2(nothing.fileno(), orders.fileno())  # it may be standard input, which must stay open
         while os.getppid() == middle:  # the kernel has no event for an adoption
             time.sleep(ADOPTION_POLL_SECONDS)
-        with contextlib.suppress(ConnectionError):  # The node has stopped before this worker got its configuration.
+        try:
             os.write(descriptors.connections, b"%d" % os.getpid())
-            _become(b"conclave-worker")
-            uvloop.run(process.run(descriptors))
+        except ConnectionError:  # the node has stopped meanwhile
+            return
+        _become(b"conclave-worker")
+        uvloop.run(process.run(descriptors))
 
     if pid := os.fork():
         os.waitpid(pid, 0)

@@ -58,7 +58,11 @@ def preload() -> None:
 
 async def run(descriptors: Descriptors) -> None:
     """Be a worker."""
-    await Worker(descriptors).run()
+    try:
+        worker = Worker(descriptors)
+    except ConnectionError:  # The node has stopped before it sent the first configuration.
+        return
+    await worker.run()
 
 
 class Worker:

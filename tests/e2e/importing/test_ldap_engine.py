@@ -106,6 +106,7 @@ def test_an_unfinished_rotation_is_finished(w):
     w.source.call("DELETE", "ldap/static-role/pending")
     w.slapd.add_person("pending")
 
+    wait_until(lambda: w.target.send("GET", "ldap/static-cred/pending").status_code != 503, "it is confirmed")
     wait_until(lambda: accepts(w, "pending", w.target.read("ldap/static-cred/pending")["password"]), "it is finished")
 
 

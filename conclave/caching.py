@@ -1,0 +1,156 @@
+"""The cache of everything that grows with the number of clients or secrets. All caches of a process share one budget.
+
+A hit is a plain `dict.get`, which records nothing. When the budget is used up, the largest cache loses a few random entries. So
+the hit rate falls gradually for any order of requests, and a scan of many secrets does not evict the policies.
+
+Any entry can vanish at any time, also through another thread. Why: docs/internals/adr/0039-one-cache-budget.md.
+"""
+
+import threading
+from collections.abc import Callable
+from operator import attrgetter
+from random import randrange
+from typing import Final, TypeVar
+from weakref import WeakValueDictionary
+
+from typing_extensions import override
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+DEFAULT_BYTES: Final = 64 << 20
+ENTRY_BYTES: Final = 130
+"""The memory of an entry in the cache's own tables."""
+ENTRY_SHARE: Final = 4
+"""An entry that is larger than this part of the budget is not stored."""
+EVICTED_BYTES: Final = 32 << 10
+"""An eviction frees this much more than necessary, so that most additions need none."""
+VICTIM_SHARE: Final = 8
+"""This part of a cache is chosen for eviction at once, because choosing visits every key."""
+DECAY_SHARE: Final = 64
+"""The part of each cache that `Budget.decay` drops."""
+
+
+class Budget:
+    """The memory of a group of caches.
+
+    Attributes:
+        evictions: how many entries were dropped for lack of memory.
+    """
+
+    def __init__(self, limit_bytes: int = DEFAULT_BYTES) -> None:
+        self.limit_bytes = limit_bytes
+        self.free_bytes = limit_bytes  # at least this; only `evict` counts removed entries
+        self.evictions = 0
+        self._caches: WeakValueDictionary[int, Cache[object, object]] = WeakValueDictionary()
+        self._lock = threading.RLock()
+
+    def add(self, cache: "Cache[K, V]") -> None:
+        """Count a cache for as long as it exists."""
+        with self._lock:
+            self._caches[id(cache)] = cache  # type: ignore[assignment]  # Entries are only removed here.
+
+    @property
+    def used_bytes(self) -> int:
+        with self._lock:
+            return sum(cache.size_bytes for cache in self._caches.values())
+
+    def resize(self, limit_bytes: int) -> None:
+        self.limit_bytes = limit_bytes
+        self.evict()
+
+    def evict(self) -> None:
+        """Drop entries until there is room for a few more."""
+        with self._lock:
+            spare_bytes = min(EVICTED_BYTES, self.limit_bytes // VICTIM_SHARE)
+            while (free_bytes := self.limit_bytes - self.used_bytes) < spare_bytes:
+                largest = max(self._caches.values(), key=attrgetter("size_bytes"))
+                self.evictions += largest.shrink(min(spare_bytes - free_bytes, EVICTED_BYTES))
+            self.free_bytes = free_bytes
+
+    def decay(self) -> None:
+        """Drop a few random entries of each cache, so that those of deleted tokens and secrets do not stay."""
+        with self._lock:
+            for cache in list(self._caches.values()):
+                for key in cache.sample(DECAY_SHARE):
+                    cache.drop(key)
+
+
+BUDGET: Final = Budget()
+"""The budget of this process."""
+
+
+class Cache(dict[K, V]):
+    """A dictionary within a budget. Read it with `get`; change it only with `put`, `drop` and `clear`."""
+
+    __slots__ = ("__weakref__", "_budget", "_sizes", "_victims", "size_bytes")
+
+    def __init__(self, budget: Budget = BUDGET) -> None:
+        super().__init__()
+        self.size_bytes = 0
+        self._budget = budget
+        self._sizes: dict[K, int] = {}
+        self._victims: list[K] = []
+        budget.add(self)
+
+    def put(self, key: K, value: V, size_bytes: int) -> None:
+        """Add or replace an entry. `size_bytes` estimates the memory of its key and its value."""
+        budget = self._budget
+        size_bytes += ENTRY_BYTES
+        if size_bytes * ENTRY_SHARE > budget.limit_bytes:
+            self.drop(key)
+            return
+        added_bytes = size_bytes - self._sizes.get(key, 0)
+        self[key] = value
+        self._sizes[key] = size_bytes
+        self.size_bytes += added_bytes
+        budget.free_bytes -= added_bytes
+        if budget.free_bytes < 0:
+            budget.evict()
+
+    def drop(self, key: K) -> None:
+        """Remove an entry, if it is there."""
+        size_bytes = self._sizes.pop(key, 0)
+        self.size_bytes -= size_bytes
+        self.pop(key, None)
+
+    @override
+    def clear(self) -> None:
+        super().clear()
+        self._sizes, self._victims, self.size_bytes = {}, [], 0
+
+    def sample(self, share: int) -> list[K]:
+        """Return one of `share` keys; each has the same chance."""
+        return list(self)[randrange(share) :: share]  # noqa: S311  # no secret
+
+    def shrink(self, size_bytes: int) -> int:
+        """Drop random entries of this total size, or all; return their number."""
+        goal_bytes, count = self.size_bytes - size_bytes, len(self)
+        while self and self.size_bytes > goal_bytes:
+            if victims := self._victims:
+                self.drop(victims.pop())
+            else:
+                self._victims = self.sample(VICTIM_SHARE)
+        if not self:
+            self.clear()
+        return count - len(self)
+
+
+class Memo(Cache[K, V]):
+    """The results of a pure function: `memo[key]` calls it on a miss.
+
+    Args:
+        size_of: estimates the memory of a key and its result, in bytes.
+    """
+
+    __slots__ = ("_function", "_size_of")
+
+    def __init__(self, function: Callable[[K], V], size_of: Callable[[K, V], int], budget: Budget = BUDGET) -> None:
+        super().__init__(budget)
+        self._function = function
+        self._size_of = size_of
+
+    def __missing__(self, key: K) -> V:
+        value = self._function(key)
+        self.put(key, value, self._size_of(key, value))
+        return value
